@@ -123,6 +123,10 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
             on_live_job(view, job, |_| checkpoint::correct(view, job, counter, found))
         }
         Command::DisposeCheckpoint { job, checkpoint } => checkpoint::dispose(view, job, checkpoint),
+        Command::Raise { level } => match read::<kv::level::Level>(view, &())? {
+            Some(known) if known >= level => Ok((Outcome::Ignored, Vec::new())),
+            _ => Ok((Outcome::Done, vec![put::<kv::level::Level>(&(), &level)])),
+        },
         Command::MeetPredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),
             Some(known) => {

@@ -28,7 +28,7 @@ pub const COMMANDS_READ: u32 = 2;
 pub const CORRECTIONS: u32 = 1;
 
 /// Members that read so many commands know checkpoints that the cluster keeps itself, which lie at `cluster:/{job}/chk-42`, and
-/// [`Command::DisposeCheckpoint`].
+/// [`Command::DisposeCheckpoint`] and [`Command::Raise`].
 pub const CLUSTER_PLACES: u32 = 2;
 
 /// One entry of the metadata log.
@@ -259,6 +259,12 @@ pub enum Command {
         /// Its number.
         checkpoint: CheckpointId,
     },
+    /// Every member has to read so many commands from here on. An older member stops at this entry, so it never leads a cluster that relies on
+    /// what they mean. Without effect when as many are asked for already. See [`CLUSTER_PLACES`].
+    Raise {
+        /// As [`COMMANDS_READ`] counts them.
+        level: u32,
+    },
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -363,6 +369,7 @@ impl Command {
             Self::CorrectCheckpoints { .. } => "CorrectCheckpoints",
             Self::MeetPredecessor { .. } => "MeetPredecessor",
             Self::DisposeCheckpoint { .. } => "DisposeCheckpoint",
+            Self::Raise { .. } => "Raise",
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | `03` | [`membership`] | – | Raft's membership as of an entry |
 //! | `04` | [`removed_member`] | number | a member that was removed |
 //! | `05` | [`predecessor`] | cluster | a cluster whose metadata this one began with |
+//! | `06` | [`level`] | – | which commands every member has to read |
 //! | `10` | [`job`] | job | what changes of a job |
 //! | `11` | [`job_graph`] | job | plan and graph |
 //! | `12` | [`request`] | request | the job it made |
@@ -41,6 +42,7 @@ pub(crate) mod execution;
 pub(crate) mod job;
 pub(crate) mod job_graph;
 pub(crate) mod leadership;
+pub(crate) mod level;
 pub(crate) mod membership;
 pub(crate) mod predecessor;
 pub(crate) mod removed_member;

@@ -39,6 +39,11 @@ impl StateReader {
         Ok(read::<kv::cluster::Cluster>(&Shared(&self.state), &())?)
     }
 
+    /// Which commands every member has to read: see [`Command::Raise`](crate::Command::Raise).
+    pub fn level(&self) -> Result<u32, ReadError> {
+        Ok(read::<kv::level::Level>(&Shared(&self.state), &())?.unwrap_or_default())
+    }
+
     /// The clusters whose metadata this one began with, one restored from the other.
     pub fn predecessors(&self) -> Result<Vec<Predecessor>, ReadError> {
         Ok(list::<kv::predecessor::Predecessors>(&Shared(&self.state), &[])?)

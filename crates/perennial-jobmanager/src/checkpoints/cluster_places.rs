@@ -1,14 +1,18 @@
 //! Whether the cluster keeps its jobs' checkpoints itself. During an upgrade it does not: every member may lead next, and has to know such places.
+//!
+//! A member of a release would read entries that name such places without complaint, and then fail their jobs as a leader. So every voter has to
+//! say that it knows them. The log remembers this, and later leaders need not ask.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{CLUSTER_PLACES, MetaStore};
+use perennial_meta::{CLUSTER_PLACES, Command, MetaStore};
 use tokio::sync::watch;
 use tracing::info;
 
-use super::outdated_member;
+use super::MEMBER_DEADLINE;
+use crate::attendance;
 
 /// Pause before it is asked again whether all members are upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -24,9 +28,9 @@ impl ClusterPlaces {
         let token = tasks.token().clone();
         tasks.spawn("cluster-places", OnError::Report, async move {
             let ask = boxed(async move {
-                while let Some(jobmanager) = outdated_member(&meta, CLUSTER_PLACES).await {
+                while let Err(reason) = raise(&meta).await {
                     if known.send_replace(Some(false)).is_none() {
-                        info!(jobmanager, "checkpoints stay where they are until this member is upgraded");
+                        info!(reason, "the cluster keeps no checkpoints itself yet");
                     }
                     tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
@@ -47,5 +51,51 @@ impl ClusterPlaces {
     pub(crate) async fn known(&self) {
         // Without an answer the leadership is over.
         _ = self.0.clone().wait_for(Option::is_some).await;
+    }
+}
+
+/// Has the log say that all members know such places, if they do. The error says what is in the way.
+async fn raise(meta: &MetaStore) -> Result<(), String> {
+    let state = meta.state();
+    if state.level().map_err(|error| error.to_string())? >= CLUSTER_PLACES {
+        return Ok(());
+    }
+    let is_founder = state.leaderships().map_err(|error| error.to_string())?.len() == 1;
+    for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
+        let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
+        if let Some(obstacle) = obstacle(said, member.voter, is_founder) {
+            return Err(format!("{} {obstacle}", member.name));
+        }
+    }
+    meta.write(Command::Raise { level: CLUSTER_PLACES }).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// Why a member that has said which commands it reads, or has not answered, is waited for.
+///
+/// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
+fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
+    match commands_read {
+        Some(read) if read < CLUSTER_PLACES => Some("is of an older version"),
+        None if is_voter && !is_founder => Some("does not answer, and may be of an older version"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {
+        // (what it says, whether it votes, whether this is the first leader, whether it is waited for)
+        for (said, is_voter, is_founder, waits) in [
+            (Some(CLUSTER_PLACES), true, false, false),
+            (Some(0), false, true, true),
+            (None, true, false, true),
+            (None, false, false, false),
+            (None, true, true, false),
+        ] {
+            assert_eq!(obstacle(said, is_voter, is_founder).is_some(), waits, "{said:?} {is_voter} {is_founder}");
+        }
     }
 }

@@ -327,6 +327,13 @@ fn malformed_commands_are_refused() {
 }
 
 #[test]
+fn the_level_of_commands_only_rises() {
+    let mut map = Map::default();
+    let outcomes = [2, 2, 1, 3].map(|level| map.run(Command::Raise { level }));
+    assert_eq!(outcomes, [Outcome::Done, Outcome::Ignored, Outcome::Ignored, Outcome::Done]);
+}
+
+#[test]
 fn commands_keep_their_bytes() {
     let hex = |command: Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let cluster = ClusterId::from_bytes([1; 16]);
