@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use perennial_base::DiskGate;
@@ -23,8 +23,9 @@ use tracing::warn;
 use super::files::{Files, read};
 use super::wanted::Wanted;
 
-/// How long a file is kept that was there when this process started: it does not know who has claimed it.
-const KEEP_FOUND: Duration = Duration::from_secs(3600);
+/// A file that is claimed for a time has the end of this time as that of its last change, so the next process knows of the claim. That process
+/// believes no more than this of it: the clock may have been set back.
+const KEEP_FOUND_MAX: Duration = Duration::from_secs(3600);
 
 /// What is left free on the disk when nobody has said it: a twentieth of it, and no more than this.
 const MIN_FREE_MAX: u64 = 1 << 30;
@@ -48,18 +49,19 @@ struct Held {
     /// When it was claimed last, and until when it stays for that alone, unless a checkpoint names it before.
     claimed: Instant,
     until: Instant,
-    /// The newest checkpoint in flight when it was last claimed or named; it is wanted until that one and all before it are over.
-    wanted_by: u64,
+    /// The newest checkpoint in flight when it was last claimed or named; it is wanted until that one and all before it are over. `None` until
+    /// this member knows all checkpoints that were in flight at the last claim.
+    wanted_by: Option<u64>,
 }
 
 impl Held {
     fn new(bytes: u64, keep: Duration) -> Self {
         let now = Instant::now();
-        Self { bytes, claimed: now, until: now + keep, wanted_by: 0 }
+        Self { bytes, claimed: now, until: now + keep, wanted_by: None }
     }
 
     fn claim(&mut self, keep: Duration) {
-        self.claimed = Instant::now();
+        (self.claimed, self.wanted_by) = (Instant::now(), None);
         self.until = self.until.max(self.claimed + keep);
     }
 }
@@ -78,7 +80,9 @@ impl BlobStore {
                 let entry = entry?;
                 let digest = entry.file_name().to_str().and_then(|name| name.parse::<FileDigest>().ok());
                 if let Some(digest) = digest {
-                    held.insert(digest, Held::new(entry.metadata()?.len(), KEEP_FOUND));
+                    let found = entry.metadata()?;
+                    let keep = found.modified()?.duration_since(SystemTime::now()).unwrap_or_default();
+                    held.insert(digest, Held::new(found.len(), keep.min(KEEP_FOUND_MAX)));
                 }
             }
             // Like the directory above it: what a killed process has renamed may not be durable.
@@ -108,10 +112,18 @@ impl BlobStore {
                 self.discard(file.digest, "it has not its length");
                 return false;
             }
+            self.note_claim(file.digest, keep);
             // One that was cut short while this process did not run is replaced.
             bytes == file.bytes
         };
         files.iter().map(is_here).collect()
+    }
+
+    /// Notes on a file for how long it is claimed. Where that fails, a restart ends the claim.
+    fn note_claim(&self, digest: FileDigest, keep: Duration) {
+        if let Some(until) = SystemTime::now().checked_add(keep).filter(|_| !keep.is_zero()) {
+            _ = std::fs::File::open(self.path(digest)).and_then(|file| file.set_modified(until));
+        }
     }
 
     /// Stores what arrives, if it is what was announced. Durable when it returns.
@@ -143,6 +155,7 @@ impl BlobStore {
             return Err(PutBlobError::DigestMismatch { actual });
         }
         draft.keep(self.path(actual)).await.map_err(failed)?;
+        self.note_claim(actual, keep);
         let mut held = self.held();
         let known = held.entry(actual).or_insert(Held::new(length, keep));
         known.bytes = length;
@@ -218,11 +231,12 @@ impl BlobStore {
                 // What it was claimed for has happened.
                 held.until = now;
             }
-            if is_named || held.claimed >= heard {
-                held.wanted_by = wanted.newest;
+            if held.claimed >= heard {
                 return true;
             }
-            if held.until > now || wanted.oldest.is_some_and(|oldest| oldest <= held.wanted_by) {
+            let wanted_by = held.wanted_by.filter(|_| !is_named).unwrap_or(wanted.newest);
+            held.wanted_by = Some(wanted_by);
+            if is_named || held.until > now || wanted.oldest.is_some_and(|oldest| oldest <= wanted_by) {
                 return true;
             }
             // From here on it is not there for anybody, and whoever brings it again finds the place free.

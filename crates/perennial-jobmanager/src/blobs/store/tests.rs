@@ -144,9 +144,29 @@ async fn a_file_goes_when_no_checkpoint_names_it_or_may_come_to_name_it() {
     wanted.named.clear();
     (wanted.oldest, wanted.newest) = (Some(6), 6);
     assert!(!is_there(&wanted, later()), "its checkpoint has come and gone");
+}
 
-    put(&store, b"state").await;
+/// While a large checkpoint is in flight the log is quiet, and a member looks at its files only now and then.
+#[tokio::test]
+async fn a_file_of_a_checkpoint_in_flight_stays_however_late_it_is_looked_at() {
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), None);
-    store.sweep(&wanted, later());
-    assert_eq!(store.list(), [file], "after a restart nobody knows who has claimed it");
+    let file = put(&store, b"state").await;
+    for in_flight in [3, 5] {
+        store.sweep(&Wanted { oldest: Some(in_flight), newest: in_flight, ..Wanted::default() }, Instant::now());
+        assert_eq!(store.claim(&[file], Duration::ZERO), [true], "checkpoint {in_flight}");
+    }
+}
+
+#[tokio::test]
+async fn a_restart_keeps_what_is_claimed_or_may_be_in_flight_and_nothing_else() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    let (claimed, _) = (put(&store, b"claimed").await, put(&store, b"other").await);
+    store.claim(&[claimed], Duration::from_secs(600));
+    let store = open(dir.path(), None);
+    store.sweep(&Wanted { oldest: Some(1), newest: 1, ..Wanted::default() }, Instant::now());
+    assert_eq!(store.list().len(), 2);
+    store.sweep(&Wanted { oldest: Some(2), newest: 2, ..Wanted::default() }, Instant::now());
+    assert_eq!(store.list(), [claimed]);
 }
