@@ -10,6 +10,7 @@ use perennial_client::Client;
 use perennial_config::Loader;
 use perennial_rpc::transport::{self, Bearer, Identity};
 use perennial_security::{Members, RestTrust, ShownCertificates};
+use perennial_state::Places;
 use perennial_types::config::{ConfigOption, PortRanges, options};
 use perennial_types::{Configuration, with_port};
 use tracing::info;
@@ -59,7 +60,6 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     })?;
     loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     loaded.unknown.iter().for_each(|unknown| eprintln!("warning: {unknown}; ignored"));
-    perennial_state::configure(&loaded.config);
     Ok(loaded.config)
 }
 
@@ -123,7 +123,7 @@ fn log_dirs(config: &Configuration) -> impl Iterator<Item = PathBuf> {
 pub fn unserved_places(config: &Configuration) -> Vec<String> {
     let places = [options::CHECKPOINTING_DIR, options::SAVEPOINT_DIR, options::JOBMANAGER_ARCHIVE_DIR];
     let problem = |option: ConfigOption<Option<String>>| {
-        let error = perennial_state::open(&config.get(&option)?).err()?;
+        let error = Places::new(config).open(&config.get(&option)?).err()?;
         Some(format!("{}: {error}", option.key))
     };
     places.into_iter().filter_map(problem).collect()

@@ -119,10 +119,14 @@ fn read<S: Sort<Bad = BadRow>>(
     }
     (form.store, form.path) = std::mem::take(&mut form.store).of(env, "File Source", &form.path);
     let (store, path) = (form.store.clone(), form.path.clone());
-    let reader = move |splits| FileReader::new(Parts::new(form.clone(), splits), decode(), sort.clone());
+    let reader = move |store, splits| {
+        FileReader::new(Parts::new(parts::Form { store, ..form.clone() }, splits), decode(), sort.clone())
+    };
     #[cfg(feature = "s3")]
     if store.is_far() {
-        return read_by(env, store, path, monitor, move |splits| ReadAhead::new(reader(Vec::new()), splits));
+        return read_by(env, store, path, monitor, move |store, splits| {
+            ReadAhead::new(reader(store, Vec::new()), splits)
+        });
     }
     read_by(env, store, path, monitor, reader)
 }
@@ -133,22 +137,24 @@ fn read_by<O: Record, R: SplitReader<Split, O> + 'static>(
     store: Store,
     path: PathBuf,
     monitor: Option<Duration>,
-    reader: impl Fn(Vec<Split>) -> R + Send + Sync + 'static,
+    reader: impl Fn(Store, Vec<Split>) -> R + Send + Sync + 'static,
 ) -> DataStream<O> {
     let Some(interval) = monitor else {
         return env.from_source("File Source", move |context| {
+            let store = store.in_task(context);
             let splits = store.splits(&path, context.attempt.subtask, context.parallelism);
-            splits.map(&reader).map_err(FileError::for_task)
+            splits.map(|splits| reader(store, splits)).map_err(FileError::for_task)
         });
     };
-    found(env, store, path, interval).read_by(move |_| Ok::<_, UserError>(reader(Vec::new())))
+    let found = found(env, store.clone(), path, interval);
+    found.read_by(move |context| Ok::<_, UserError>(reader(store.in_task(context), Vec::new())))
 }
 
 /// Files as they appear.
 fn found(env: &StreamExecutionEnvironment, store: Store, path: PathBuf, interval: Duration) -> Splits<Split> {
     env.enumerate_splits(
         "File Source",
-        move |_| Ok::<_, FileError>(FileEnumerator::new(store.clone(), path.clone(), interval)),
+        move |context| Ok::<_, FileError>(FileEnumerator::new(store.in_task(context), path.clone(), interval)),
         |split: &Split| split.end - split.start,
     )
 }

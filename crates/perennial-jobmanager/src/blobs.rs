@@ -172,6 +172,21 @@ impl BlobHandle {
         lists
     }
 
+    /// Makes sure that a majority of the voters of now has each of these files. The voters may have changed since a file was stored, or one of
+    /// them may be lost.
+    pub(crate) async fn secure(&self, files: Vec<Blob>) -> Result<(), String> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        let there = self.claim(files.clone(), Duration::ZERO, PutScope::Replicated).await;
+        for (file, _) in files.into_iter().zip(there.map_err(|error| error.to_string())?).filter(|(_, there)| !there) {
+            let content = self.get(file.digest, None).await.map_err(|error| error.to_string())?;
+            let spread = self.spread(file, Duration::ZERO, content.bytes).await;
+            spread.map_err(|error| format!("file {}: {error}", file.digest))?;
+        }
+        Ok(())
+    }
+
     /// A whole file in memory, whoever has it.
     async fn read_whole(&self, digest: FileDigest) -> Result<Vec<u8>, String> {
         let mut content = self.get(digest, None).await.map_err(|error| error.to_string())?;

@@ -25,8 +25,8 @@ use std::time::Duration;
 use perennial_coordination::checkpoint::{CannotRestore, CheckpointRecord, StoredCheckpoint, Taken, adapt};
 use perennial_meta::{CompletedCheckpoint, MetaStore, ReadError, RequestedSnapshot, StateReader};
 use perennial_state::{
-    EncodedMetadata, METADATA_FILE, MetadataError, StateHeader, as_savepoint, check_files, cluster_files,
-    copy_as_savepoint, encode_metadata, read_metadata, write_metadata,
+    EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, as_savepoint, check_files, copy_as_savepoint,
+    encode_metadata, read_metadata, write_metadata,
 };
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ClaimMode, Home, JobGraph, JobId, JobOrigin, RestoreSettings, SnapshotKind,
@@ -37,7 +37,7 @@ use crate::attendance;
 
 pub(crate) use cluster_places::ClusterPlaces;
 pub(crate) use correction::Look;
-pub(crate) use in_cluster::InCluster;
+pub(crate) use in_cluster::{InCluster, stored_files};
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
 pub(crate) use predecessors::{Predecessors, Verdict};
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
@@ -75,7 +75,11 @@ pub(crate) fn completed(stored: &StoredCheckpoint) -> CompletedCheckpoint {
 }
 
 /// What a new leader finds of a job's checkpoints, and the directory of all jobs that they are in.
-pub(crate) fn recovered(state: &StateReader, job: JobId) -> Result<(CheckpointRecord, Option<String>), CannotRecover> {
+pub(crate) fn recovered(
+    places: &Places,
+    state: &StateReader,
+    job: JobId,
+) -> Result<(CheckpointRecord, Option<String>), CannotRecover> {
     let Some(head) = state.checkpoint_head(job)? else {
         let requests = open_requests(state, job)?;
         return Ok((CheckpointRecord { requests, ..CheckpointRecord::default() }, None));
@@ -88,7 +92,7 @@ pub(crate) fn recovered(state: &StateReader, job: JobId) -> Result<(CheckpointRe
     let own = newest.as_ref().filter(|newest| Some(newest.id) != restored && !newest.kind.is_savepoint());
     let of_job = own.and_then(|newest| newest.location.rsplit_once('/')).map_or(&*head.directory, |(of_job, _)| of_job);
     let all = of_job.strip_suffix(&format!("/{job}")).map(str::to_owned);
-    let completed = newest.map(stored).transpose()?.map(Arc::new);
+    let completed = newest.map(|newest| stored(places, newest)).transpose()?.map(Arc::new);
     let in_flight = head.in_flight.into_iter().map(|reserved| reserved.id).collect();
     let requests = open_requests(state, job)?;
     Ok((CheckpointRecord { counter: head.counter.0, in_flight, completed, requests }, all))
@@ -146,12 +150,12 @@ fn latest_after(
     Ok(newest.map(|newest| newest.location))
 }
 
-fn stored(completed: CompletedCheckpoint) -> Result<StoredCheckpoint, CannotRecover> {
+fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheckpoint, CannotRecover> {
     let CompletedCheckpoint { id, kind, started_ms, location, metadata_crc: crc, inline, .. } = completed;
     let damaged = |what: String| CannotRecover::Damaged { checkpoint: id, what };
     let encoded: Arc<[u8]> = match inline {
         Some(inline) => inline.into(),
-        None => match read_metadata(&location).map_err(|error| damaged(error.to_string()))? {
+        None => match read_metadata(places, &location).map_err(|error| damaged(error.to_string()))? {
             // Noted since, at the end of a job that was stopped.
             EncodedMetadata { metadata, crc: noted, .. } if noted != crc && metadata.output.is_some() => {
                 let recorded = serde_json::to_vec(&CheckpointMetadata { output: None, ..metadata });
@@ -200,34 +204,40 @@ struct NotShared {
 /// Writes the metadata of a checkpoint that was begun at `started_ms`. When it returns without error it is durable. Writing
 /// it again does no harm. Blocks.
 pub(crate) fn store(
+    places: &Places,
     location: String,
     metadata: CheckpointMetadata,
     started_ms: u64,
 ) -> std::io::Result<Arc<StoredCheckpoint>> {
     if metadata.kind.is_savepoint() && Home::of(&location) == Home::Storage {
         // Its files are for somebody who comes later, from anywhere: what this machine cannot read is lost with another.
-        check_files(&location, &metadata).map_err(|source| std::io::Error::other(NotShared { source }))?;
+        check_files(places, &location, &metadata).map_err(|source| std::io::Error::other(NotShared { source }))?;
     }
     let (id, kind) = (metadata.checkpoint, metadata.kind);
     let (location, EncodedMetadata { metadata, encoded, crc }) = match Home::of(&location) {
-        Home::Cluster => keep_metadata(location, metadata)?,
-        Home::Storage => (location.clone(), write_metadata(&location, metadata)?),
+        Home::Cluster => keep_metadata(places, location, metadata)?,
+        Home::Storage => (location.clone(), write_metadata(places, &location, metadata)?),
     };
     Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }))
 }
 
 /// The metadata of a checkpoint that the cluster keeps. The entry that completes the checkpoint has it, or names the file.
-fn keep_metadata(location: String, metadata: CheckpointMetadata) -> std::io::Result<(String, EncodedMetadata)> {
+fn keep_metadata(
+    places: &Places,
+    location: String,
+    metadata: CheckpointMetadata,
+) -> std::io::Result<(String, EncodedMetadata)> {
     let metadata = encode_metadata(metadata)?;
     let location = match metadata.encoded.len() <= INLINE_BYTES_MAX {
         true => location,
-        false => format!("{location}@{}", cluster_files()?.put(metadata.encoded.clone())?),
+        false => format!("{location}@{}", places.cluster()?.put(metadata.encoded.clone())?),
     };
     Ok((location, metadata))
 }
 
 /// Makes a savepoint of a checkpoint, under a number of its own, as long as the log has it in flight. Else nothing is left of it. Blocks.
 pub(crate) fn copy(
+    places: &Places,
     state: &StateReader,
     of: &StoredCheckpoint,
     id: CheckpointId,
@@ -241,7 +251,7 @@ pub(crate) fn copy(
     if Home::of(&location) == Home::Cluster && Home::of(&of.location) == Home::Cluster {
         // The store has the files already, and keeps them as long as the log names them.
         let (location, EncodedMetadata { metadata, encoded, crc }) =
-            keep_metadata(location, as_savepoint(of.metadata.clone()))?;
+            keep_metadata(places, location, as_savepoint(of.metadata.clone()))?;
         let (kind, started_ms) = (metadata.kind, of.started_ms);
         return Ok(Arc::new(StoredCheckpoint {
             id,
@@ -253,10 +263,10 @@ pub(crate) fn copy(
             location,
         }));
     }
-    let copied = copy_as_savepoint(&of.location, &of.metadata, &location, &is_wanted);
+    let copied = copy_as_savepoint(places, &of.location, &of.metadata, &location, &is_wanted);
     if !is_wanted() {
         // Whoever has given it up may have deleted it before the last file came.
-        perennial_state::open(&location)?.delete_all("")?;
+        places.open(&location)?.delete_all("")?;
     }
     let EncodedMetadata { metadata, encoded, crc } = copied?;
     let (kind, started_ms) = (metadata.kind, of.started_ms);
@@ -276,14 +286,15 @@ pub(crate) enum CannotStart {
 
 /// Looks at what a job is to be started from, makes the job fit, and returns what the log says of it. Blocks.
 pub(crate) fn open_restored(
+    places: &Places,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
 ) -> Result<CompletedCheckpoint, CannotStart> {
     // Whoever copies the path of the file means its directory.
     let path = settings.path.trim_end_matches('/');
     let location = path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned();
-    let EncodedMetadata { metadata, encoded, crc } = read_metadata(&location)?;
-    let states = check_files(&location, &metadata)?;
+    let EncodedMetadata { metadata, encoded, crc } = read_metadata(places, &location)?;
+    let states = check_files(places, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let fits = adapt(&Taken { metadata: &metadata, keyed: &keyed }, graph, settings.allow_non_restored);
     fits.map_err(|source| CannotStart::Fit { location: location.clone(), source })?;
@@ -323,12 +334,12 @@ mod tests {
         let metadata =
             CheckpointMetadata { job, checkpoint, kind, at_ms: 9, vertices, counts: Default::default(), output: None };
         let location = location(directory.path().to_str().unwrap(), job, checkpoint);
-        let written = store(location.clone(), metadata, 5).unwrap();
+        let written = store(&Places::default(), location.clone(), metadata, 5).unwrap();
         let entry = completed(&written);
         assert!(written.encoded.len() > 4 << 20 && entry.inline.is_none());
-        assert_eq!(stored(entry.clone()).unwrap(), *written);
+        assert_eq!(stored(&Places::default(), entry.clone()).unwrap(), *written);
         std::fs::write(format!("{location}/_metadata"), "{}\n{}").unwrap();
-        assert!(matches!(stored(entry), Err(CannotRecover::Damaged { .. })));
+        assert!(matches!(stored(&Places::default(), entry), Err(CannotRecover::Damaged { .. })));
     }
 
     #[test]
@@ -342,7 +353,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        assert!(store("/proc/nowhere".to_owned(), metadata, 5).is_err());
+        assert!(store(&Places::default(), "/proc/nowhere".to_owned(), metadata, 5).is_err());
     }
 
     #[test]
@@ -359,7 +370,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        store(location.clone(), metadata, 5).unwrap();
+        store(&Places::default(), location.clone(), metadata, 5).unwrap();
         let mut graph = JobGraph {
             name: "job".to_owned(),
             vertices: Vec::new(),
@@ -368,7 +379,8 @@ mod tests {
             config: Default::default(),
         };
         let mut open = |path: String, claim| {
-            open_restored(&RestoreSettings { path, allow_non_restored: false, claim }, &mut graph).unwrap()
+            open_restored(&Places::default(), &RestoreSettings { path, allow_non_restored: false, claim }, &mut graph)
+                .unwrap()
         };
         let user = open(format!("{location}/"), ClaimMode::NoClaim);
         assert_eq!((user.id, user.kind, &user.location), (CheckpointId(3), SnapshotKind::Savepoint, &location));

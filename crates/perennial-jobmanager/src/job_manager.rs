@@ -17,7 +17,6 @@ use perennial_rpc::group::GroupServer;
 use perennial_rpc::taskmanager::TaskManagerServer;
 use perennial_rpc::transport::{self, Port};
 use perennial_rpc::upload::UploadServer;
-use perennial_state::ClusterFiles;
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobManagerId, with_port};
 use tokio::net::TcpListener;
@@ -29,7 +28,6 @@ use tracing::{error, info, warn};
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
 use crate::attendance::{self, Answering, Attendance};
 use crate::blobs::{self, BlobHandle, BlobStore, Repair};
-use crate::checkpoints::InCluster;
 use crate::conversation::Attachments;
 use crate::dispatcher::{DispatcherHandle, LeaderOnly, Local};
 use crate::ended::EndedJobs;
@@ -107,19 +105,17 @@ impl JobManager {
             let (name, data_dir) = (meta_config.name.clone(), meta_config.data_dir.clone());
             let meta = MetaStore::open(meta_config).await?;
             let (this, address) = (meta.this(), meta.address());
-            let settings = Arc::new(Settings::new(config, &data_dir));
-            let artifact_dir = data_dir.join("artifacts");
-            let store = ArtifactStore::open(artifact_dir.clone(), settings.artifact_bytes_max, meta.gate())
-                .map_err(|source| StartError::Files { path: artifact_dir, source })?;
-            let store = Arc::new(store);
             let blob_dir = config.get(&options::JOBMANAGER_BLOBS_DIR);
             let blob_dir = blob_dir.map_or_else(|| data_dir.join("blobs"), PathBuf::from);
             let min_free = config.get(&options::JOBMANAGER_BLOBS_MIN_FREE_SPACE);
             let blobs = BlobStore::open(blob_dir.clone(), name.clone(), min_free, meta.gate())
                 .map_err(|source| StartError::Files { path: blob_dir, source })?;
             let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs));
-            let in_cluster: Arc<dyn ClusterFiles> = Arc::new(InCluster::new(meta.state(), blobs.clone()));
-            perennial_state::reach_cluster(&in_cluster);
+            let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone()));
+            let artifact_dir = data_dir.join("artifacts");
+            let store = ArtifactStore::open(artifact_dir.clone(), settings.artifact_bytes_max, meta.gate())
+                .map_err(|source| StartError::Files { path: artifact_dir, source })?;
+            let store = Arc::new(store);
             let repair = Repair::new(meta.clone(), blobs.clone());
 
             let tasks = TaskGroup::new();
@@ -193,7 +189,6 @@ impl JobManager {
                 group,
                 artifacts,
                 blobs,
-                _in_cluster: in_cluster,
                 metrics,
                 tasks,
             })
@@ -270,8 +265,6 @@ pub struct JobManagerHandle {
     group: GroupHandle,
     artifacts: ArtifactHandle,
     blobs: BlobHandle,
-    /// By this the process reads checkpoints that the cluster keeps.
-    _in_cluster: Arc<dyn ClusterFiles>,
     metrics: JobManagerMetrics,
     tasks: TaskGroup,
 }

@@ -19,6 +19,7 @@ use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Intent, IntentKind, Job, Timer};
 use perennial_meta::{ArtifactRecord, Command, ExecutionRecord, MetaStore, Outcome, WriteError};
 use perennial_rpc::taskmanager::Action;
+use perennial_state::Places;
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ClusterId, Incarnation, JobId, JobOrigin, JobStatus, PlanRequest, TaskManagerId,
 };
@@ -26,6 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
+use crate::blobs::BlobHandle;
 use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse, Predecessors};
 use crate::masters::{JobMasterHandle, JobView, Mail};
 use crate::resource_manager::{Offer, ResourceManagerHandle};
@@ -58,6 +60,10 @@ pub(crate) struct About {
     pub(crate) origin: Option<(CheckpointId, JobOrigin)>,
     /// How its checkpoints are taken and kept.
     pub(crate) checkpointing: Checkpointing,
+    /// Where checkpoints and savepoints may lie.
+    pub(crate) places: Places,
+    /// The files of those that the cluster keeps.
+    pub(crate) blobs: BlobHandle,
     /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
     pub(crate) moves_from: Option<String>,
     /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself as soon as it can.
@@ -451,10 +457,10 @@ impl JobMaster {
         let first = self.first_commands(&mut intent);
         let stopped = self.stopped_with(&intent);
         let last = self.command_of(intent).map(|command| self.with_exceptions(command));
-        let (meta, job) = (self.meta.clone(), self.about.job);
+        let (meta, job, places) = (self.meta.clone(), self.about.job, self.about.places.clone());
         self.tasks.spawn(boxed(async move {
             if let Some(savepoint) = stopped {
-                storage::note_committed(savepoint).await;
+                storage::note_committed(places, savepoint).await;
             }
             let recorded = async {
                 for command in first {

@@ -90,7 +90,7 @@ impl Leader {
             }
         };
         let index = *applied.borrow();
-        let (recovered, ledger, lost) = recover::read(&meta)?;
+        let (recovered, ledger, lost) = recover::read(&settings.places, &meta)?;
         let jobs = recovered.len();
         let awaited = recover::awaited(&recovered);
         let expected = awaited.taskmanagers.clone();
@@ -126,7 +126,8 @@ impl Leader {
         );
         tasks.spawn("resource-manager", OnError::Report, manager.run());
         let in_use = Arc::<InUse>::default();
-        let (signs, token) = (checkpoints::leave_signs(Arc::clone(&in_use), cluster), tasks.token().clone());
+        let signs = checkpoints::leave_signs(settings.places.clone(), Arc::clone(&in_use), cluster);
+        let token = tasks.token().clone();
         tasks.spawn("signs-of-life", OnError::Report, async move {
             token.run_until_cancelled(signs).await;
             Ok::<(), std::convert::Infallible>(())
@@ -136,7 +137,7 @@ impl Leader {
             epoch,
             cluster,
             in_use,
-            predecessors: Arc::new(Predecessors::new(meta.clone())),
+            predecessors: Arc::new(Predecessors::new(meta.clone(), settings.places.clone())),
             meta,
             settings,
             masters,

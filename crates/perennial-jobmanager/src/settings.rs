@@ -7,9 +7,14 @@ use std::time::Duration;
 use perennial_coordination::checkpoint;
 use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
+use perennial_meta::StateReader;
+use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, Origin, options};
 use tracing::warn;
+
+use crate::blobs::BlobHandle;
+use crate::checkpoints::InCluster;
 
 /// Time a TaskManager has for a command beyond `executor.start-timeout`: fetching the artifact is part of starting.
 const COMMAND_MARGIN: Duration = Duration::from_secs(60);
@@ -38,10 +43,14 @@ pub(crate) struct Settings {
     pub(crate) checkpoint_dir: String,
     /// What was set for the cluster and concerns jobs: they see it below their own options.
     pub(crate) cluster_options: BTreeMap<String, String>,
+    /// Where checkpoints and savepoints may lie.
+    pub(crate) places: Places,
+    /// The files of those that the cluster keeps.
+    pub(crate) blobs: BlobHandle,
 }
 
 impl Settings {
-    pub(crate) fn new(config: &Configuration, data_dir: &Path) -> Self {
+    pub(crate) fn new(config: &Configuration, data_dir: &Path, state: StateReader, blobs: BlobHandle) -> Self {
         let heartbeat_timeout = config.get(&options::HEARTBEAT_TIMEOUT);
         // Other processes take it for the same place.
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
@@ -63,6 +72,8 @@ impl Settings {
             artifact_bytes_max: config.get(&options::REST_MAX_CONTENT_LENGTH).0,
             checkpoint_dir: format!("file://{}", data_dir.join("checkpoints").display()),
             cluster_options,
+            places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
+            blobs,
         }
     }
 }

@@ -137,6 +137,9 @@ pub struct ExecutorSpec {
     /// The cluster it works for. A released TaskManager does not say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<perennial_types::ClusterId>,
+    /// The directory whose files the TaskManager carries to the JobManagers. A released TaskManager has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub carried: Option<std::path::PathBuf>,
     /// Path of the Unix socket to listen on.
     pub socket: std::path::PathBuf,
     /// Address its data port listens on.

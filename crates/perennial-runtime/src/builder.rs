@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use perennial_exchange::{
     Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl, WriterSettings,
 };
+use perennial_state::Places;
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
 use crate::chain_thread::ChainThread;
@@ -57,6 +58,7 @@ pub struct TaskBuilder {
     meters: Arc<TaskMeters>,
     /// The checkpoint to go on from.
     restore: Option<Arc<TaskRestore>>,
+    places: Places,
     clock: TaskClock,
     room: Arc<Room>,
     writers: Vec<SharedWriter>,
@@ -75,8 +77,13 @@ impl TaskBuilder {
         room: Arc<Room>,
     ) -> Self {
         let (clock, writers, threads) = (TaskClock::new(), Vec::new(), RefCell::default());
-        let (held, ended) = (Arc::default(), Arc::default());
-        Self { context, edges, settings, meters, restore, clock, room, writers, threads, held, ended }
+        let (held, ended, places) = (Arc::default(), Arc::default(), Places::default());
+        Self { context, edges, settings, meters, restore, places, clock, room, writers, threads, held, ended }
+    }
+
+    /// With the places of its process, where the files of the checkpoint lie.
+    pub(crate) fn with_places(self, places: Places) -> Self {
+        Self { places, ..self }
     }
 
     /// With another clock than that of the machine.
@@ -121,7 +128,7 @@ impl TaskBuilder {
         if let Some((all, restore)) = restore {
             let TaskContext { attempt, parallelism, max_parallelism, .. } = &self.context;
             let groups = KeyGroupRange::of_subtask(attempt.subtask, *max_parallelism, *parallelism);
-            let state = OperatorState::open(restore, all.checkpoint, groups);
+            let state = OperatorState::open(&self.places, restore, all.checkpoint, groups);
             let mut state = state.map_err(|error| of.error(error))?;
             (state.job_went_on, state.origin) = (all.job_went_on, all.origin.clone());
             of.restored = Restored::From(state);

@@ -29,6 +29,7 @@ use perennial_rpc::executor::{
 };
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, ExecutionReport};
 use perennial_security::{Members, SecurityError};
+use perennial_state::Places;
 use perennial_types::config::{SetError, options};
 use perennial_types::{ARTIFACT_PROTOCOL, Fence, with_port};
 
@@ -52,6 +53,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Data ports tried from a fixed first one, for the executors of as many jobs on one TaskManager.
 const DATA_PORTS: u16 = 128;
+
+/// The variable by which a TaskManager tells the host and REST port of a JobManager that keeps the checkpoints, as released ones do.
+const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 
 /// Why an executor ended otherwise than by being told to.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +141,8 @@ impl From<Uploaded> for Event {
 pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError> {
     let config = configuration(&spec.config).map_err(ExecutorError::Config)?;
     let settings = TaskSettings::new(&config);
-    perennial_state::configure(&config);
+    let places =
+        Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(spec.carried.clone());
     let data = bind_data_port(spec)?;
     let data_port = data.local_addr().map(|address| address.port()).unwrap_or_default();
     let socket_error = |source| ExecutorError::Socket { path: spec.socket.display().to_string(), source };
@@ -156,8 +161,9 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         job: job.clone(),
         taskmanager: spec.taskmanager.clone(),
         config: Arc::new(spec.config.clone()),
+        places: places.clone(),
     };
-    let uploads = Uploads::new(events.clone());
+    let uploads = Uploads::new(events.clone(), places);
     let start_slot = Box::new(move |name: &str| Slot::start(name, settings, events.clone()));
     let tasks = TaskExecutor::new(about, settings, Some(network), uploads, start_slot);
     Executor {

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     fn file(name: u64, bytes: u64) -> StateFile {
-        StateFile { name: name.to_string(), shared: true, bytes, crc: 0, key_groups: None, digest: None }
+        StateFile { name: name.to_string(), shared: true, bytes, crc: 0, key_groups: None, digest: None, inline: None }
     }
 
     fn take(lineage: &Arc<Lineage>) -> (bool, Link) {

@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-use perennial_state::{Block, EntryBuffer, Freeze, Frozen, KeyedTable, StateFileError, StateFileReader, StateHeader};
+use perennial_state::{
+    Block, EntryBuffer, Freeze, Frozen, KeyedTable, Places, StateFileError, StateFileReader, StateHeader,
+};
 use perennial_types::layout::{Conversion, decoded, type_name};
 use perennial_types::{
     CheckpointId, JobOrigin, Key, KeyGroupRange, OperatorId, OperatorInfo, OperatorRestore, Record, SnapshotKind,
@@ -219,14 +221,14 @@ pub struct OperatorState {
 impl OperatorState {
     /// Opens the files that hold the state.
     pub(crate) fn open(
+        places: &Places,
         of: &OperatorRestore,
         checkpoint: CheckpointId,
         groups: KeyGroupRange,
     ) -> Result<Self, StateFileError> {
         let mut files = Vec::new();
         for (location, file) in &of.keyed {
-            let (directory, name) = location.rsplit_once('/').unwrap_or(("", location));
-            let storage = perennial_state::open(directory).map_err(StateFileError::Read)?;
+            let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
             files.push(StateFileReader::open(storage, name, file.bytes)?);
         }
         let (list, union_list, broadcast) = (of.list.clone(), of.union_list.clone(), of.broadcast.clone());

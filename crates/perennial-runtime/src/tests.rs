@@ -316,7 +316,7 @@ fn a_job_goes_on_from_a_checkpoint_as_if_nothing_had_happened() {
     let mut furthest = 0;
     for one in taken {
         let attempt = one.of.attempt;
-        let snapshot = upload(one, directory).unwrap();
+        let snapshot = upload(&Default::default(), one, directory).unwrap();
         assert_eq!(snapshot.operators.len(), 1);
         for position in snapshot.operators.iter().flat_map(|one| &one.list) {
             furthest = furthest.max(u64::decode(&mut position.as_slice()).unwrap());
@@ -348,7 +348,7 @@ fn a_task_whose_input_has_ended_ends_with_a_checkpoint_that_it_has_taken_since()
     let mut restore = BTreeMap::new();
     for one in running.checkpoint(2) {
         let attempt = one.of.attempt;
-        let snapshot = upload(one, directory).unwrap();
+        let snapshot = upload(&Default::default(), one, directory).unwrap();
         assert!(snapshot.finished && snapshot.operators.is_empty(), "a finished chain has no state: {snapshot:?}");
         restore.insert(attempt, TaskRestore { finished: true, ..restore_of(&snapshot, directory) });
     }
@@ -409,7 +409,7 @@ fn a_state_file_that_is_gone_fails_the_task() {
     let taken = running.checkpoint(1);
     let of_consumer = taken.into_iter().find(|one| one.of.attempt.vertex == VertexId::from_bytes([2; 16])).unwrap();
     let attempt = of_consumer.of.attempt;
-    let restore = restore_of(&upload(of_consumer, directory).unwrap(), "/nowhere");
+    let restore = restore_of(&upload(&Default::default(), of_consumer, directory).unwrap(), "/nowhere");
     // Not before: a task that ends breaks off what it still writes of its snapshot.
     running.cancel();
     let running = start(&job(u64::MAX, &Arc::default()), &BTreeMap::from([(attempt, restore)]));
@@ -443,11 +443,17 @@ fn states_are_found_by_name_and_by_version() {
     let job = JobId::from_bytes([3; 16]);
     let of_snapshot = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
     let taken = Taken { of: of_snapshot, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO };
-    let restore = restore_of(&upload(taken, directory).unwrap(), directory);
+    let restore = restore_of(&upload(&Default::default(), taken, directory).unwrap(), directory);
 
     let restored = |now| {
         let groups = KeyGroupRange { first: 0, last: 127 };
-        let state = crate::snapshot::OperatorState::open(&restore.operators[0], restore.checkpoint, groups).unwrap();
+        let state = crate::snapshot::OperatorState::open(
+            &Default::default(),
+            &restore.operators[0],
+            restore.checkpoint,
+            groups,
+        )
+        .unwrap();
         StateContext { restored: crate::Restored::From(state), ..version(now) }
     };
     let mut same = restored(3);
@@ -544,7 +550,7 @@ fn transactions_are_committed_in_order_by_the_checkpoint_that_has_them() {
         broadcast: None,
     };
     let groups = perennial_types::KeyGroupRange { first: 0, last: 127 };
-    let state = crate::snapshot::OperatorState::open(&restore, CheckpointId(5), groups).unwrap();
+    let state = crate::snapshot::OperatorState::open(&Default::default(), &restore, CheckpointId(5), groups).unwrap();
     let of = StateContext { restored: crate::Restored::From(state), ..fresh() };
     TwoPhaseOperator::new(of, sink(), &RuntimeContext::for_tests(), Arc::<Counters>::default()).unwrap();
     assert_eq!(said(), ["open Some((5, [(5, 3)]))", "commit 3 of 5"], "a restored checkpoint was complete");

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_state::{EntryOrder, KeyedState, StateFileHeader, write_state_file};
+use perennial_state::{EntryOrder, KeyedState, Places, StateFileHeader, write_state_file};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorSnapshot,
     SnapshotKind, StateFile, TaskSnapshot,
@@ -87,16 +87,16 @@ enum Work {
 
 impl Uploads {
     /// Results go to `events`.
-    pub(crate) fn new<E>(events: Sender<E>) -> Self
+    pub(crate) fn new<E>(events: Sender<E>, places: Places) -> Self
     where
         E: From<Uploaded> + Send + 'static,
     {
         let start = move || {
             let (waiting, work) = sync_channel(WAITING_MAX);
             let given_up = Arc::new(Mutex::new(BTreeSet::new()));
-            let (known, events) = (Arc::clone(&given_up), events.clone());
+            let (known, events, places) = (Arc::clone(&given_up), events.clone(), places.clone());
             let thread = std::thread::Builder::new().name("upload".to_owned());
-            let thread = thread.spawn(move || run(&work, &known, &events))?;
+            let thread = thread.spawn(move || run(&places, &work, &known, &events))?;
             Ok(UploadThread { waiting, given_up, thread })
         };
         Self { start: Box::new(start), thread: None }
@@ -147,7 +147,12 @@ impl Uploads {
     }
 }
 
-fn run<E: From<Uploaded>>(waiting: &Receiver<Work>, given_up: &Mutex<BTreeSet<CheckpointId>>, events: &Sender<E>) {
+fn run<E: From<Uploaded>>(
+    places: &Places,
+    waiting: &Receiver<Work>,
+    given_up: &Mutex<BTreeSet<CheckpointId>>,
+    events: &Sender<E>,
+) {
     let given_up = || given_up.lock().unwrap_or_else(PoisonError::into_inner);
     let (mut shared, mut refuses) = (None, false);
     while let Ok(work) = waiting.recv() {
@@ -156,7 +161,7 @@ fn run<E: From<Uploaded>>(waiting: &Receiver<Work>, given_up: &Mutex<BTreeSet<Ch
             Work::End(checkpoint, savepoint) => {
                 given_up().remove(&checkpoint);
                 let Some(directory) = savepoint else { continue };
-                let removed = perennial_state::open(&directory).and_then(|storage| storage.delete_all(""));
+                let removed = places.open(&directory).and_then(|storage| storage.delete_all(""));
                 if let Err(error) = removed {
                     tracing::warn!(
                         "savepoint {checkpoint} was given up and not removed: {}",
@@ -176,13 +181,13 @@ fn run<E: From<Uploaded>>(waiting: &Receiver<Work>, given_up: &Mutex<BTreeSet<Ch
             if !taken.writer.kind().is_savepoint() {
                 let (of_job, _) = directory.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
                 if shared.as_deref() != Some(of_job) {
-                    if let Err(error) = find_mark(of_job) {
+                    if let Err(error) = find_mark(places, of_job) {
                         return Ok(Err(error.into()));
                     }
                     shared = Some(of_job.to_owned());
                 }
             }
-            Ok(upload(*taken, &directory))
+            Ok(upload(places, *taken, &directory))
         });
         let result = result.unwrap_or_else(|panic| Err(Declined::Failed(panic.to_string())));
         refuses = matches!(result, Err(Declined::Failed(_)));
@@ -193,8 +198,8 @@ fn run<E: From<Uploaded>>(waiting: &Receiver<Work>, given_up: &Mutex<BTreeSet<Ch
 
 /// Makes sure that the directory of a job's checkpoints is the one that the leader sees: it has left its mark there. Else what is written here could
 /// be read on this machine alone, and the job would be lost with it.
-fn find_mark(directory: &str) -> io::Result<()> {
-    let names = perennial_state::open(directory)?.list("")?;
+fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
+    let names = places.open(directory)?.list("")?;
     if names.iter().any(|name| name.starts_with(CLUSTER_MARK)) {
         return Ok(());
     }
@@ -212,7 +217,7 @@ struct NotShared {
 }
 
 /// Makes a snapshot durable.
-pub(crate) fn upload(taken: Taken, directory: &str) -> Result<TaskSnapshot, Declined> {
+pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<TaskSnapshot, Declined> {
     let started = Instant::now();
     let Taken { of, writer, link, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
@@ -251,10 +256,10 @@ pub(crate) fn upload(taken: Taken, directory: &str) -> Result<TaskSnapshot, Decl
             states: Vec::new(),
         };
         let (shared, key_groups) = (link.is_some(), Some(key_groups));
-        let mut file = StateFile { name, shared, bytes: 0, crc: 0, key_groups, digest: None };
+        let mut file = StateFile { name, shared, bytes: 0, crc: 0, key_groups, digest: None, inline: None };
         let location = file.location(directory);
         let (place, name) = location.rsplit_once('/').unwrap_or((directory, &file.name));
-        let storage = perennial_state::open(place)?;
+        let storage = places.open(place)?;
         let below = if is_base { Vec::new() } else { link.as_ref().map(Link::below).unwrap_or_default() };
         for file in below {
             // Somebody may have removed it. Then the checkpoint would be complete without being whole; the next one is a base.
@@ -324,7 +329,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = |name: &str| directory.path().join(name).display().to_string();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events);
+        let mut uploads = Uploads::new(events, Places::default());
         let (begun, begins) = channel();
         let (go_on, goes_on) = channel();
         let slow = move || {
@@ -358,7 +363,7 @@ mod tests {
             std::fs::write(directory.path().join("cluster-x"), "").unwrap();
             let place = directory.path().join("chk-1").display().to_string();
             let (events, uploaded) = channel::<Uploaded>();
-            let mut uploads = Uploads::new(events);
+            let mut uploads = Uploads::new(events, Places::default());
             let (go_on, goes_on) = channel::<()>();
             let mut first = taken(1, SnapshotKind::Checkpoint, || {});
             first.writer.durable(Box::new(move || {
@@ -380,7 +385,7 @@ mod tests {
     fn a_checkpoint_that_only_this_machine_could_read_is_declined() {
         let directory = tempfile::tempdir().unwrap();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events);
+        let mut uploads = Uploads::new(events, Places::default());
         let mut upload = |name: &str| {
             let place = directory.path().join(name).display().to_string();
             uploads

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use perennial_types::{CheckpointMetadata, PreparedOutput, SnapshotKind, StateFile};
 
 use crate::metadata::files;
-use crate::{EncodedMetadata, Storage, open, read_metadata, write_metadata};
+use crate::{EncodedMetadata, Places, Storage, read_metadata, write_metadata};
 
 /// Files that are copied at a time: each waits for a disk or a server.
 const THREADS_MAX: usize = 8;
@@ -20,23 +20,25 @@ const PIECE_BYTES: u64 = 4 << 20;
 ///
 /// Gives up as soon as `is_wanted` says no.
 pub fn copy_as_savepoint(
+    places: &Places,
     checkpoint: &str,
     metadata: &CheckpointMetadata,
     savepoint: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> io::Result<EncodedMetadata> {
-    copy_files(checkpoint, metadata, savepoint, is_wanted)?;
-    write_metadata(savepoint, as_savepoint(metadata.clone()))
+    copy_files(places, checkpoint, metadata, savepoint, is_wanted)?;
+    write_metadata(places, savepoint, as_savepoint(metadata.clone()))
 }
 
 /// Copies all files of a checkpoint into one directory. Blocks.
 pub fn copy_files(
+    places: &Places,
     checkpoint: &str,
     metadata: &CheckpointMetadata,
     savepoint: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> io::Result<()> {
-    let to = open(savepoint)?;
+    let to = places.open(savepoint)?;
     let mut all: Vec<&StateFile> = files(metadata).collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all.dedup_by(|one, other| one.name == other.name);
@@ -46,7 +48,7 @@ pub fn copy_files(
     let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
     let copy = || -> io::Result<()> {
         while let Some(file) = next() {
-            copy_file(file, &file.location(checkpoint), &*to, &go_on)
+            copy_file(places, file, &file.location(checkpoint), &*to, &go_on)
                 .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
         }
         Ok(())
@@ -76,7 +78,13 @@ pub fn stand_alone(mut metadata: CheckpointMetadata) -> CheckpointMetadata {
     metadata
 }
 
-fn copy_file(file: &StateFile, address: &str, to: &dyn Storage, go_on: &dyn Fn() -> bool) -> io::Result<()> {
+fn copy_file(
+    places: &Places,
+    file: &StateFile,
+    address: &str,
+    to: &dyn Storage,
+    go_on: &dyn Fn() -> bool,
+) -> io::Result<()> {
     let given_up = || io::Error::new(io::ErrorKind::Interrupted, "the savepoint is not wanted any more");
     if !go_on() {
         return Err(given_up());
@@ -84,8 +92,7 @@ fn copy_file(file: &StateFile, address: &str, to: &dyn Storage, go_on: &dyn Fn()
     if to.adopt(&file.name, address, file.bytes)? {
         return Ok(());
     }
-    let (directory, name) = address.rsplit_once('/').unwrap_or(("", address));
-    let from = open(directory)?;
+    let (from, name) = places.open_file(file, address)?;
     let (mut at, mut crc, mut failed) = (0, crc32fast::Hasher::new(), None);
     let mut pieces = std::iter::from_fn(|| {
         let end = file.bytes.min(at + PIECE_BYTES);
@@ -109,9 +116,9 @@ fn copy_file(file: &StateFile, address: &str, to: &dyn Storage, go_on: &dyn Fn()
 }
 
 /// Notes in the metadata of a savepoint what has become of its output. Blocks.
-pub fn note_output(savepoint: &str, output: PreparedOutput) -> io::Result<()> {
-    let found = read_metadata(savepoint).map_err(io::Error::other)?.metadata;
-    write_metadata(savepoint, CheckpointMetadata { output: Some(output), ..found }).map(drop)
+pub fn note_output(places: &Places, savepoint: &str, output: PreparedOutput) -> io::Result<()> {
+    let found = read_metadata(places, savepoint).map_err(io::Error::other)?.metadata;
+    write_metadata(places, savepoint, CheckpointMetadata { output: Some(output), ..found }).map(drop)
 }
 
 #[cfg(test)]
@@ -129,7 +136,7 @@ mod tests {
             fs::create_dir_all(job.join(below)).unwrap();
             fs::write(job.join(below).join(name), &text).unwrap();
             let (bytes, crc) = (text.len() as u64, crc32fast::hash(text.as_bytes()));
-            StateFile { name: name.to_owned(), shared, bytes, crc, key_groups: None, digest: None }
+            StateFile { name: name.to_owned(), shared, bytes, crc, key_groups: None, digest: None, inline: None }
         });
         let operator = OperatorSnapshot {
             operator: OperatorId::of_uid("count"),
@@ -157,9 +164,9 @@ mod tests {
         let (job, savepoint) = (directory.path().join("job"), directory.path().join("savepoint"));
         let metadata = checkpoint(&job);
         let (from, to) = (job.join("chk-3").display().to_string(), savepoint.display().to_string());
-        let written = copy_as_savepoint(&from, &metadata, &to, &|| true).unwrap();
+        let written = copy_as_savepoint(&Places::default(), &from, &metadata, &to, &|| true).unwrap();
         fs::remove_dir_all(job).unwrap();
-        assert_eq!(read_metadata(&to).unwrap(), written);
+        assert_eq!(read_metadata(&Places::default(), &to).unwrap(), written);
         let said = &written.metadata;
         assert_eq!((said.kind, said.checkpoint), (SnapshotKind::Savepoint, CheckpointId(3)));
         assert_eq!(said.prepared_output(), PreparedOutput::Promised);
@@ -167,8 +174,11 @@ mod tests {
             let there = fs::read(file.location(&to)).unwrap();
             assert_eq!((there.len() as u64, crc32fast::hash(&there)), (file.bytes, file.crc));
         }
-        note_output(&to, PreparedOutput::Committed).unwrap();
-        assert_eq!(read_metadata(&to).unwrap().metadata.prepared_output(), PreparedOutput::Committed);
+        note_output(&Places::default(), &to, PreparedOutput::Committed).unwrap();
+        assert_eq!(
+            read_metadata(&Places::default(), &to).unwrap().metadata.prepared_output(),
+            PreparedOutput::Committed
+        );
     }
 
     /// From one file system to another.
@@ -195,14 +205,27 @@ mod tests {
             }
         }
         let to = Other(crate::LocalDirectory::new(directory.path().join("to")));
-        copy_file(file, &address, &to, &|| true).unwrap();
+        copy_file(&Places::default(), file, &address, &to, &|| true).unwrap();
         assert_eq!(to.get(&file.name, None).unwrap(), fs::read(&address).unwrap());
         let kind = |copied: io::Result<()>| copied.unwrap_err().kind();
-        assert_eq!(kind(copy_file(file, &address, &to, &|| false)), io::ErrorKind::Interrupted);
+        assert_eq!(kind(copy_file(&Places::default(), file, &address, &to, &|| false)), io::ErrorKind::Interrupted);
         let damaged = StateFile { crc: 1, ..file.clone() };
-        assert_eq!(kind(copy_file(&damaged, &address, &to, &|| true)), io::ErrorKind::InvalidData);
+        assert_eq!(kind(copy_file(&Places::default(), &damaged, &address, &to, &|| true)), io::ErrorKind::InvalidData);
         let cut = StateFile { bytes: file.bytes + 1, ..file.clone() };
-        assert_eq!(kind(copy_file(&cut, &address, &to, &|| true)), io::ErrorKind::UnexpectedEof);
+        assert_eq!(kind(copy_file(&Places::default(), &cut, &address, &to, &|| true)), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn a_file_that_rides_in_the_metadata_is_a_file_of_the_savepoint() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut metadata = checkpoint(&directory.path().join("job"));
+        let keyed = &mut metadata.vertices[0].subtasks[0].operators[0].keyed;
+        *keyed =
+            vec![StateFile { bytes: 2, crc: crc32fast::hash(b"ab"), inline: Some(b"ab".into()), ..keyed[0].clone() }];
+        let to = directory.path().display().to_string();
+        let written = copy_as_savepoint(&Places::default(), "cluster:/job/chk-3", &metadata, &to, &|| true).unwrap();
+        assert!(files(&written.metadata).all(|file| file.inline.is_none()));
+        assert_eq!(fs::read(directory.path().join("own.state")).unwrap(), b"ab");
     }
 
     #[test]
@@ -212,8 +235,8 @@ mod tests {
         fs::remove_file(directory.path().join("shared/old.state")).unwrap();
         let (from, to) = (directory.path().join("chk-3"), directory.path().join("to"));
         let (from, to) = (from.display().to_string(), to.display().to_string());
-        let error = copy_as_savepoint(&from, &metadata, &to, &|| true).unwrap_err();
+        let error = copy_as_savepoint(&Places::default(), &from, &metadata, &to, &|| true).unwrap_err();
         assert!(error.to_string().contains("old.state"), "{error}");
-        assert!(read_metadata(&to).is_err());
+        assert!(read_metadata(&Places::default(), &to).is_err());
     }
 }

@@ -8,7 +8,7 @@ use std::io;
 
 use perennial_types::{CLUSTER_MARK, CheckpointId, CheckpointMetadata, ClusterId, SHARED_DIRECTORY};
 
-use crate::{MetadataError, Storage, read_metadata};
+use crate::{MetadataError, Places, Storage, read_metadata};
 
 /// The files of a job's checkpoints that are to stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,15 +65,15 @@ impl Kept {
 
 /// Deletes a checkpoint or savepoint that is not in the directory of its job: one that was claimed, or never finished. Shared files that no
 /// checkpoint beside it names go with it. Blocks.
-pub fn delete_checkpoint(location: &str) -> io::Result<()> {
+pub fn delete_checkpoint(places: &Places, location: &str) -> io::Result<()> {
     let location = location.trim_end_matches('/');
-    if let (Ok(own), Some((above, name))) = (read_metadata(location), location.rsplit_once('/')) {
+    if let (Ok(own), Some((above, name))) = (read_metadata(places, location), location.rsplit_once('/')) {
         let mut shared = shared_names(&own.metadata);
         if !shared.is_empty() {
-            let storage = crate::open(above)?;
+            let storage = places.open(above)?;
             let others = storage.list("")?.into_iter().filter(|other| other != name && other.starts_with("chk-"));
             for other in others {
-                match read_metadata(&format!("{above}/{other}")) {
+                match read_metadata(places, &format!("{above}/{other}")) {
                     Ok(other) => shared_names(&other.metadata).iter().for_each(|name| _ = shared.remove(name)),
                     Err(MetadataError::Missing { .. }) => {}
                     // It may need any of them.
@@ -86,7 +86,7 @@ pub fn delete_checkpoint(location: &str) -> io::Result<()> {
         }
     }
     // Last: it says what else there is to delete.
-    crate::open(location)?.delete_all("")
+    places.open(location)?.delete_all("")
 }
 
 /// Names of the shared files of a checkpoint.

@@ -1,6 +1,7 @@
 //! State: keyed tables in memory, and the files that checkpoints keep of them.
 //!
-//! Start with [`KeyedTable`], then [`write_state_file`] and [`StateFileReader`]. A [`Storage`] holds the files.
+//! Start with [`KeyedTable`], then [`write_state_file`] and [`StateFileReader`]. A [`Storage`] holds the files, and
+//! [`Places`] finds the storage at an address.
 //! Everything here blocks, so files are written and read by threads that may wait for a disk.
 
 mod copy;
@@ -28,9 +29,6 @@ pub use metadata::{
 pub use selector::{ByOwned, ByRef, KeySelector};
 #[cfg(feature = "s3")]
 pub use storage::s3;
-pub use storage::{
-    AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Storage, cluster_files, configure, marked_directory,
-    open, reach_cluster,
-};
+pub use storage::{AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, marked_directory};
 pub use sweep::{Freeze, Frozen};
 pub use table::KeyedTable;

@@ -11,7 +11,7 @@ use std::io;
 use perennial_types::{CheckpointMetadata, StateFile};
 use serde::{Deserialize, Serialize};
 
-use crate::{StateFileError, StateFileReader, StateHeader, open};
+use crate::{Places, StateFileError, StateFileReader, StateHeader};
 
 /// Name of the file.
 pub const METADATA_FILE: &str = "_metadata";
@@ -110,20 +110,24 @@ pub fn metadata_file(encoded: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Writes the metadata of a checkpoint into its directory. When it returns without error it is durable. Writing it again does no
 /// harm. Blocks.
-pub fn write_metadata(location: &str, mut metadata: CheckpointMetadata) -> io::Result<EncodedMetadata> {
+pub fn write_metadata(
+    places: &Places,
+    location: &str,
+    mut metadata: CheckpointMetadata,
+) -> io::Result<EncodedMetadata> {
     let subtasks = metadata.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
     let operators = subtasks.flat_map(|subtask| &mut subtask.operators);
     // Its files are in the directory. The cluster need not keep them for it.
-    operators.flat_map(|operator| &mut operator.keyed).for_each(|file| file.digest = None);
+    operators.flat_map(|operator| &mut operator.keyed).for_each(|file| (file.digest, file.inline) = (None, None));
     let metadata = encode_metadata(metadata)?;
-    open(location)?.put(METADATA_FILE, &mut [metadata_file(&metadata.encoded)?].into_iter())?;
+    places.open(location)?.put(METADATA_FILE, &mut [metadata_file(&metadata.encoded)?].into_iter())?;
     Ok(metadata)
 }
 
 /// Reads the metadata of the checkpoint in this directory. Blocks.
-pub fn read_metadata(location: &str) -> Result<EncodedMetadata, MetadataError> {
+pub fn read_metadata(places: &Places, location: &str) -> Result<EncodedMetadata, MetadataError> {
     let at = || location.to_owned();
-    let storage = open(location).map_err(|source| MetadataError::Read { location: at(), source })?;
+    let storage = places.open(location).map_err(|source| MetadataError::Read { location: at(), source })?;
     let bytes = storage.get(METADATA_FILE, None).map_err(|source| match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => MetadataError::Missing { location: at() },
         _ => MetadataError::Read { location: at(), source },
@@ -147,13 +151,17 @@ pub fn read_metadata(location: &str) -> Result<EncodedMetadata, MetadataError> {
 
 /// Makes sure that the files of a checkpoint are there and whole, as far as that shows without reading all of them: each has its
 /// beginning and its end. What lies between is checked by who reads it. Returns what they say of the states in them. Blocks.
-pub fn check_files(location: &str, metadata: &CheckpointMetadata) -> Result<Vec<StateHeader>, MetadataError> {
+pub fn check_files(
+    places: &Places,
+    location: &str,
+    metadata: &CheckpointMetadata,
+) -> Result<Vec<StateHeader>, MetadataError> {
     let read = |source| MetadataError::Read { location: location.to_owned(), source };
     let mut states = Vec::new();
     for file in files(metadata) {
         let at = file.location(location);
-        let (directory, name) = at.rsplit_once('/').unwrap_or((location, &file.name));
-        let opened = StateFileReader::open(open(directory).map_err(read)?, name, file.bytes);
+        let (storage, name) = places.open_file(file, &at).map_err(read)?;
+        let opened = StateFileReader::open(storage, name, file.bytes);
         let opened = opened.map_err(|source| MetadataError::Partial { location: location.to_owned(), source })?;
         states.extend(opened.header().states.iter().cloned());
     }
@@ -192,6 +200,7 @@ mod tests {
                 crc: 0,
                 key_groups: None,
                 digest: None,
+                inline: None,
             }],
             list: Vec::new(),
             union_list: Vec::new(),
@@ -219,15 +228,15 @@ mod tests {
         let (old, new) = (directory.path().join("old/place"), directory.path().join("new"));
         let location = format!("file://{}", old.display());
         for _ in 0..2 {
-            let written = write_metadata(&location, metadata(&[])).unwrap();
-            assert_eq!(read_metadata(&location).unwrap(), written);
+            let written = write_metadata(&Places::default(), &location, metadata(&[])).unwrap();
+            assert_eq!(read_metadata(&Places::default(), &location).unwrap(), written);
         }
         let text = std::fs::read_to_string(old.join("_metadata")).unwrap();
         let (header, rest) = text.split_once('\n').unwrap();
         let crc = crc32fast::hash(rest.as_bytes());
         assert_eq!(header, format!(r#"{{"format":"perennial-checkpoint","version":1,"crc":{crc}}}"#));
         std::fs::rename(old, &new).unwrap();
-        assert_eq!(read_metadata(&new.display().to_string()).unwrap().metadata, metadata(&[]));
+        assert_eq!(read_metadata(&Places::default(), &new.display().to_string()).unwrap().metadata, metadata(&[]));
     }
 
     #[test]
@@ -236,9 +245,9 @@ mod tests {
         let location = directory.path().display().to_string();
         let refused = |bytes: &[u8]| {
             std::fs::write(directory.path().join("_metadata"), bytes).unwrap();
-            read_metadata(&location).unwrap_err()
+            read_metadata(&Places::default(), &location).unwrap_err()
         };
-        let missing = read_metadata(&location).unwrap_err();
+        let missing = read_metadata(&Places::default(), &location).unwrap_err();
         assert!(matches!(missing, MetadataError::Missing { .. }), "{missing}");
         for other in [&b""[..], b"{}", b"\xffFLINK", b"{\"format\":\"flink\",\"version\":4,\"crc\":0}\n"] {
             let error = refused(other);
@@ -246,7 +255,7 @@ mod tests {
         }
         let error = refused(b"{\"format\":\"perennial-checkpoint\",\"version\":2,\"crc\":0}\n{}");
         assert!(error.to_string().contains("version 2") && error.to_string().contains("newer release"), "{error}");
-        write_metadata(&location, metadata(&[])).unwrap();
+        write_metadata(&Places::default(), &location, metadata(&[])).unwrap();
         let whole = std::fs::read(directory.path().join("_metadata")).unwrap();
         for cut in [whole.len() - 1, whole.len() / 2] {
             let error = refused(&whole[..cut]);
@@ -262,11 +271,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let location = directory.path().display().to_string();
         let named = metadata(&[("count.state", 100)]);
-        let error = check_files(&location, &named).unwrap_err().to_string();
+        let error = check_files(&Places::default(), &location, &named).unwrap_err().to_string();
         assert!(error.contains("count.state") && error.contains("not whole"), "{error}");
         std::fs::write(directory.path().join("count.state"), [0; 50]).unwrap();
-        let error = check_files(&location, &named).unwrap_err().to_string();
+        let error = check_files(&Places::default(), &location, &named).unwrap_err().to_string();
         assert!(error.contains("count.state"), "{error}");
-        assert!(check_files(&location, &metadata(&[])).is_ok());
+        assert!(check_files(&Places::default(), &location, &metadata(&[])).is_ok());
     }
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod jobmanager;
+mod places;
 #[cfg(feature = "s3")]
 pub mod s3;
 
@@ -10,13 +11,14 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use perennial_types::{Configuration, Home, local_path};
+use perennial_types::local_path;
 
-pub use cluster::{ClusterFiles, cluster_files, reach_cluster};
+pub use cluster::ClusterFiles;
 pub use jobmanager::{AtJobManager, CHECKPOINTS_PATH, marked_directory};
+pub use places::Places;
 
 /// Bytes of a write, and those after which a writer steps aside for a moment.
 ///
@@ -58,52 +60,11 @@ pub trait Storage: Send + Sync {
     fn delete_all(&self, path: &str) -> io::Result<()>;
 }
 
-/// Tells this process with which options it reaches object stores, before it opens the first; what is said later changes nothing.
-/// They are of the process and not of the job, as in Flink: a place is the same for all who name it.
-pub fn configure(config: &Configuration) {
-    #[cfg(feature = "s3")]
-    s3::configure(config);
-    #[cfg(not(feature = "s3"))]
-    let _ = config;
-}
-
-/// The storage at a URI: `file:///absolute/path`, an absolute path, or with the feature `s3` also `s3://bucket/path`. What the cluster itself keeps
-/// is at `cluster:/…`, and can only be read.
-///
-/// Fails with `Unsupported` for other schemes and with `InvalidInput` for relative paths, which would be other places in other
-/// processes. Touches no disk and asks no server, but for an executor that looks whether its JobManager keeps the directory.
-pub fn open(uri: &str) -> io::Result<Arc<dyn Storage>> {
-    if let Some(place) = uri.strip_prefix("s3://").or_else(|| uri.strip_prefix("s3a://")) {
-        #[cfg(feature = "s3")]
-        return Ok(Arc::new(s3::open(place)?));
-        #[cfg(not(feature = "s3"))]
-        return Err(unsupported(
-            uri,
-            &format!("this program was built without the feature `s3`, which reaches {place}"),
-        ));
-    }
-    if Home::of(uri) == Home::Cluster {
-        return Ok(Arc::new(cluster::InCluster { files: cluster_files()?, location: uri.to_owned() }));
-    }
-    let path = local_path(uri).map_err(|scheme| {
-        unsupported(uri, &format!("no storage of scheme `{scheme}`; use `file:///path` or `s3://bucket/path`"))
-    })?;
-    if !Path::new(path).is_absolute() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{uri}` is not an absolute path")));
-    }
-    Ok(match AtJobManager::instead_of(path) {
-        Some(kept) => Arc::new(kept),
-        None => Arc::new(LocalDirectory::new(path)),
-    })
-}
-
-fn unsupported(uri: &str, why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, format!("`{uri}`: {why}"))
-}
-
 /// A directory of this machine, or one that is mounted on it.
 pub struct LocalDirectory {
     root: PathBuf,
+    /// Whether its files have to outlive a loss of power.
+    is_durable: bool,
 }
 
 /// Directories of which this process knows that their names are durable up to the root, and when each was made: another one under the
@@ -133,7 +94,12 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> io::Er
 impl LocalDirectory {
     /// The directory of this path; it is made with the first file.
     pub fn new(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into() }
+        Self { root: root.into(), is_durable: true }
+    }
+
+    /// The same for copies of files that are made durable elsewhere. A long file is still synced in pieces, since a log may share the disk.
+    fn of_copies(root: impl Into<PathBuf>) -> Self {
+        Self { root: root.into(), is_durable: false }
     }
 
     /// The place of a file, for paths that cannot lead out of the directory.
@@ -183,7 +149,8 @@ fn sync_directory(path: &Path) -> io::Result<()> {
     perennial_types::sync_directory(path).map_err(failed("sync", path))
 }
 
-fn write_durably(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
+/// Writes a file, and returns it with its last bytes not synced yet.
+fn write_paced(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<File> {
     let file = File::create(path).map_err(failed("make", path))?;
     let is_here = !is_remote(&file);
     let mut file = BufWriter::with_capacity(GATHER_BYTES, file);
@@ -206,8 +173,7 @@ fn write_durably(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::
             }
         }
     }
-    let file = file.into_inner().map_err(|error| failed("write", path)(error.into_error()))?;
-    file.sync_all().map_err(failed("sync", path))
+    file.into_inner().map_err(|error| failed("write", path)(error.into_error()))
 }
 
 /// Whether a file lies on another machine: no log shares its disk, and each sync costs a way there and back.
@@ -226,14 +192,17 @@ impl Storage for LocalDirectory {
         let mut unfinished = path.clone().into_os_string();
         unfinished.push(".tmp");
         let unfinished = PathBuf::from(unfinished);
-        let renamed = write_durably(&unfinished, pieces)
+        let renamed = write_paced(&unfinished, pieces)
+            .and_then(
+                |file| if self.is_durable { file.sync_all().map_err(failed("sync", &unfinished)) } else { Ok(()) },
+            )
             .and_then(|()| fs::rename(&unfinished, &path).map_err(failed("rename", &unfinished)));
         if let Err(error) = renamed {
             // The room it took is more than a disk that is full has; the error is the news.
             let _ = fs::remove_file(&unfinished);
             return Err(error);
         }
-        self.sync_directories(directory)
+        if self.is_durable { self.sync_directories(directory) } else { Ok(()) }
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
@@ -299,8 +268,13 @@ impl Storage for LocalDirectory {
 #[cfg(test)]
 mod tests {
     use std::error::Error;
+    use std::sync::Arc;
 
     use super::*;
+
+    fn open(uri: &str) -> io::Result<Arc<dyn Storage>> {
+        Places::default().open(uri)
+    }
 
     fn pieces(pieces: &[&str]) -> impl Iterator<Item = Vec<u8>> {
         pieces.iter().map(|piece| piece.as_bytes().to_vec()).collect::<Vec<_>>().into_iter()
@@ -391,6 +365,19 @@ mod tests {
         fs::remove_dir_all(&checkpoint).unwrap();
         fs::create_dir(&checkpoint).unwrap();
         assert!(!is_known(&checkpoint) && is_known(directory.path()));
+    }
+
+    #[test]
+    fn directories_whose_files_a_taskmanager_carries_are_not_synced() {
+        let directory = tempfile::tempdir().unwrap();
+        let places = Places::default().with_carried(Some(directory.path().join("carried")));
+        for (name, is_synced) in [("carried/chk-1", false), ("carried-not/chk-1", true)] {
+            let path = directory.path().join(name);
+            let storage = places.open(path.to_str().unwrap()).unwrap();
+            storage.put("a", &mut pieces(&["x"])).unwrap();
+            assert_eq!(storage.get("a", None).unwrap(), b"x");
+            assert_eq!(is_durable(&path, fs::metadata(&path).unwrap().created().unwrap()), is_synced, "{name}");
+        }
     }
 
     #[test]

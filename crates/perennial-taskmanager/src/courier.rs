@@ -6,13 +6,14 @@
 //!            /shared/<name>
 //! ```
 //! An executor knows this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
-//! cluster's store. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
+//! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking};
@@ -25,6 +26,7 @@ use perennial_types::{
 };
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tracing::{info, warn};
 
@@ -35,6 +37,11 @@ const KEEP: Duration = Duration::ZERO;
 
 /// Files on their way at a time. Each waits for the disks of JobManagers.
 const UNDER_WAY_MAX: usize = 16;
+
+/// Bytes of files that ride in one report, and so in the metadata of the checkpoint: at most, and for each key group of the subtask. The second
+/// bounds the metadata at any parallelism, by 64 KiB for a vertex with 128 key groups.
+const INLINE_BYTES_MAX: u64 = 16 << 10;
+const INLINE_BYTES_PER_KEY_GROUP: u64 = 512;
 
 /// Ending of a file that is being fetched.
 const PARTIAL: &str = "partial";
@@ -57,13 +64,15 @@ struct Job {
     sent: HashMap<String, Option<FileDigest>>,
     /// What the snapshots of each checkpoint name.
     named: BTreeMap<CheckpointId, BTreeSet<String>>,
+    /// Bytes that are not sent yet, of each file on its way.
+    unsent: Vec<(CheckpointId, Weak<AtomicU64>)>,
 }
 
 impl Job {
     /// A job of which this process knows nothing yet.
     fn new(dir: &Path) -> Self {
         let below = names(dir).into_iter().flat_map(|name| names(&dir.join(name)));
-        Self { sent: below.map(|name| (name, None)).collect(), named: BTreeMap::new() }
+        Self { sent: below.map(|name| (name, None)).collect(), named: BTreeMap::new(), unsent: Vec::new() }
     }
 }
 
@@ -97,39 +106,58 @@ impl Courier {
     }
 
     /// Brings the files of a snapshot to the JobManagers, as far as they are not there, and notes their digests in the report; or why the snapshot
-    /// does not count.
+    /// does not count. Small files go into the report: they cost no sync but that of the log.
     pub(crate) async fn bring_out(&self, mut report: CheckpointReport, jobmanagers: Vec<String>) -> CheckpointReport {
         let (job, checkpoint) = (report.job, report.checkpoint);
-        if let Ok(snapshot) = &mut report.result {
-            let named = snapshot.operators.iter().flat_map(|operator| &operator.keyed);
-            // The operators of a subtask share their files.
-            let files: BTreeMap<String, StateFile> = named.map(|file| (file.name.clone(), file.clone())).collect();
-            self.job(job, |known| known.named.entry(checkpoint).or_default().extend(files.keys().cloned()));
-            match self.store(job, checkpoint, files, jobmanagers).await {
-                Ok(digests) => {
-                    let named = snapshot.operators.iter_mut().flat_map(|operator| &mut operator.keyed);
-                    named.for_each(|file| file.digest = digests.get(&file.name).copied());
-                }
-                Err(declined) => report.result = Err(declined),
-            }
+        if let Ok(snapshot) = &mut report.result
+            && let Err(declined) = self.carry(job, checkpoint, snapshot, jobmanagers).await
+        {
+            report.result = Err(declined);
         }
         report
+    }
+
+    async fn carry(
+        &self,
+        job: JobId,
+        checkpoint: CheckpointId,
+        snapshot: &mut TaskSnapshot,
+        jobmanagers: Vec<String>,
+    ) -> Result<(), Declined> {
+        let named: Vec<&StateFile> = snapshot.operators.iter().flat_map(|operator| &operator.keyed).collect();
+        // The operators of a subtask share their files.
+        let parcels = named.iter().map(|file| {
+            let (path, name) = (self.path(job, checkpoint, file), file.name.clone());
+            (name.clone(), Parcel { path, name, bytes: file.bytes, checkpoint, unsent: Arc::default() })
+        });
+        let mut parcels: BTreeMap<String, Parcel> = parcels.collect();
+        self.job(job, |known| known.named.entry(checkpoint).or_default().extend(parcels.keys().cloned()));
+        let mut contents = HashMap::new();
+        for of in small(&named).into_iter().filter_map(|name| parcels.remove(&name)).collect::<Vec<_>>() {
+            contents.insert(of.name.clone(), of.content().await?);
+        }
+        let digests = self.store(job, parcels.into_values().collect(), jobmanagers).await?;
+        for file in snapshot.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
+            (file.digest, file.inline) = (digests.get(&file.name).copied(), contents.get(&file.name).cloned());
+        }
+        Ok(())
     }
 
     /// Has these files in the store. Those that were sent before are only claimed, as long as they are there.
     async fn store(
         &self,
         job: JobId,
-        checkpoint: CheckpointId,
-        files: BTreeMap<String, StateFile>,
+        files: Vec<Parcel>,
         jobmanagers: Vec<String>,
     ) -> Result<HashMap<String, FileDigest>, Declined> {
         let jobmanagers: Arc<[String]> = jobmanagers.into();
         let (mut sent, mut sending) = (Vec::new(), JoinSet::new());
-        for (name, file) in files {
-            let known = self.job(job, |job| job.sent.get(&name).copied());
-            let of = Parcel { path: self.path(job, checkpoint, &file), name, bytes: file.bytes, checkpoint };
-            match known {
+        for of in files {
+            self.job(job, |job| {
+                job.unsent.retain(|(_, unsent)| unsent.strong_count() > 0);
+                job.unsent.push((of.checkpoint, Arc::downgrade(&of.unsent)));
+            });
+            match self.job(job, |job| job.sent.get(&of.name).copied()) {
                 Some(digest) => sent.push((of, digest)),
                 None => {
                     let (this, jobmanagers) = (self.clone(), Arc::clone(&jobmanagers));
@@ -194,6 +222,7 @@ impl Courier {
 
     /// Stores a file. Any JobManager passes it on to the others, so the first that can is enough.
     async fn put(&self, of: &Parcel, digest: FileDigest, jobmanagers: &[String]) -> Result<(), Declined> {
+        of.unsent.store(of.bytes, Ordering::Relaxed);
         // Never closed.
         let _under_way = self.under_way.acquire().await;
         let (blob, mut reasons) = (Blob { digest, bytes: of.bytes }, Vec::new());
@@ -203,7 +232,10 @@ impl Courier {
                 Err(error) => Err(error.into()),
             };
             match put {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    of.unsent.store(0, Ordering::Relaxed);
+                    return Ok(());
+                }
                 Err(error @ PutBlobError::TooFewCopies { .. }) => {
                     reasons.insert(0, format!("checkpoint {} has {error}", of.checkpoint));
                 }
@@ -212,6 +244,14 @@ impl Courier {
         }
         let reason = reasons.into_iter().next().unwrap_or_else(|| "no JobManager is known".to_owned());
         Err(Declined::Failed(reason))
+    }
+
+    /// Bytes of a checkpoint that have yet to go to the JobManagers.
+    pub(crate) fn unsent(&self, job: JobId, checkpoint: CheckpointId) -> u64 {
+        self.job(job, |job| {
+            let files = job.unsent.iter().filter(|(of, _)| *of == checkpoint).filter_map(|(_, file)| file.upgrade());
+            files.map(|unsent| unsent.load(Ordering::Relaxed)).sum()
+        })
     }
 
     /// Whether tasks of a deployment start from files that the cluster keeps.
@@ -238,11 +278,19 @@ impl Courier {
                 }
                 let path = self.path(job, checkpoint, file);
                 *location = path.display().to_string();
+                let inline = file.inline.take();
                 if !wanted.insert(path.clone()) {
                     continue;
                 }
                 if wanted.len() == 1 {
                     self.place(job, cluster, checkpoint).map_err(|error| self.unusable(&error))?;
+                }
+                if let Some(content) = inline {
+                    let this = self.clone();
+                    fetching.spawn_blocking(move || {
+                        unpack(&path, &content).map(|()| 0).map_err(|error| this.unusable(&error))
+                    });
+                    continue;
                 }
                 let digest = file.digest.ok_or_else(|| format!("it is not known which file {} is", file.name))?;
                 let (this, bytes, jobmanagers) = (self.clone(), file.bytes, Arc::clone(&jobmanagers));
@@ -372,6 +420,7 @@ struct Parcel {
     name: String,
     bytes: u64,
     checkpoint: CheckpointId,
+    unsent: Arc<AtomicU64>,
 }
 
 impl Parcel {
@@ -379,9 +428,22 @@ impl Parcel {
         digest(&self.path).await.map_err(|error| self.declined(&error))
     }
 
+    async fn content(&self) -> Result<Vec<u8>, Declined> {
+        let content = tokio::fs::read(&self.path).await.map_err(|error| self.declined(&error))?;
+        match content.len() as u64 == self.bytes {
+            true => Ok(content),
+            false => Err(self.declined(&io::Error::other(format!("it has {} of {} bytes", content.len(), self.bytes)))),
+        }
+    }
+
     async fn read(&self) -> Result<ArtifactBytes, Declined> {
         let file = tokio::fs::File::open(&self.path).await.map_err(|error| self.declined(&error))?;
-        Ok(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX)))
+        let (mut left, unsent) = (self.bytes, Arc::clone(&self.unsent));
+        Ok(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX).map(move |chunk| {
+            left = left.saturating_sub(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
+            unsent.store(left, Ordering::Relaxed);
+            chunk
+        })))
     }
 
     fn declined(&self, error: &io::Error) -> Declined {
@@ -393,6 +455,29 @@ impl Parcel {
             _ => Declined::Failed(format!("checkpoint {checkpoint} is not whole: {path}: {error}")),
         }
     }
+}
+
+/// Names of the files that ride in a report which names these. The oldest of an incremental checkpoint come first, so each file stays where it is
+/// from one checkpoint to the next. A file counts once for each operator that names it, because the metadata repeats it.
+fn small(named: &[&StateFile]) -> BTreeSet<String> {
+    let (mut small, mut taken) = (BTreeSet::new(), 0_u64);
+    for file in named {
+        let groups = file.key_groups.map_or(1, |groups| u64::from(groups.last.saturating_sub(groups.first)) + 1);
+        let times = named.iter().filter(|other| other.name == file.name).count() as u64;
+        let with_it = taken.saturating_add(file.bytes.saturating_mul(times));
+        if with_it <= INLINE_BYTES_MAX.min(groups * INLINE_BYTES_PER_KEY_GROUP) && small.insert(file.name.clone()) {
+            taken = with_it;
+        }
+    }
+    small
+}
+
+/// Writes a file that has come in a deployment. A task may be reading the same file, so the name always leads to a whole one. Blocks.
+fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
+    let partial = path.with_extension(PARTIAL);
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(&partial, content)?;
+    fs::rename(partial, path)
 }
 
 async fn digest(path: &Path) -> io::Result<FileDigest> {

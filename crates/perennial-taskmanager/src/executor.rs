@@ -18,6 +18,7 @@ mod process;
 mod running;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,8 @@ pub(crate) struct Surroundings {
     pub(crate) settings: Arc<Settings>,
     /// Where artifacts are.
     pub(crate) cache: ArtifactCache,
+    /// The directory of the files that its courier carries.
+    pub(crate) carried: PathBuf,
     /// Whether it has a leader.
     pub(crate) is_led: watch::Receiver<bool>,
     /// Ends the tasks of executors and leaves their processes alone.
@@ -177,6 +180,7 @@ pub(crate) struct Supervisor<S> {
     taskmanager: TaskManagerId,
     settings: Arc<Settings>,
     cache: ArtifactCache,
+    carried: PathBuf,
     files: ExecutorFiles,
     events: S,
     orders: mpsc::Receiver<Order>,
@@ -203,9 +207,9 @@ impl<S: Sink> Supervisor<S> {
         files: ExecutorFiles,
         events: S,
     ) -> (Self, ExecutorHandle) {
-        let Surroundings { taskmanager, settings, cache, is_led, leave } = surroundings;
+        let Surroundings { taskmanager, settings, cache, carried, is_led, leave } = surroundings;
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
-        let supervisor = Self { job, taskmanager, settings, cache, files, events, orders, is_led, leave };
+        let supervisor = Self { job, taskmanager, settings, cache, carried, files, events, orders, is_led, leave };
         (supervisor, ExecutorHandle { orders: sender })
     }
 
@@ -253,6 +257,7 @@ impl<S: Sink> Supervisor<S> {
         let spec = ExecutorSpec {
             job: self.job,
             cluster,
+            carried: Some(self.carried.clone()),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),
             host: self.settings.host.clone(),

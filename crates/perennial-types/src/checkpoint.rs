@@ -116,6 +116,30 @@ pub struct StateFile {
     /// SHA-256 of the whole file, if it lies in the cluster's store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<FileDigest>,
+    /// The whole file, if it is so small that the cluster keeps it in the metadata of its checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "hex")]
+    pub inline: Option<Vec<u8>>,
+}
+
+/// Bytes as hexadecimal digits, which take half the room of a list of numbers in JSON.
+mod hex {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &Option<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+        let digits = |byte: &u8| [byte >> 4, byte & 15].map(|half| char::from_digit(half.into(), 16).unwrap_or('0'));
+        bytes.as_ref().map(|bytes| bytes.iter().flat_map(digits).collect::<String>()).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+        let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
+        let byte = |pair: &[u8]| {
+            let [high, low] = pair else { return None };
+            u8::try_from(char::from(*high).to_digit(16)? << 4 | char::from(*low).to_digit(16)?).ok()
+        };
+        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
+        bytes.map(Some).ok_or_else(|| D::Error::custom("a file is not in pairs of hexadecimal digits"))
+    }
 }
 
 impl StateFile {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use perennial_base::{OnError, TaskGroup};
-use perennial_state::Storage;
+use perennial_state::{Places, Storage};
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, with_port};
 use perennial_web::archive::Archive;
@@ -29,9 +29,9 @@ struct Archives {
 }
 
 impl Archives {
-    fn open(names: Vec<String>) -> Result<Self, Failure> {
+    fn open(places: &Places, names: Vec<String>) -> Result<Self, Failure> {
         let open = |name: String| {
-            let opened = perennial_state::open(&name).context("historyserver.archive.fs.dir");
+            let opened = places.open(&name).context("historyserver.archive.fs.dir");
             Ok((name, opened.map_err(|error| Failure::new(Exit::Usage, error))?))
         };
         let directories: Vec<_> = names.into_iter().map(open).collect::<Result<_, Failure>>()?;
@@ -77,7 +77,7 @@ impl Archives {
 pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
-    let archives = Arc::new(Archives::open(config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
+    let archives = Arc::new(Archives::open(&Places::new(config), config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
     let listener = bind(config).await?;
     let address = listener.local_addr().map_err(anyhow::Error::from)?;
     let read = Arc::clone(&archives);

@@ -13,6 +13,7 @@ use perennial_rpc::dispatcher::DispatcherServer;
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::transport;
 use perennial_security::{RestServer, Tokens};
+use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
 use tonic::service::RoutesBuilder;
@@ -32,7 +33,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let tls = RestServer::new(config)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let service = Service::of_this_process()?;
-    let archives = config.get(&options::JOBMANAGER_ARCHIVE_DIR).map(|directory| perennial_state::open(&directory));
+    let archives = config.get(&options::JOBMANAGER_ARCHIVE_DIR).map(|directory| Places::new(config).open(&directory));
     let archives = archives.transpose().context("jobmanager.archive.fs.dir");
     let archives = archives.map_err(|error| Failure::new(Exit::Usage, error))?;
     for problem in settings::unserved_places(config) {

@@ -11,6 +11,7 @@ use hyper::Response;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use perennial_security::{rustls, web_client};
+use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -31,16 +32,16 @@ pub(crate) async fn file(address: &str, to: &Path, config: &Configuration) -> Re
     if address.starts_with("http://") || address.starts_with("https://") {
         from_server(address, to, bytes_max, config).await?;
     } else {
-        let (from, into) = (address.to_owned(), to.to_owned());
-        perennial_base::spawn_blocking(move || from_store(&from, &into, bytes_max)).await??;
+        let (places, from, into) = (Places::new(config), address.to_owned(), to.to_owned());
+        perennial_base::spawn_blocking(move || from_store(&places, &from, &into, bytes_max)).await??;
     }
     // It may be a program.
     Ok(std::fs::set_permissions(to, std::fs::Permissions::from_mode(0o700))?)
 }
 
-fn from_store(address: &str, to: &Path, bytes_max: u64) -> Result<()> {
+fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
     let (directory, name) = address.rsplit_once('/').with_context(|| format!("{address} names no file"))?;
-    let storage = perennial_state::open(directory)?;
+    let storage = places.open(directory)?;
     // Files come as a whole: the first byte too many is asked for before memory is taken.
     ensure!(storage.get(name, Some(bytes_max..bytes_max + 1)).is_err(), "{address} {}", too_large(bytes_max));
     std::fs::write(to, storage.get(name, None)?).with_context(|| format!("cannot write {}", to.display()))

@@ -2,14 +2,11 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
 use perennial_client::{Ask, Client, query};
 use perennial_rpc::blob_bytes;
-use perennial_state::{
-    ClusterFiles, EncodedMetadata, encode_metadata, metadata_file, open, reach_cluster, read_metadata,
-};
-use perennial_types::{FileDigest, Home, StateFile};
+use perennial_state::{ClusterFiles, EncodedMetadata, Places, encode_metadata, metadata_file, read_metadata};
+use perennial_types::{Configuration, FileDigest, Home, StateFile};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
@@ -19,11 +16,9 @@ struct KeptByCluster {
     runtime: Handle,
 }
 
-/// Has this process find what the cluster of the client keeps, for as long as the answer lives.
-pub(super) fn reach(client: Client) -> Arc<dyn ClusterFiles> {
-    let files: Arc<dyn ClusterFiles> = Arc::new(KeptByCluster { client, runtime: Handle::current() });
-    reach_cluster(&files);
-    files
+/// The places of this process, and what the cluster of the client keeps.
+pub(super) fn places(config: &Configuration, client: Client) -> Places {
+    Places::new(config).with_cluster(KeptByCluster { client, runtime: Handle::current() })
 }
 
 impl KeptByCluster {
@@ -51,9 +46,9 @@ impl ClusterFiles for KeptByCluster {
 }
 
 /// Brings a savepoint of this machine to the cluster, and returns where it is there. The cluster keeps it for the job that starts from it. Blocks.
-pub(super) fn bring(place: &str) -> io::Result<String> {
-    let cluster = perennial_state::cluster_files()?;
-    let EncodedMetadata { mut metadata, .. } = read_metadata(place).map_err(io::Error::other)?;
+pub(super) fn bring(places: &Places, place: &str) -> io::Result<String> {
+    let cluster = places.cluster()?;
+    let EncodedMetadata { mut metadata, .. } = read_metadata(places, place).map_err(io::Error::other)?;
     let subtasks = metadata.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
     let operators = subtasks.flat_map(|subtask| &mut subtask.operators);
     let mut brought: Vec<StateFile> = Vec::new();
@@ -64,8 +59,8 @@ pub(super) fn bring(place: &str) -> io::Result<String> {
             continue;
         }
         let at = file.location(place);
-        let (directory, name) = at.rsplit_once('/').unwrap_or((place, &file.name));
-        file.digest = Some(cluster.put(open(directory)?.get(name, None)?)?);
+        let (storage, name) = places.open_file(file, &at)?;
+        file.digest = Some(cluster.put(storage.get(name, None)?)?);
         brought.push(file.clone());
     }
     let job = metadata.job;

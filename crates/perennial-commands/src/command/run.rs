@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use perennial_client::{Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError};
-use perennial_state::{MetadataError, read_metadata};
+use perennial_state::{MetadataError, Places, read_metadata};
 use perennial_types::config::options;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
 use tempfile::TempDir;
@@ -26,7 +26,7 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
     connected?;
     let job = match submit(&client, &prepared, restore.clone()).await {
         Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
-            let restore = bring(&client, restore, reason).await?;
+            let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
             submit(&client, &prepared, Some(restore)).await?
         }
         submitted => submitted?,
@@ -41,7 +41,7 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
 
 /// Brings a savepoint to the cluster that is on this machine alone. Fails with what the cluster has said of any other.
 async fn bring(
-    client: &Client,
+    places: Places,
     restore: Option<RestoreSettings>,
     refused: String,
 ) -> Result<RestoreSettings, SubmitError> {
@@ -49,12 +49,11 @@ async fn bring(
     let Some(restore) = restore else { return Err(not_accepted(refused)) };
     let is_missing =
         MetadataError::Missing { location: restore.path.trim_end_matches('/').to_owned() }.to_string() == refused;
-    if !is_missing || Home::of(&restore.path) == Home::Cluster || read_metadata(&restore.path).is_err() {
+    if !is_missing || Home::of(&restore.path) == Home::Cluster || read_metadata(&places, &restore.path).is_err() {
         return Err(not_accepted(refused));
     }
-    let _reached = kept::reach(client.clone());
     let path = restore.path.clone();
-    let brought = perennial_base::spawn_blocking(move || kept::bring(&path)).await;
+    let brought = perennial_base::spawn_blocking(move || kept::bring(&places, &path)).await;
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
     let path = brought.map_err(|error| not_accepted(format!("{refused}; and it is not taken there: {error}")))?;
     Ok(RestoreSettings { path, ..restore })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare};
 use perennial_state::{
-    EncodedMetadata, METADATA_FILE, MetadataError, StateHeader, check_files, copy_files, open, read_metadata,
+    EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
     stand_alone, write_metadata,
 };
 use perennial_types::{CheckpointMetadata, Configuration, Home, OperatorId, SnapshotKind, error_chain};
@@ -20,13 +20,16 @@ pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Con
     let (SavepointCommand::Inspect { path, .. }
     | SavepointCommand::Check { path, .. }
     | SavepointCommand::Get { path, .. }) = &command;
-    let is_kept = Home::of(path) == Home::Cluster;
-    let _reached = is_kept.then(|| settings::client(global, config)).transpose()?.map(kept::reach);
+    let places = match Home::of(path) {
+        Home::Cluster => kept::places(config, settings::client(global, config)?),
+        Home::Storage => Places::new(config),
+    };
     match command {
-        SavepointCommand::Get { path, directory } => blocking(move || get(&path, &directory)).await,
-        SavepointCommand::Inspect { path, output } => blocking(move || inspect(&path, output.format)).await,
+        SavepointCommand::Get { path, directory } => blocking(move || get(&places, &path, &directory)).await,
+        SavepointCommand::Inspect { path, output } => blocking(move || inspect(&places, &path, output.format)).await,
         SavepointCommand::Check { path, allow_non_restored, choice, output } => {
-            check(&path, allow_non_restored, &choice, output.format, global, config).await
+            let found = blocking(move || read(&places, &path)).await?;
+            check(found, allow_non_restored, &choice, output.format, global, config).await
         }
     }
 }
@@ -54,11 +57,14 @@ struct Shown {
     types: String,
 }
 
+/// The location of a savepoint, its metadata, and what its files say of their states.
+type Found = (String, CheckpointMetadata, Vec<StateHeader>);
+
 /// The metadata at a place, all of whose files are there.
-fn read(path: &str) -> Result<(String, CheckpointMetadata, Vec<StateHeader>), Failure> {
+fn read(places: &Places, path: &str) -> Result<Found, Failure> {
     let place = location(path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path))?;
-    let read = read_metadata(&place).and_then(|EncodedMetadata { metadata, .. }| {
-        let states = check_files(&place, &metadata)?;
+    let read = read_metadata(places, &place).and_then(|EncodedMetadata { metadata, .. }| {
+        let states = check_files(places, &place, &metadata)?;
         Ok((metadata, states))
     });
     match read {
@@ -71,22 +77,22 @@ fn read(path: &str) -> Result<(String, CheckpointMetadata, Vec<StateHeader>), Fa
 }
 
 /// Copies a savepoint or checkpoint, with all its files, into a directory of its own.
-fn get(path: &str, directory: &str) -> Result<Exit, Failure> {
-    let (place, metadata, _) = read(path)?;
+fn get(places: &Places, path: &str, directory: &str) -> Result<Exit, Failure> {
+    let (place, metadata, _) = read(places, path)?;
     let to = location(directory)?;
     let refused = |error: std::io::Error| Failure::new(Exit::Refused, anyhow::anyhow!("{}", error_chain(&error)));
-    if !open(&to).and_then(|to| to.list("")).map_err(refused)?.is_empty() {
+    if !places.open(&to).and_then(|to| to.list("")).map_err(refused)?.is_empty() {
         let problem = anyhow::anyhow!("{to} is not empty");
         return Err(Failure::new(Exit::Refused, problem).hint("name a directory that is not there yet"));
     }
-    copy_files(&place, &metadata, &to, &|| true).map_err(refused)?;
-    write_metadata(&to, stand_alone(metadata)).map_err(refused)?;
+    copy_files(places, &place, &metadata, &to, &|| true).map_err(refused)?;
+    write_metadata(places, &to, stand_alone(metadata)).map_err(refused)?;
     output::line(format_args!("{place} is in {to}"))?;
     Ok(Exit::Done)
 }
 
-fn inspect(path: &str, format: Format) -> Result<Exit, Failure> {
-    let (place, metadata, states) = read(path)?;
+fn inspect(places: &Places, path: &str, format: Format) -> Result<Exit, Failure> {
+    let (place, metadata, states) = read(places, path)?;
     let shown = shown(&metadata, &states);
     let kind = match metadata.kind {
         SnapshotKind::Checkpoint | SnapshotKind::FullCheckpoint => "checkpoint",
@@ -157,15 +163,13 @@ fn shown(metadata: &CheckpointMetadata, states: &[StateHeader]) -> Vec<Shown> {
 }
 
 async fn check(
-    path: &str,
+    (_, metadata, states): Found,
     allow_non_restored: bool,
     choice: &JobChoice,
     format: Format,
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let path = path.to_owned();
-    let (_, metadata, states) = blocking(move || read(&path)).await?;
     let (prepared, _) = prepare(choice, global, config).await?;
     let mut graph = prepared.plan.graph;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();

@@ -43,7 +43,7 @@ impl<'a> Address<'a> {
     }
 
     pub(super) fn open(&self, settings: Option<&S3Settings>) -> Result<Arc<Bucket>, FileError> {
-        Bucket::open(self.bucket, settings).map_err(FileError::S3)
+        Bucket::open(self.bucket, settings.unwrap_or(&S3Settings::new())).map_err(FileError::S3)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use perennial::{JobError, StreamExecutionEnvironment};
+use perennial::{JobError, StreamExecutionEnvironment, TaskContext};
 use perennial_formats::SeekRead;
 #[cfg(feature = "s3")]
 use perennial_state::s3::S3Settings;
@@ -51,6 +51,17 @@ impl Store {
             env.fail(JobError::Operator { operator, problem, remedy });
         }
         (store, path.to_owned())
+    }
+
+    /// The same in a task: S3 without settings of its own is reached as the options of the task's process say.
+    pub(super) fn in_task(&self, context: &TaskContext) -> Self {
+        #[cfg(feature = "s3")]
+        if *self == Self::S3(None) {
+            return Self::S3(Some(S3Settings::of_options(&context.config)));
+        }
+        #[cfg(not(feature = "s3"))]
+        let _ = context;
+        self.clone()
     }
 
     /// Whether a server is asked for each file, for which no slot may wait.

@@ -162,6 +162,7 @@ mod tests {
                             crc: 3,
                             key_groups: Some(groups),
                             digest: None,
+                            inline: None,
                         }],
                         list: (0..2).map(|element| vec![subtask as u8, element]).collect(),
                         union_list: vec![vec![subtask as u8, 9]],

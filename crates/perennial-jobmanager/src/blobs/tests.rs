@@ -185,3 +185,17 @@ async fn a_damaged_file_is_read_from_another_member() {
     assert_eq!(group.holders(file), [3]);
     assert_eq!(read(&client, file).await.unwrap(), CONTENT);
 }
+
+#[tokio::test]
+async fn files_get_their_copies_among_the_voters_of_now_before_an_entry_names_them() {
+    let group = Group::start(4, &[]).await;
+    let file = blob(CONTENT);
+    // As three voters have stored it.
+    for number in [2, 3] {
+        group.client(number).put(file, Duration::ZERO, PutScope::LocalOnly, stream(CONTENT)).await.unwrap();
+    }
+    group.handles[0].secure(vec![file]).await.unwrap();
+    assert_eq!(group.holders(file), [2, 3, 4]);
+    let refused = group.handles[0].secure(vec![file, blob(b"lost")]).await.unwrap_err();
+    assert!(refused.contains(&blob(b"lost").digest.to_string()), "{refused}");
+}

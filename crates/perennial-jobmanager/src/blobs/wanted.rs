@@ -7,6 +7,7 @@ use perennial_meta::{CompletedCheckpoint, ReadError, StateReader};
 use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, JobId};
 
 use super::BlobHandle;
+use crate::checkpoints::stored_files;
 
 /// What locations of checkpoints begin with that the cluster keeps.
 const CLUSTER: &str = "cluster:";
@@ -97,9 +98,7 @@ async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -
     };
     let metadata: CheckpointMetadata =
         serde_json::from_slice(&encoded).map_err(|error| unreadable(error.to_string()))?;
-    let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
-    let keyed = subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed);
-    let files = keyed.filter_map(|file| Some((file.digest?, Some(file.bytes))));
+    let files = stored_files(&metadata).into_iter().map(|file| (file.digest, Some(file.bytes)));
     Ok(files.chain(file.map(|file| (file, None))).collect())
 }
 
@@ -121,7 +120,8 @@ mod tests {
 
     /// The metadata of a checkpoint with one file, which has this digest.
     fn metadata(digest: Option<FileDigest>) -> Vec<u8> {
-        let file = StateFile { name: "a".to_owned(), shared: true, bytes: 5, crc: 0, key_groups: None, digest };
+        let file =
+            StateFile { name: "a".to_owned(), shared: true, bytes: 5, crc: 0, key_groups: None, digest, inline: None };
         let operator = OperatorSnapshot {
             operator: OperatorId::of_uid("a"),
             keyed: vec![file],

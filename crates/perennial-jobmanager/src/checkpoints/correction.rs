@@ -9,7 +9,7 @@ use std::io;
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::StoredCheckpoint;
 use perennial_meta::{Command, CompletedCheckpoint};
-use perennial_state::{EncodedMetadata, MetadataError, check_files, read_metadata};
+use perennial_state::{EncodedMetadata, MetadataError, Places, check_files, read_metadata};
 use perennial_types::{CheckpointId, Home, JobId};
 
 /// A job is given fewer numbers than one in this time.
@@ -37,11 +37,11 @@ pub(crate) struct Look {
 
 impl Look {
     /// The entry that corrects the log, if it went back in time. Blocks.
-    pub(crate) fn correction(&self) -> io::Result<Option<Command>> {
+    pub(crate) fn correction(&self, places: &Places) -> io::Result<Option<Command>> {
         let names = match Home::of(&self.path) {
             // Of those that the cluster keeps itself nobody knows more than the log, but tasks know their numbers.
             Home::Cluster => Vec::new(),
-            Home::Storage => perennial_state::open(&self.path)?.list("")?,
+            Home::Storage => places.open(&self.path)?.list("")?,
         };
         let mut numbers: Vec<CheckpointId> = names.iter().filter_map(|name| number(name)).collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
@@ -54,7 +54,7 @@ impl Look {
         let mut found = Vec::new();
         for number in numbers {
             if found.len() < self.retained.max(1) as usize {
-                found.extend(self.complete(number, found.is_empty())?);
+                found.extend(self.complete(places, number, found.is_empty())?);
             }
         }
         found.reverse();
@@ -62,11 +62,16 @@ impl Look {
     }
 
     /// A checkpoint of this job that is complete. The newest one is restored from, and is looked at more closely.
-    fn complete(&self, number: CheckpointId, is_newest: bool) -> io::Result<Option<CompletedCheckpoint>> {
+    fn complete(
+        &self,
+        places: &Places,
+        number: CheckpointId,
+        is_newest: bool,
+    ) -> io::Result<Option<CompletedCheckpoint>> {
         let location = format!("{}/chk-{number}", self.path);
-        let read = read_metadata(&location).and_then(|read| {
+        let read = read_metadata(places, &location).and_then(|read| {
             if is_newest {
-                check_files(&location, &read.metadata)?;
+                check_files(places, &location, &read.metadata)?;
             }
             Ok(read)
         });
@@ -113,7 +118,7 @@ mod tests {
         let (checkpoint, kind) = (CheckpointId(number), SnapshotKind::Checkpoint);
         let (vertices, counts) = (Vec::new(), Default::default());
         let metadata = CheckpointMetadata { job: JOB, checkpoint, kind, at_ms, vertices, counts, output: None };
-        store(format!("{path}/chk-{number}"), metadata, 5).unwrap();
+        store(&Places::default(), format!("{path}/chk-{number}"), metadata, 5).unwrap();
     }
 
     /// Checkpoint 3 is of a job that had the id before, 7 was never finished.
@@ -128,7 +133,7 @@ mod tests {
             let (path, is_inherited) = (path.clone(), false);
             let first = CheckpointId(0);
             let look = Look { job: JOB, path, submitted_ms: 100, retained, first, logged, told, is_inherited };
-            look.correction().unwrap().map(|correction| match correction {
+            look.correction(&Places::default()).unwrap().map(|correction| match correction {
                 Command::CorrectCheckpoints { counter, found, .. } => {
                     assert!(
                         counter.0 > unix_ms() / NUMBER_MS - 1000,

@@ -1,16 +1,25 @@
 //! Checkpoints that the cluster keeps itself, as files: the log has their metadata, and the store the rest.
 
+use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use perennial_meta::{CompletedCheckpoint, StateReader};
-use perennial_rpc::blob::BlobGateway;
+use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
 use perennial_state::{ClusterFiles, encode_metadata, metadata_file};
 use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
+
+/// The files of the store that a checkpoint names, each once.
+pub(crate) fn stored_files(metadata: &CheckpointMetadata) -> Vec<Blob> {
+    let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
+    let keyed = subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed);
+    let files: HashMap<FileDigest, u64> = keyed.filter_map(|file| Some((file.digest?, file.bytes))).collect();
+    files.into_iter().map(|(digest, bytes)| Blob { digest, bytes }).collect()
+}
 
 /// What this member reads and writes for the cluster.
 pub(crate) struct InCluster {

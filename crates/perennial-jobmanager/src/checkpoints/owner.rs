@@ -17,7 +17,7 @@
 use std::io;
 use std::time::Duration;
 
-use perennial_state::Storage;
+use perennial_state::{Places, Storage};
 use perennial_types::{CLUSTER_MARK as MARK, ClusterId, Home};
 
 /// Why a cluster does not use a directory.
@@ -72,11 +72,11 @@ impl CannotClaim {
 }
 
 /// Makes sure that no other cluster has marked a directory. Touches nothing. Blocks. Returns whether this one has.
-pub(crate) fn check(directory: &str, this: ClusterId) -> Result<bool, CannotClaim> {
+pub(crate) fn check(places: &Places, directory: &str, this: ClusterId) -> Result<bool, CannotClaim> {
     if Home::of(directory) == Home::Cluster {
         return Ok(true);
     }
-    check_in(&*perennial_state::open(directory)?, directory, this)
+    check_in(&*places.open(directory)?, directory, this)
 }
 
 fn check_in(storage: &dyn Storage, directory: &str, this: ClusterId) -> Result<bool, CannotClaim> {
@@ -93,11 +93,11 @@ fn check_in(storage: &dyn Storage, directory: &str, this: ClusterId) -> Result<b
 }
 
 /// Marks a directory as this cluster's, unless another's mark is there. The mark is durable then. Blocks.
-pub(crate) fn claim(directory: &str, this: ClusterId) -> Result<(), CannotClaim> {
+pub(crate) fn claim(places: &Places, directory: &str, this: ClusterId) -> Result<(), CannotClaim> {
     if Home::of(directory) == Home::Cluster {
         return Ok(());
     }
-    let storage = perennial_state::open(directory)?;
+    let storage = places.open(directory)?;
     if check_in(&*storage, directory, this)? {
         return Ok(());
     }
@@ -109,8 +109,8 @@ pub(crate) fn claim(directory: &str, this: ClusterId) -> Result<(), CannotClaim>
 }
 
 /// Takes a directory over from a cluster that is gone: its mark gives way to this one's. Blocks.
-pub(crate) fn take_over(directory: &str, from: ClusterId, this: ClusterId) -> Result<(), CannotClaim> {
-    let storage = perennial_state::open(directory)?;
+pub(crate) fn take_over(places: &Places, directory: &str, from: ClusterId, this: ClusterId) -> Result<(), CannotClaim> {
+    let storage = places.open(directory)?;
     // The new one first: the directory is never without a mark.
     put_mark(&*storage, this)?;
     storage.delete_all(&format!("{MARK}{from}"))?;
@@ -136,11 +136,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let job = directory.path().join("all/job");
         let path = job.to_str().unwrap();
-        assert!(matches!(check(path, A), Ok(false)) && !directory.path().join("all").exists(), "looking makes nothing");
-        claim(path, A).unwrap();
-        claim(path, A).unwrap();
-        assert!(matches!(check(path, A), Ok(true)));
-        for refused in [check(path, B).map(drop), claim(path, B)] {
+        assert!(
+            matches!(check(&Places::default(), path, A), Ok(false)) && !directory.path().join("all").exists(),
+            "looking makes nothing"
+        );
+        claim(&Places::default(), path, A).unwrap();
+        claim(&Places::default(), path, A).unwrap();
+        assert!(matches!(check(&Places::default(), path, A), Ok(true)));
+        for refused in [check(&Places::default(), path, B).map(drop), claim(&Places::default(), path, B)] {
             let text = refused.unwrap_err().to_string();
             assert!(text.contains(&format!("belong to cluster {A}, and this is cluster {B}")), "{text}");
         }
@@ -157,7 +160,7 @@ mod tests {
             std::fs::write(directory.path().join(format!("cluster-{cluster}")), "").unwrap();
         }
         for cluster in [A, B] {
-            let refused = claim(directory.path().to_str().unwrap(), cluster);
+            let refused = claim(&Places::default(), directory.path().to_str().unwrap(), cluster);
             assert!(matches!(refused, Err(CannotClaim::Other { this, .. }) if this == cluster));
         }
     }
@@ -166,14 +169,14 @@ mod tests {
     fn a_directory_that_was_taken_over_is_no_longer_the_first_ones() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().to_str().unwrap();
-        claim(path, A).unwrap();
-        take_over(path, A, B).unwrap();
-        assert!(matches!(check(path, B), Ok(true)));
-        assert!(matches!(claim(path, A), Err(CannotClaim::Other { owner: B, .. })));
+        claim(&Places::default(), path, A).unwrap();
+        take_over(&Places::default(), path, A, B).unwrap();
+        assert!(matches!(check(&Places::default(), path, B), Ok(true)));
+        assert!(matches!(claim(&Places::default(), path, A), Err(CannotClaim::Other { owner: B, .. })));
     }
 
     #[test]
     fn a_directory_that_cannot_be_made_is_an_error_of_the_storage() {
-        assert!(matches!(claim("/proc/nowhere", A), Err(CannotClaim::Storage(_))));
+        assert!(matches!(claim(&Places::default(), "/proc/nowhere", A), Err(CannotClaim::Storage(_))));
     }
 }

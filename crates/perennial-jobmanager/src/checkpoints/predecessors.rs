@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::boxed;
 use perennial_meta::{CORRECTIONS, Command, MetaStore, Predecessor};
+use perennial_state::Places;
 use perennial_types::ClusterId;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -106,12 +107,13 @@ struct Seen {
 /// Watches the clusters whose metadata this one began with.
 pub(crate) struct Predecessors {
     meta: MetaStore,
+    places: Places,
     seen: Mutex<BTreeMap<ClusterId, Seen>>,
 }
 
 impl Predecessors {
-    pub(crate) fn new(meta: MetaStore) -> Self {
-        Self { meta, seen: Mutex::default() }
+    pub(crate) fn new(meta: MetaStore, places: Places) -> Self {
+        Self { meta, places, seen: Mutex::default() }
     }
 
     /// Whether this cluster began with the metadata of another one.
@@ -143,8 +145,9 @@ impl Predecessors {
             // It may be down for an upgrade. Only a person knows that it will not come back.
             return Ok(Some(Verdict::Lives));
         }
-        let at = directory.to_owned();
-        let trace = perennial_base::spawn_blocking(move || trace(owner, &at)).await.map_err(io::Error::other)??;
+        let (places, at) = (self.places.clone(), directory.to_owned());
+        let trace =
+            perennial_base::spawn_blocking(move || trace(&places, owner, &at)).await.map_err(io::Error::other)??;
         let mut all = self.seen.lock().await;
         let seen = all.entry(owner).or_default();
         if seen.asked.is_none_or(|asked| asked.elapsed() >= ANSWERS_COUNT) {
@@ -178,12 +181,12 @@ impl Predecessors {
 }
 
 /// What a cluster leaves in the storage of a job. Blocks.
-fn trace(owner: ClusterId, directory: &str) -> io::Result<Trace> {
+fn trace(places: &Places, owner: ClusterId, directory: &str) -> io::Result<Trace> {
     let all = directory.rsplit_once('/').map_or(directory, |(all, _)| all);
-    match perennial_state::open(all)?.get(&sign::name(owner), None) {
+    match places.open(all)?.get(&sign::name(owner), None) {
         Ok(bytes) => Ok(Trace::Sign(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let mut names = perennial_state::open(directory)?.list("")?;
+            let mut names = places.open(directory)?.list("")?;
             names.sort();
             Ok(Trace::Names(names))
         }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use perennial_base::unix_ms;
+use perennial_state::Places;
 use perennial_types::{CLUSTER_MARK, ClusterId, Home, error_chain};
 use tracing::debug;
 
@@ -59,7 +60,7 @@ pub(super) fn name(cluster: ClusterId) -> String {
 }
 
 /// Leaves the sign in every directory in use, and takes it away from those that no job uses any more. Ends with the leadership.
-pub(crate) async fn leave(in_use: Arc<InUse>, cluster: ClusterId) {
+pub(crate) async fn leave(places: Places, in_use: Arc<InUse>, cluster: ClusterId) {
     // Each has a task of its own: a storage that hangs does not make another one look deserted.
     let mut writing: BTreeMap<String, tokio::task::JoinHandle<()>> = BTreeMap::new();
     loop {
@@ -72,10 +73,10 @@ pub(crate) async fn leave(in_use: Arc<InUse>, cluster: ClusterId) {
             if writing.get(&directory).is_some_and(|writing| !writing.is_finished()) {
                 continue;
             }
-            let at = directory.clone();
+            let (places, at) = (places.clone(), directory.clone());
             let write = perennial_base::spawn_blocking(move || {
                 let name = name(cluster);
-                let written = perennial_state::open(&at).and_then(|storage| match is_used {
+                let written = places.open(&at).and_then(|storage| match is_used {
                     true => storage.put(&name, &mut [format!("{}\n", unix_ms()).into_bytes()].into_iter()),
                     false => storage.delete_all(&name),
                 });

@@ -6,7 +6,7 @@
 //! A checkpoint of another job that was claimed lies elsewhere. It takes the shared files with it that no checkpoint beside it names.
 
 use perennial_meta::{DiscardedCheckpoint, StateReader};
-use perennial_state::{Kept, shared_names};
+use perennial_state::{Kept, Places, shared_names};
 use perennial_types::{CheckpointId, ClusterId, Home, JobId, error_chain};
 use tracing::warn;
 
@@ -20,19 +20,20 @@ pub(crate) struct JobDirectory {
     pub(crate) cluster: ClusterId,
     /// The directory of this job alone; empty when none was chosen.
     pub(crate) path: String,
+    pub(crate) places: Places,
 }
 
 /// Deletes what is not needed any more in the directory of a job that has not ended. What is in the way is left for the next time. Returns
 /// the discarded checkpoints that are gone, or the error when another cluster has taken the directory. Blocks.
 pub(crate) fn sweep(state: &StateReader, at: &JobDirectory) -> Result<Vec<CheckpointId>, CannotClaim> {
     // Also when somebody has removed the directory meanwhile, and its tasks have made it again.
-    let claimed = match owner::claim(&at.path, at.cluster) {
+    let claimed = match owner::claim(&at.places, &at.path, at.cluster) {
         Err(taken) if taken.is_taken() => return Err(taken),
         claimed => claimed.map(|()| true),
     };
     let gone = delete(discarded(state, at, true), at, &claimed);
     if claimed.is_ok() && Home::of(&at.path) == Home::Storage {
-        match kept(state, at.job) {
+        match kept(&at.places, state, at.job) {
             Ok(kept) => at.delete_orphans(&kept),
             Err(error) => warn!(%error, "what is kept of checkpoints cannot be read"),
         }
@@ -59,12 +60,12 @@ fn discarded(state: &StateReader, at: &JobDirectory, are_here: bool) -> Vec<Disc
 /// Deletes what is left of a job that has ended, but for the checkpoints that the log has retained. Doing it again does no harm.
 /// Blocks.
 pub(crate) fn clean_up(state: &StateReader, at: &JobDirectory) {
-    let is_own = if at.path.is_empty() { Ok(false) } else { owner::check(&at.path, at.cluster) };
+    let is_own = if at.path.is_empty() { Ok(false) } else { owner::check(&at.places, &at.path, at.cluster) };
     if is_own.as_ref().is_err_and(CannotClaim::is_taken) {
         // What is known here of its checkpoints, also of those elsewhere, is the other cluster's.
         return;
     }
-    match (state.discarded(at.job), kept(state, at.job)) {
+    match (state.discarded(at.job), kept(&at.places, state, at.job)) {
         (Ok(discarded), Ok(kept)) => {
             delete(discarded, at, &is_own);
             if matches!(is_own, Ok(true)) {
@@ -87,8 +88,8 @@ fn delete(
         let deleted = match is_own {
             // Each member deletes what its log does not name.
             _ if Home::of(location) == Home::Cluster => Ok(()),
-            _ if !at.contains(location) => perennial_state::delete_checkpoint(location),
-            Ok(true) => perennial_state::open(location).and_then(|storage| storage.delete_all("")),
+            _ if !at.contains(location) => perennial_state::delete_checkpoint(&at.places, location),
+            Ok(true) => at.places.open(location).and_then(|storage| storage.delete_all("")),
             // Nothing was written there.
             Ok(false) | Err(CannotClaim::Other { .. } | CannotClaim::Predecessor { .. }) => Ok(()),
             Err(CannotClaim::Storage(_)) => return false,
@@ -102,7 +103,7 @@ fn delete(
 }
 
 /// What the log says is to be kept of a job's checkpoints. Reads metadata.
-fn kept(state: &StateReader, job: JobId) -> Result<Kept, CannotRecover> {
+fn kept(places: &Places, state: &StateReader, job: JobId) -> Result<Kept, CannotRecover> {
     let mut kept = Kept::default();
     let in_flight = state.checkpoint_head(job)?.map(|head| head.in_flight).unwrap_or_default();
     kept.checkpoints.extend(in_flight.iter().map(|reserved| reserved.id));
@@ -111,7 +112,7 @@ fn kept(state: &StateReader, job: JobId) -> Result<Kept, CannotRecover> {
         // A savepoint stands alone.
         if !completed.kind.is_savepoint() {
             kept.newest = kept.newest.max(completed.id);
-            kept.shared.extend(shared_names(&stored(completed)?.metadata));
+            kept.shared.extend(shared_names(&stored(places, completed)?.metadata));
         }
     }
     Ok(kept)
@@ -128,7 +129,7 @@ impl JobDirectory {
         if Home::of(&self.path) == Home::Cluster {
             return;
         }
-        let deleted = perennial_state::open(&self.path).and_then(|storage| kept.delete_orphans(&*storage));
+        let deleted = self.places.open(&self.path).and_then(|storage| kept.delete_orphans(&*storage));
         if let Err(error) = deleted {
             warn!(
                 directory = self.path,

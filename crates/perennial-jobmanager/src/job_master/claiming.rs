@@ -43,7 +43,8 @@ impl Claiming {
         let (path, told) = (self.at.path.clone(), self.told);
         let (submitted_ms, retained) = (self.submitted_ms, self.retained);
         let look = Look { job, path, submitted_ms, retained, first, logged, told, is_inherited };
-        let Some(correction) = blocking(move || look.correction()).await?? else { return Ok(None) };
+        let places = self.at.places.clone();
+        let Some(correction) = blocking(move || look.correction(&places)).await?? else { return Ok(None) };
         while let Some(jobmanager) = checkpoints::outdated_member(&self.meta, CORRECTIONS).await {
             warn!(
                 jobmanager,
@@ -53,7 +54,7 @@ impl Claiming {
         }
         // Refused when the job has ended meanwhile.
         record(&self.meta, job, correction).await.map_err(io::Error::other)?;
-        let (record, _) = checkpoints::recovered(&state, job).map_err(io::Error::other)?;
+        let (record, _) = checkpoints::recovered(&self.at.places, &state, job).map_err(io::Error::other)?;
         let newest = record.completed.as_ref().map(|newest| newest.checkpoint().0);
         warn!(
             job_id = %job,
@@ -65,17 +66,18 @@ impl Claiming {
 
     /// Marks the directory as this cluster's, if need be in place of one that is gone: then it is inherited.
     async fn mark(&self) -> Result<bool, CannotClaim> {
-        let (path, this) = (self.at.path.clone(), self.at.cluster);
+        let (places, path, this) = (self.at.places.clone(), self.at.path.clone(), self.at.cluster);
         if Home::of(&path) == Home::Cluster {
             return self.succeed().await;
         }
-        let (directory, owner) = match blocking(move || checkpoints::claim(&path, this)).await? {
+        let (directory, owner) = match blocking(move || checkpoints::claim(&places, &path, this)).await? {
             Err(CannotClaim::Other { directory, owner, .. }) => (directory, owner),
             claimed => return claimed.map(|()| false),
         };
         let silent = match self.predecessors.look(owner, &directory, self.interval).await? {
             Some(Verdict::Gone) => {
-                blocking(move || checkpoints::take_over(&directory, owner, this)).await??;
+                let places = self.at.places.clone();
+                blocking(move || checkpoints::take_over(&places, &directory, owner, this)).await??;
                 return Ok(true);
             }
             Some(verdict) => verdict.silent(),

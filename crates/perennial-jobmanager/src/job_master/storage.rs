@@ -8,7 +8,7 @@ use perennial_base::boxed;
 use perennial_coordination::checkpoint::{CheckpointRecord, Snapshot, StoredCheckpoint};
 use perennial_coordination::job::{Command as JobCommand, Directory, Event};
 use perennial_meta::{Command, MetaStore};
-use perennial_state::note_output;
+use perennial_state::{Places, note_output};
 use perennial_types::{CheckpointId, CheckpointMetadata, Home, JobId, PreparedOutput, SnapshotKind, TaskManagerId};
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
@@ -97,6 +97,7 @@ impl JobMaster {
             job: self.about.job,
             cluster: self.about.cluster,
             path: checkpoints::directory(&self.claim.directory, self.about.job),
+            places: self.about.places.clone(),
         }
     }
 
@@ -267,18 +268,24 @@ impl JobMaster {
         }
     }
 
-    /// Makes the metadata of a checkpoint durable.
+    /// Makes the metadata of a checkpoint durable, once the files that the cluster keeps of it have all their copies.
     pub(super) fn write_metadata(&mut self, metadata: CheckpointMetadata, location: String, started_ms: u64) {
-        let checkpoint = metadata.checkpoint;
-        let writing = perennial_base::spawn_blocking(move || checkpoints::store(location, metadata, started_ms));
+        let (checkpoint, places) = (metadata.checkpoint, self.about.places.clone());
+        let blobs = self.about.blobs.clone();
+        let writing = perennial_base::spawn(async move {
+            blobs.secure(checkpoints::stored_files(&metadata)).await.map_err(std::io::Error::other)?;
+            let store = move || checkpoints::store(&places, location, metadata, started_ms);
+            perennial_base::spawn_blocking(store).await.map_err(std::io::Error::other)?
+        });
         self.tell_when_written(checkpoint, writing);
     }
 
     /// Makes a savepoint of a checkpoint.
     pub(super) fn copy_checkpoint(&mut self, savepoint: Snapshot, of: Arc<StoredCheckpoint>) {
-        let (checkpoint, state) = (savepoint.checkpoint, self.meta.state());
+        let (checkpoint, state, places) = (savepoint.checkpoint, self.meta.state(), self.about.places.clone());
         let location = self.about.location(&self.claim.directory, checkpoint, savepoint.location);
-        let copying = perennial_base::spawn_blocking(move || checkpoints::copy(&state, &of, checkpoint, location));
+        let copying =
+            perennial_base::spawn_blocking(move || checkpoints::copy(&places, &state, &of, checkpoint, location));
         self.tell_when_written(checkpoint, copying);
     }
 
@@ -361,13 +368,13 @@ fn dispose_claimed(meta: &MetaStore, job: JobId) {
 }
 
 /// Notes in the savepoint of a stopped job that sinks have committed all its output: whoever starts from it needs nothing of the old output then.
-pub(super) async fn note_committed(savepoint: String) {
+pub(super) async fn note_committed(places: Places, savepoint: String) {
     if Home::of(&savepoint) == Home::Cluster {
         // The log says it by the end of the job.
         return;
     }
     let location = savepoint.clone();
-    let noting = perennial_base::spawn_blocking(move || note_output(&location, PreparedOutput::Committed));
+    let noting = perennial_base::spawn_blocking(move || note_output(&places, &location, PreparedOutput::Committed));
     let problem = match tokio::time::timeout(NOTE_DEADLINE, noting).await {
         Ok(Ok(Ok(()))) => return,
         Ok(Ok(Err(error))) => perennial_types::error_chain(&error),

@@ -12,6 +12,7 @@ use perennial_coordination::job::Event;
 use perennial_coordination::validate;
 use perennial_meta::{Command, CompletedCheckpoint, Outcome, ReadError, WriteError};
 use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError, Unavailable};
+use perennial_state::Places;
 use perennial_types::config::options;
 use perennial_types::{JobGraph, JobId, RequestId, RestoreSettings, error_chain};
 use tracing::warn;
@@ -63,7 +64,7 @@ impl Leader {
         let restored = match submit.restore.take() {
             // Said again, it finds its job, whatever has become of the files since.
             Some(_) if self.meta.state().request(submit.request).map_err(unreadable)?.is_some() => None,
-            Some(restore) => Some(open_restored(restore, &mut submit.graph).await?),
+            Some(restore) => Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?),
             None => None,
         };
         // A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
@@ -111,7 +112,8 @@ impl Leader {
             return Ok(());
         }
         let (directory, cluster) = (checkpoints::directory(&checkpointing.directory, job), self.cluster);
-        let checking = perennial_base::spawn_blocking(move || checkpoints::check(&directory, cluster));
+        let places = self.settings.places.clone();
+        let checking = perennial_base::spawn_blocking(move || checkpoints::check(&places, &directory, cluster));
         match tokio::time::timeout(STORAGE_DEADLINE, checking).await {
             Ok(Ok(Err(error @ CannotClaim::Other { .. }))) => {
                 Err(SubmitJobError::CannotCheckpoint { reason: error.to_string() })
@@ -169,10 +171,14 @@ impl Leader {
 }
 
 /// Looks at what a job is to be started from, and makes the job fit.
-async fn open_restored(restore: RestoreSettings, graph: &mut JobGraph) -> Result<CompletedCheckpoint, SubmitJobError> {
+async fn open_restored(
+    places: Places,
+    restore: RestoreSettings,
+    graph: &mut JobGraph,
+) -> Result<CompletedCheckpoint, SubmitJobError> {
     let mut adapted = graph.clone();
     let opening = perennial_base::spawn_blocking(move || {
-        let restored = checkpoints::open_restored(&restore, &mut adapted);
+        let restored = checkpoints::open_restored(&places, &restore, &mut adapted);
         restored.map(|restored| (restored, adapted))
     });
     let refused = |reason: String| SubmitJobError::CannotRestore { reason };

@@ -11,6 +11,7 @@ use perennial_coordination::restart_strategy::RestartStrategy;
 use perennial_coordination::slot::Ledger;
 use perennial_coordination::validate;
 use perennial_meta::{ArtifactRecord, Command, DesiredState, JobRecord, MetaStore, PlacedExecution, ReadError};
+use perennial_state::Places;
 use perennial_types::config::options;
 use perennial_types::{
     AllocationId, ExceptionEntry, ExceptionKind, JobException, JobExceptions, JobGraph, JobId, JobStatus, PlanRequest,
@@ -40,11 +41,14 @@ pub(super) struct Found {
 }
 
 /// Reads every job that has not ended, which slots they hold, and which they have lost.
-pub(super) fn read(meta: &MetaStore) -> Result<(Vec<Found>, Ledger, BTreeSet<AllocationId>), ReadError> {
+pub(super) fn read(
+    places: &Places,
+    meta: &MetaStore,
+) -> Result<(Vec<Found>, Ledger, BTreeSet<AllocationId>), ReadError> {
     let state = meta.state();
     let (mut jobs, mut promises) = (Vec::new(), Vec::new());
     for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
-        let Some(found) = find(meta, head.job)? else { continue };
+        let Some(found) = find(places, meta, head.job)? else { continue };
         promises.extend(found.executions.iter().map(|placed| (head.job, assignment(placed), placed.finished)));
         jobs.push(found);
     }
@@ -65,11 +69,11 @@ pub(super) fn awaited(jobs: &[Found]) -> Awaited {
     awaited
 }
 
-fn find(meta: &MetaStore, job: JobId) -> Result<Option<Found>, ReadError> {
+fn find(places: &Places, meta: &MetaStore, job: JobId) -> Result<Option<Found>, ReadError> {
     let state = meta.state();
     let Some(record) = state.job(job)? else { return Ok(None) };
     let artifact = state.artifact(record.artifact)?;
-    let checkpoints = match checkpoints::recovered(&state, job) {
+    let checkpoints = match checkpoints::recovered(places, &state, job) {
         Err(CannotRecover::Read(error)) => return Err(error),
         checkpoints => checkpoints,
     };
@@ -179,6 +183,8 @@ impl Leader {
             artifact,
             submitted_ms: record.submitted_ms,
             checkpointing,
+            places: self.settings.places.clone(),
+            blobs: self.settings.blobs.clone(),
             moves_from,
             has_directory: is_named,
             cluster_places: self.cluster_places.clone(),
@@ -202,7 +208,10 @@ impl Leader {
                 for head in state.job_heads()?.into_iter().filter(|head| head.status.is_globally_terminal()) {
                     if let Some(checkpoints) = state.checkpoint_head(head.job)? {
                         let (job, cluster, path) = (head.job, this.cluster, checkpoints.directory);
-                        checkpoints::clean_up(&state, &JobDirectory { job, cluster, path });
+                        checkpoints::clean_up(
+                            &state,
+                            &JobDirectory { job, cluster, path, places: this.settings.places.clone() },
+                        );
                     }
                 }
                 Ok::<(), ReadError>(())
@@ -219,7 +228,7 @@ impl Leader {
     /// Makes sure that a job of the log has its JobMaster and that the JobMaster knows what the user wants.
     pub(super) async fn catch_up(self: &Arc<Self>, job: JobId) -> Result<(), ReadError> {
         if self.masters.get(job).is_none() {
-            match find(&self.meta, job)? {
+            match find(&self.settings.places, &self.meta, job)? {
                 // It was submitted to this leader, and has no place yet.
                 Some(found) if !found.record.status.is_globally_terminal() => {
                     self.take_over(Found { is_new: true, ..found }, &BTreeSet::new());

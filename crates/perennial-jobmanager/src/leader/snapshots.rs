@@ -10,7 +10,7 @@ use perennial_rpc::dispatcher::{
     DisposeSavepointError, RequestSnapshotError, SnapshotOperation, SnapshotProgress, SnapshotStatus, TakeSnapshot,
     Unavailable,
 };
-use perennial_state::{METADATA_FILE, MetadataError, read_metadata};
+use perennial_state::{METADATA_FILE, MetadataError, Places, read_metadata};
 use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, SnapshotRequest, local_path};
 
 use super::Leader;
@@ -79,8 +79,8 @@ impl Leader {
             let named = is_kept.then(|| savepoint_below(&of_job, job));
             return named.ok_or(RequestSnapshotError::InvalidDirectory { reason });
         }
-        let probed = directory.clone();
-        let probing = perennial_base::spawn_blocking(move || probe(&probed));
+        let (places, probed) = (self.settings.places.clone(), directory.clone());
+        let probing = perennial_base::spawn_blocking(move || probe(&places, &probed));
         let invalid = |reason: String| RequestSnapshotError::InvalidDirectory { reason };
         let probed = probing.await.map_err(|panic| invalid(panic.to_string()))?;
         probed.map_err(|error| invalid(error.to_string()))?;
@@ -103,8 +103,8 @@ impl Leader {
         for head in
             state.job_heads().map_err(unreadable)?.into_iter().filter(|head| !head.status.is_globally_terminal())
         {
-            let (record, _) =
-                recovered(&state, head.job).map_err(|error| Unavailable::Store { reason: error.to_string() })?;
+            let (record, _) = recovered(&self.settings.places, &state, head.job)
+                .map_err(|error| Unavailable::Store { reason: error.to_string() })?;
             if record.completed.is_some_and(|newest| savepoint_at(&newest.location) == location) {
                 let reason =
                     format!("job {} goes on from {location} if it fails; it takes a checkpoint first", head.job);
@@ -115,7 +115,8 @@ impl Leader {
             return self.dispose_kept(location).await;
         }
         let refused = |reason: String| DisposeSavepointError::Refused { reason };
-        perennial_base::spawn_blocking(move || delete_savepoint(&location))
+        let places = self.settings.places.clone();
+        perennial_base::spawn_blocking(move || delete_savepoint(&places, &location))
             .await
             .map_err(|panic| refused(panic.to_string()))?
     }
@@ -143,7 +144,8 @@ impl Leader {
             return Ok(None);
         }
         let failed = |reason: String| Unavailable::Store { reason };
-        let reading = perennial_base::spawn_blocking(move || read_metadata(&location));
+        let places = self.settings.places.clone();
+        let reading = perennial_base::spawn_blocking(move || read_metadata(&places, &location));
         match reading.await.map_err(|panic| failed(panic.to_string()))? {
             Ok(found) => Ok(Some(found.metadata)),
             Err(MetadataError::Missing { .. }) => Ok(None),
@@ -175,8 +177,8 @@ fn savepoint_below(directory: &str, job: JobId) -> String {
 }
 
 /// Whether files can be written there: better to know before a job is drained for it. Blocks.
-fn probe(directory: &str) -> std::io::Result<()> {
-    let (storage, name) = (perennial_state::open(directory)?, format!(".probe-{}", RequestId::random()));
+fn probe(places: &Places, directory: &str) -> std::io::Result<()> {
+    let (storage, name) = (places.open(directory)?, format!(".probe-{}", RequestId::random()));
     storage.put(&name, &mut std::iter::once(Vec::new()))?;
     storage.delete_all(&name)
 }
@@ -188,9 +190,9 @@ fn savepoint_at(path: &str) -> String {
 }
 
 /// Deletes a savepoint, its metadata first: what is half gone is none any more. Blocks.
-fn delete_savepoint(location: &str) -> Result<(), DisposeSavepointError> {
+fn delete_savepoint(places: &Places, location: &str) -> Result<(), DisposeSavepointError> {
     let refused = |reason: String| DisposeSavepointError::Refused { reason };
-    match read_metadata(location) {
+    match read_metadata(places, location) {
         Ok(found) if found.metadata.kind.is_savepoint() => {}
         Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, which its job deletes itself"))),
         Err(error @ MetadataError::Missing { .. }) => {
@@ -200,7 +202,7 @@ fn delete_savepoint(location: &str) -> Result<(), DisposeSavepointError> {
         Err(MetadataError::Damaged { .. }) => {}
         Err(error) => return Err(refused(error.to_string())),
     }
-    let storage = perennial_state::open(location);
+    let storage = places.open(location);
     let deleted = storage.and_then(|storage| storage.delete_all(METADATA_FILE).and_then(|()| storage.delete_all("")));
     deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
 }

@@ -148,9 +148,16 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 fn state_file() -> impl Strategy<Value = StateFile> {
     let range = any::<(u16, u16)>().prop_map(|(a, b)| KeyGroupRange { first: a.min(b), last: a.max(b) });
     let digest = any::<[u8; 32]>().prop_map(FileDigest::from_bytes);
-    (address(), any::<bool>(), any::<u64>(), any::<u32>(), option::of(range), option::of(digest)).prop_map(
-        |(name, shared, bytes, crc, key_groups, digest)| StateFile { name, shared, bytes, crc, key_groups, digest },
-    )
+    (address(), any::<bool>(), any::<u64>(), any::<u32>(), option::of(range), option::of(digest), option::of(bytes()))
+        .prop_map(|(name, shared, bytes, crc, key_groups, digest, inline)| StateFile {
+            name,
+            shared,
+            bytes,
+            crc,
+            key_groups,
+            digest,
+            inline,
+        })
 }
 
 pub(crate) fn checkpoint() -> impl Strategy<Value = CheckpointReport> {

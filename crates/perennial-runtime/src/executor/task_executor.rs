@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use perennial_exchange::{Barrier, Guarantee, Network};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, NotifyCheckpoint, TriggerCheckpoint};
+use perennial_state::Places;
 use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, error_chain};
 
 use super::checkpoints::Checkpoints;
@@ -35,6 +36,8 @@ pub(crate) struct About {
     pub(crate) taskmanager: String,
     /// Effective options of the job, under Flink's keys.
     pub(crate) config: Arc<BTreeMap<String, String>>,
+    /// Where the files lie that tasks start from.
+    pub(crate) places: Places,
 }
 
 /// The runner of one job's subtasks. See the [module](self).

@@ -8,8 +8,8 @@ use perennial_coordination::checkpoint::{
     self, CheckpointRecord, Coordinator, Snapshot, StoredCheckpoint, Taken, adapt,
 };
 use perennial_state::{
-    EncodedMetadata, Kept, MetadataError, StateHeader, check_files, copy_as_savepoint, note_output, read_metadata,
-    shared_names,
+    EncodedMetadata, Kept, MetadataError, Places, StateHeader, check_files, copy_as_savepoint, note_output,
+    read_metadata, shared_names,
 };
 use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, options};
 use perennial_types::{
@@ -33,6 +33,7 @@ pub enum CannotRestore {
 /// The checkpoints of one job.
 pub(super) struct Checkpoints {
     job: JobId,
+    places: Places,
     /// Directory of this job's own. When the job names none, it is a temporary one.
     directory: Option<String>,
     temporary: Option<TemporaryDirectory>,
@@ -49,10 +50,11 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(super) fn new(job: JobId, config: &Configuration) -> Self {
+    pub(super) fn new(job: JobId, config: &Configuration, places: Places) -> Self {
         let directory = config.get(&options::CHECKPOINTING_DIR);
         Self {
             job,
+            places,
             directory: directory.map(|all| format!("{}/{job}", absolute(&all).trim_end_matches('/'))),
             temporary: None,
             is_marked: false,
@@ -72,8 +74,8 @@ impl Checkpoints {
     ) -> Result<CheckpointRecord, CannotRestore> {
         let Some(path) = config.get(&options::STATE_RECOVERY_PATH) else { return Ok(CheckpointRecord::default()) };
         let location = absolute(&path).trim_end_matches('/').to_owned();
-        let EncodedMetadata { metadata, encoded, crc } = read_metadata(&location)?;
-        let states = check_files(&location, &metadata)?;
+        let EncodedMetadata { metadata, encoded, crc } = read_metadata(&self.places, &location)?;
+        let states = check_files(&self.places, &location, &metadata)?;
         let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
         let taken = Taken { metadata: &metadata, keyed: &keyed };
         adapt(&taken, graph, config.get(&options::STATE_RECOVERY_IGNORE_UNCLAIMED))?;
@@ -130,7 +132,7 @@ impl Checkpoints {
         if !self.is_marked {
             let text = b"the checkpoints beside this file belong to a job that ran in one process\n".to_vec();
             let mark = format!("{CLUSTER_MARK}{}", ClusterId::from_bytes(*self.job.as_bytes()));
-            perennial_state::open(directory)?.put(&mark, &mut [text].into_iter())?;
+            self.places.open(directory)?.put(&mark, &mut [text].into_iter())?;
             self.is_marked = true;
         }
         Ok(directory)
@@ -148,7 +150,8 @@ impl Checkpoints {
         let location = self.location(checkpoint, location)?;
         let (counts, output) = Default::default();
         let metadata = CheckpointMetadata { job: self.job, checkpoint, kind, at_ms, vertices, counts, output };
-        let written = perennial_state::write_metadata(&location, metadata).map_err(|error| error_chain(&error))?;
+        let written =
+            perennial_state::write_metadata(&self.places, &location, metadata).map_err(|error| error_chain(&error))?;
         let EncodedMetadata { metadata, encoded, crc } = written;
         let (id, encoded) = (checkpoint, encoded.into());
         Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded, crc, location }))
@@ -158,7 +161,7 @@ impl Checkpoints {
     pub(super) fn copy(&mut self, savepoint: Snapshot, of: &StoredCheckpoint) -> Result<Arc<StoredCheckpoint>, String> {
         let Snapshot { checkpoint: id, kind, location, .. } = savepoint;
         let location = self.location(id, location)?;
-        let copied = copy_as_savepoint(&of.location, &of.metadata, &location, &|| true);
+        let copied = copy_as_savepoint(&self.places, &of.location, &of.metadata, &location, &|| true);
         let EncodedMetadata { metadata, encoded, crc } = copied.map_err(|error| error_chain(&error))?;
         let (started_ms, encoded) = (of.started_ms, encoded.into());
         Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded, crc, location }))
@@ -175,7 +178,7 @@ impl Checkpoints {
 
     /// A savepoint will never be complete: its files are nobody's.
     pub(super) fn aborted(&self, location: &str) {
-        complain(location, perennial_state::delete_checkpoint(location));
+        complain(location, perennial_state::delete_checkpoint(&self.places, location));
     }
 
     /// The job has ended like this. Returns the newest checkpoint, if it stays.
@@ -192,24 +195,24 @@ impl Checkpoints {
             let Some(old) = self.kept.pop_front() else { break };
             if !directory.is_some_and(|directory| old.location.starts_with(directory)) {
                 // It was claimed.
-                complain(&old.location, perennial_state::delete_checkpoint(&old.location));
+                complain(&old.location, perennial_state::delete_checkpoint(&self.places, &old.location));
             }
         }
         let Some(directory) = directory else { return };
         let checkpoints = self.kept.iter().map(|kept| kept.checkpoint()).collect();
         let shared = self.kept.iter().flat_map(|kept| shared_names(&kept.metadata)).collect();
         let kept = Kept { checkpoints, shared, newest };
-        complain(directory, perennial_state::open(directory).and_then(|storage| kept.delete_orphans(&*storage)));
+        complain(directory, self.places.open(directory).and_then(|storage| kept.delete_orphans(&*storage)));
     }
-}
 
-/// Notes in the savepoint of a job that was stopped, and has finished, that all its output is committed.
-pub(super) fn note_stop(coordinator: &Coordinator) {
-    if let Some(stopped) = coordinator.completed().filter(|newest| newest.kind.ends_job())
-        && let Err(error) = note_output(&stopped.location, PreparedOutput::Committed)
-    {
-        let (location, error) = (&stopped.location, error_chain(&error));
-        eprintln!("the savepoint at {location} does not say that its output is complete: {error}");
+    /// Notes in the savepoint of a job that was stopped, and has finished, that all its output is committed.
+    pub(super) fn note_stop(&self, coordinator: &Coordinator) {
+        if let Some(stopped) = coordinator.completed().filter(|newest| newest.kind.ends_job())
+            && let Err(error) = note_output(&self.places, &stopped.location, PreparedOutput::Committed)
+        {
+            let (location, error) = (&stopped.location, error_chain(&error));
+            eprintln!("the savepoint at {location} does not say that its output is complete: {error}");
+        }
     }
 }
 

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use perennial_coordination::checkpoint;
 use perennial_coordination::job::{self, Job, Patience, Record, Timer};
 use perennial_coordination::restart_strategy::{Policy, RestartStrategy};
+use perennial_state::Places;
 use perennial_types::{Configuration, ExecutionState, JobId, JobStatus, RestartMemory, SlotIndex, TaskManagerId};
 
-use super::checkpoints::{self, Checkpoints};
+use super::checkpoints::Checkpoints;
 use super::requests::Requests;
 use super::{Event, LocalError, LocalOutcome, LocalRun, LocalTask, commands};
 use crate::ExecutableJob;
@@ -98,14 +99,14 @@ impl JobMaster {
     ) -> Result<(Self, Receiver<Event>), LocalError> {
         let LocalRun { config: options, restarts, remembered, events, heard } = run;
         let config = configuration(&options).map_err(LocalError::Config)?;
-        perennial_state::configure(&config);
+        let places = Places::new(&config);
         let id = remembered.map_or_else(JobId::random, |remembered| remembered.job);
         let settings = TaskSettings::new(&config);
-        let mut checkpoints = Checkpoints::new(id, &config);
+        let mut checkpoints = Checkpoints::new(id, &config, places.clone());
         let core = core_of(job, &config, restarts.policy(&config), &mut checkpoints)?;
         let (taskmanager, config) = (HERE.to_owned(), Arc::new(options));
-        let about = About { id, cluster: None, job: job.clone(), taskmanager, config };
-        let uploads = Uploads::new(events.clone());
+        let about = About { id, cluster: None, job: job.clone(), taskmanager, config, places: places.clone() };
+        let uploads = Uploads::new(events.clone(), places);
         let master = Self {
             job: core,
             tasks: TaskExecutor::new(about, settings, None, uploads, start_slot(settings, events)),
@@ -219,7 +220,7 @@ impl JobMaster {
         tasks.join();
         let duration = started.elapsed();
         if job.status() == JobStatus::Finished {
-            checkpoints::note_stop(job.checkpoints());
+            checkpoints.note_stop(job.checkpoints());
         }
         requests.answer_complete();
         if let Some(location) = checkpoints.end(job.status()) {

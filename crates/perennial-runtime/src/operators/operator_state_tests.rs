@@ -24,7 +24,9 @@ fn part(snapshot: impl FnOnce(&mut ChainEvent<'_>)) -> SnapshotPart {
 fn restored(list: Vec<Vec<u8>>, union_list: Vec<Vec<u8>>, broadcast: Option<Vec<u8>>) -> StateContext {
     let restore =
         OperatorRestore { operator: fresh().info.id, taken: None, keyed: Vec::new(), list, union_list, broadcast };
-    let state = OperatorState::open(&restore, CheckpointId(1), KeyGroupRange { first: 0, last: 127 }).unwrap();
+    let state =
+        OperatorState::open(&Default::default(), &restore, CheckpointId(1), KeyGroupRange { first: 0, last: 127 })
+            .unwrap();
     StateContext { restored: Restored::From(state), ..fresh() }
 }
 

@@ -83,7 +83,7 @@ fn restored(files: &[StateFile], directory: &str, parallelism: u32) -> BTreeMap<
     for subtask in 0..parallelism {
         let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
         let groups = KeyGroupRange::of_subtask(subtask, max_parallelism, parallelism);
-        let state = OperatorState::open(&restore, CheckpointId(1), groups).unwrap();
+        let state = OperatorState::open(&Default::default(), &restore, CheckpointId(1), groups).unwrap();
         let mut of = StateContext { restored: Restored::From(state), ..context() };
         for (key, value) in of.take_table::<u64, u64>("state").unwrap().into_entries() {
             assert!(all.insert(key, value).is_none());
@@ -145,7 +145,7 @@ proptest! {
                 subtask.sweep();
                 // The first of the two is lost.
                 if is_written || subtask.of.attempt.subtask == 1 {
-                    let snapshot = upload(taken, chk.to_str().unwrap()).unwrap();
+                    let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
                     let keyed = snapshot.operators[0].keyed.clone();
                     prop_assert!(keyed.len() == 1 || !kind.is_savepoint());
                     files.extend(keyed);
@@ -174,13 +174,13 @@ fn after_a_file_was_removed_the_next_checkpoint_is_whole() {
         subtask.sweep();
         taken
     };
-    let first = upload(take(1), &chk).unwrap();
+    let first = upload(&Default::default(), take(1), &chk).unwrap();
     std::fs::remove_file(first.operators[0].keyed[0].location(&chk)).unwrap();
     for declined in [take(2), take(3)] {
-        let result = upload(declined, &chk);
+        let result = upload(&Default::default(), declined, &chk);
         assert!(matches!(result, Err(Declined::BaseGone(_))), "{result:?}");
     }
-    let whole = upload(take(4), &chk).unwrap();
+    let whole = upload(&Default::default(), take(4), &chk).unwrap();
     let files = &whole.operators[0].keyed;
     assert_eq!((files.len(), restored(files, &chk, 1).len()), (1, 100));
 }
@@ -197,7 +197,7 @@ fn bytes_follow_the_change() {
     for checkpoint in 1..=40u64 {
         let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
         subtask.sweep();
-        let snapshot = upload(taken, chk.to_str().unwrap()).unwrap();
+        let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
         bytes.push(snapshot.bytes);
         let files = &snapshot.operators[0].keyed;
         assert!(files.len() <= 10 && files.iter().all(|file| file.shared));

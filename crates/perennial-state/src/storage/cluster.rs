@@ -7,7 +7,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::Arc;
 
 use perennial_types::FileDigest;
 
@@ -24,19 +24,6 @@ pub trait ClusterFiles: Send + Sync {
 
     /// Has the cluster keep a file.
     fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest>;
-}
-
-static FILES: RwLock<Option<Weak<dyn ClusterFiles>>> = RwLock::new(None);
-
-/// Tells this process how it reaches what its cluster keeps, for as long as the caller holds this.
-pub fn reach_cluster(files: &Arc<dyn ClusterFiles>) {
-    *FILES.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::downgrade(files));
-}
-
-/// What the cluster of this process keeps.
-pub fn cluster_files() -> io::Result<Arc<dyn ClusterFiles>> {
-    let files = FILES.read().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(Weak::upgrade);
-    files.ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "only the cluster itself reads what it keeps"))
 }
 
 /// A location of which the cluster keeps the files.

@@ -18,9 +18,6 @@ use super::{GATHER_BYTES, Storage};
 /// Behind this path of the REST port follows that of the file.
 pub const CHECKPOINTS_PATH: &str = "/v1/checkpoints";
 
-/// The variable that tells an executor the host and REST port of its JobManager.
-const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
-
 /// A file of a checkpoint is at most so far below the mark.
 const DEPTH_MAX: usize = 4;
 
@@ -47,13 +44,12 @@ impl AtJobManager {
         Self { address: address.to_owned(), root: path.trim_matches('/').to_owned() }
     }
 
-    /// The directory of this path, if a JobManager keeps it and this machine does not have it.
-    pub(super) fn instead_of(path: &str) -> Option<Self> {
-        let address = std::env::var(KEEPER_VARIABLE).ok()?;
+    /// The directory of this path, if the JobManager at `address` keeps it and this machine does not have it.
+    pub(super) fn instead_of(address: &str, path: &str) -> Option<Self> {
         if marked_directory(Path::new(path)).is_some() {
             return None;
         }
-        let kept = Self::new(&address, path);
+        let kept = Self::new(address, path);
         kept.list("").is_ok().then_some(kept)
     }
 

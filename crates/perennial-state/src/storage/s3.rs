@@ -24,7 +24,6 @@ use bucket::Answer;
 pub use bucket::{Bucket, S3Error};
 pub use objects::{Object, Pending, Upload};
 pub use settings::S3Settings;
-pub(super) use settings::configure;
 
 /// Size of all parts but the last. S3 takes no smaller ones than 5 MiB, and 10,000 of them: files of up to 80 GB.
 const PART_BYTES: usize = 8 << 20;
@@ -36,14 +35,14 @@ const COPY_BYTES_MAX: u64 = 5 << 30;
 const PARTS_MAX: usize = 4;
 
 /// The directory at `s3://{place}`.
-pub(super) fn open(place: &str) -> io::Result<Directory> {
+pub(super) fn open(place: &str, settings: &S3Settings) -> io::Result<Directory> {
     let invalid = |problem: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("`s3://{place}` {problem}"));
     let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
     if bucket.is_empty() {
         return Err(invalid("names no bucket: expected `s3://bucket/path`"));
     }
     let root = Path::parse(path).map_err(|error| invalid(&format!("cannot be a place: {error}")))?;
-    let bucket = Bucket::open(bucket, None)?;
+    let bucket = Bucket::open(bucket, settings)?;
     Ok(Directory { bucket, root })
 }
 

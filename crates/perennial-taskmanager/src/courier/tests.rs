@@ -5,10 +5,10 @@ use perennial_rpc::blob::{BlobContent, BlobServer, GetBlobError};
 use perennial_rpc::taskmanager::TaskDeployment;
 use perennial_rpc::transport::{self, Port};
 use perennial_types::{
-    AllocationId, ExecutionAttemptId, OperatorId, OperatorRestore, OperatorSnapshot, SlotIndex, TaskRestore, VertexId,
+    AllocationId, ExecutionAttemptId, KeyGroupRange, OperatorId, OperatorRestore, OperatorSnapshot, SlotIndex,
+    TaskRestore, VertexId,
 };
 use sha2::{Digest, Sha256};
-use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -29,6 +29,7 @@ struct Kept {
     claims: usize,
     gets: usize,
     is_full: bool,
+    is_slow: bool,
 }
 
 impl Store {
@@ -58,7 +59,10 @@ impl BlobGateway for Store {
     }
 
     async fn put(&self, file: Blob, _: Duration, _: PutScope, mut bytes: ArtifactBytes) -> Result<(), PutBlobError> {
-        let mut all = Vec::new();
+        let (mut all, is_slow) = (Vec::new(), lock(&self.0).is_slow);
+        if is_slow {
+            return std::future::pending().await;
+        }
         while let Some(chunk) = bytes.next().await {
             all.extend_from_slice(&chunk.unwrap());
         }
@@ -94,7 +98,7 @@ fn digest_of_bytes(bytes: &[u8]) -> FileDigest {
 fn file(checkpoint: u64) -> StateFile {
     let name = format!("{}-0-0-{checkpoint}.state", ATTEMPT.vertex);
     let bytes = content(checkpoint).len() as u64;
-    StateFile { name, shared: true, bytes, crc: 0, key_groups: None, digest: None }
+    StateFile { name, shared: true, bytes, crc: 0, key_groups: None, digest: None, inline: None }
 }
 
 fn content(checkpoint: u64) -> Vec<u8> {
@@ -125,6 +129,29 @@ fn report(checkpoint: u64, below: &[u64]) -> CheckpointReport {
 
 fn files(report: &CheckpointReport) -> Vec<StateFile> {
     report.result.as_ref().unwrap().operators.iter().flat_map(|operator| operator.keyed.clone()).collect()
+}
+
+/// A deployment of a task that starts from what was reported for checkpoint 2.
+fn deployment(report: &CheckpointReport) -> Deploy {
+    let keyed = files(report).into_iter().map(|file| (format!("cluster:/{JOB}/shared/{}", file.name), file));
+    let operator = OperatorRestore {
+        operator: OperatorId::of_uid("a"),
+        taken: None,
+        keyed: keyed.collect(),
+        list: Vec::new(),
+        union_list: Vec::new(),
+        broadcast: None,
+    };
+    let restore = TaskRestore {
+        checkpoint: CheckpointId(2),
+        job_went_on: false,
+        origin: None,
+        operators: vec![operator],
+        finished: false,
+    };
+    let (slot, allocation) = (SlotIndex(0), AllocationId::from_bytes([0; 16]));
+    let tasks = vec![TaskDeployment { attempt: ATTEMPT, slot, allocation, restore: Some(restore) }];
+    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new() }
 }
 
 fn names_of(courier: &Courier) -> Vec<String> {
@@ -175,25 +202,7 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
     courier.bring_out(take(&courier, 1, &[]), jobmanagers.clone()).await;
     let report = courier.bring_out(take(&courier, 2, &[1]), jobmanagers.clone()).await;
     store.asked();
-    let keyed = files(&report).into_iter().map(|file| (format!("cluster:/{JOB}/shared/{}", file.name), file));
-    let operator = OperatorRestore {
-        operator: OperatorId::of_uid("a"),
-        taken: None,
-        keyed: keyed.collect(),
-        list: Vec::new(),
-        union_list: Vec::new(),
-        broadcast: None,
-    };
-    let restore = TaskRestore {
-        checkpoint: CheckpointId(2),
-        job_went_on: false,
-        origin: None,
-        operators: vec![operator],
-        finished: false,
-    };
-    let (slot, allocation) = (SlotIndex(0), AllocationId::from_bytes([0; 16]));
-    let tasks = vec![TaskDeployment { attempt: ATTEMPT, slot, allocation, restore: Some(restore) }];
-    let deploy = Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new() };
+    let deploy = deployment(&report);
     assert!(Courier::has_to_fetch(&deploy));
     let bring_in = async |courier: &Courier| {
         let deploy = courier.bring_in(JOB, CLUSTER, deploy.clone(), jobmanagers.clone()).await.unwrap();
@@ -210,6 +219,63 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
     assert_eq!(store.asked().2, 1, "a damaged one comes from the store");
     bring_in(&Courier::new(there.path().to_owned())).await;
     assert_eq!(store.asked().2, 2, "another machine has none");
+}
+
+#[test]
+fn files_ride_in_a_report_as_far_as_its_key_groups_give_room() {
+    // (last key group, operators, bytes of the files, those that ride)
+    for (last, operators, bytes, expected) in [
+        (127, 1, &[16 << 10][..], &["0"][..]),
+        (127, 1, &[(16 << 10) + 1, 9000, 9000, 10], &["1", "3"]),
+        (127, 2, &[5000, 5000], &["0"]),
+        (1, 1, &[1025, 1024], &["1"]),
+    ] {
+        let key_groups = Some(KeyGroupRange { first: 0, last });
+        let sized =
+            |(at, bytes): (usize, &u64)| StateFile { name: at.to_string(), bytes: *bytes, key_groups, ..file(1) };
+        let files: Vec<StateFile> = bytes.iter().enumerate().map(sized).collect();
+        let named: Vec<&StateFile> = (0..operators).flat_map(|_| &files).collect();
+        assert_eq!(Vec::from_iter(small(&named)), expected, "{bytes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_small_file_reaches_another_machine_without_the_store() {
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let courier = Courier::new(here.path().to_owned());
+    let mut report = take(&courier, 2, &[]);
+    fs::write(courier.path(JOB, CheckpointId(2), &file(2)), b"\x00small\xff").unwrap();
+    let operators = &mut report.result.as_mut().unwrap().operators;
+    operators.iter_mut().flat_map(|operator| &mut operator.keyed).for_each(|file| file.bytes = 7);
+    let report = courier.bring_out(report, Vec::new()).await;
+    let logged = serde_json::to_string(&files(&report)).unwrap();
+    assert!(logged.contains(r#""inline":"00736d616c6cff""#) && !logged.contains("digest"), "{logged}");
+    assert_eq!(serde_json::from_str::<Vec<StateFile>>(&logged).unwrap(), files(&report));
+
+    let courier = Courier::new(there.path().to_owned());
+    let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), Vec::new()).await.unwrap();
+    for (path, file) in &deploy.tasks[0].restore.as_ref().unwrap().operators[0].keyed {
+        assert_eq!((fs::read(path).unwrap(), &file.inline), (b"\x00small\xff".to_vec(), &None));
+    }
+}
+
+#[tokio::test]
+async fn it_is_known_what_is_left_of_a_checkpoint_that_takes_too_long() {
+    let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+    let (courier, jobmanagers) = (Courier::new(directory.path().to_owned()), vec![store.serve().await]);
+    courier.bring_out(take(&courier, 1, &[]), jobmanagers.clone()).await;
+    lock(&store.0).is_slow = true;
+    let left = async {
+        while courier.unsent(JOB, CheckpointId(2)) == 0 {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        [1, 2].map(|checkpoint| courier.unsent(JOB, CheckpointId(checkpoint)))
+    };
+    tokio::select! {
+        left = left => assert_eq!(left, [0, file(2).bytes], "the file that it builds on is there"),
+        report = courier.bring_out(take(&courier, 2, &[1]), jobmanagers) => panic!("{report:?}"),
+        () = tokio::time::sleep(Duration::from_secs(20)) => panic!("nothing is left"),
+    }
 }
 
 #[tokio::test]

@@ -1,13 +1,13 @@
 //! Checkpoints that the cluster keeps itself. What an executor says of its snapshot waits for the way of the files to the JobManagers, and what
 //! the leader deploys from a checkpoint waits for their way back. Nobody else waits.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use perennial_rpc::taskmanager::{
     Action, CheckpointReport, Command, CommandError, Deploy, ExecutionReport, NotifyCheckpoint, StreamId,
     TriggerCheckpoint,
 };
-use perennial_types::{CheckpointId, ExecutionAttemptId, ExecutionState, Home, JobId};
+use perennial_types::{ByteSize, CheckpointId, ExecutionAttemptId, ExecutionState, Home, JobId};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
@@ -18,6 +18,9 @@ use crate::courier::Courier;
 
 /// Commands that wait for one deployment. A leader sends a handful.
 const WAITING_MAX: usize = 256;
+
+/// With so many bytes left, a checkpoint that was given up may have failed for its size.
+const UNSENT_BYTES_TOLD: u64 = 1 << 20;
 
 /// What is on its way between executors and JobManagers.
 #[derive(Debug, Default)]
@@ -136,6 +139,17 @@ impl Owner {
 
     /// Nobody waits any more for what is said of these checkpoints.
     pub(super) fn settle_carried(&mut self, job: JobId, notice: &NotifyCheckpoint) {
+        let settled = self.carrying.out.keys().filter(|(of, _, checkpoint)| *of == job && notice.settles(*checkpoint));
+        for checkpoint in settled.map(|(_, _, checkpoint)| *checkpoint).collect::<BTreeSet<_>>() {
+            let left = self.courier.unsent(job, checkpoint);
+            if left >= UNSENT_BYTES_TOLD {
+                warn!(
+                    %job, %checkpoint, left = %ByteSize(left),
+                    "a checkpoint was given up before its files had reached the JobManagers; if it has timed out, raise \
+                     execution.checkpointing.timeout or name a bucket as execution.checkpointing.dir"
+                );
+            }
+        }
         self.carrying.out.retain(|(of, _, checkpoint), _| *of != job || !notice.settles(*checkpoint));
         if let Some(newest) = notice.completed {
             self.courier.completed(job, newest);

@@ -81,6 +81,7 @@ impl Owner {
             taskmanager: self.dir.id().clone(),
             settings: self.settings.clone(),
             cache: self.cache.clone(),
+            carried: self.dir.checkpoints(),
             is_led: self.is_led.subscribe(),
             leave: self.leave.clone(),
         };

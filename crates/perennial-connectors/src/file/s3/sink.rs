@@ -77,7 +77,7 @@ impl<T> Sink<T> {
     ) -> Result<Self, FileError> {
         let Settings { place, encode, buckets } = settings;
         let (encode, buckets, place) = (encode(), buckets.clone(), place.clone());
-        let settings = if let Store::S3(settings) = store { settings.clone() } else { None };
+        let settings = if let Store::S3(settings) = store.in_task(context) { settings } else { None };
         let (subtask, attempt) = (context.attempt.subtask, context.attempt.attempt);
         let (start, notes) = (Start::default(), String::new());
         Ok(Self { encode, buckets, place, settings, subtask, attempt, start, notes, parts: None })

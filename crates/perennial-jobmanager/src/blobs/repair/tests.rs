@@ -66,3 +66,31 @@ async fn a_file_of_another_length_is_no_copy() {
     assert!(from == &[JobManagerId(2)] && to.contains(&JobManagerId(3)));
     assert_eq!(blob(b"state"), file);
 }
+
+#[tokio::test]
+async fn a_damaged_file_is_copied_again() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put(1, b"state").await.unwrap();
+    group.handles[1].store.damage(file.digest);
+    group.handles[1].read_whole(file.digest).await.unwrap_err();
+    let (named, mut lists) = (Named::from([(file.digest, Some(5))]), look(&group).await);
+    let short = find_short(&named, &lists, &roster(&group));
+    assert_eq!(make_copies(&group.handles[0], &roster(&group), short, &mut lists).await, Vec::<String>::new());
+    assert_eq!(group.holders(file), [2, 3]);
+    assert_eq!(group.handles[1].read_whole(file.digest).await.unwrap(), b"state");
+}
+
+#[tokio::test]
+async fn a_file_whose_holders_are_both_lost_has_no_copy_and_says_who_is_missing() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put(1, b"state").await.unwrap();
+    [2, 3].into_iter().for_each(|number| group.stop(number));
+    let mut lists = look(&group).await;
+    while lists.silent.len() < 2 {
+        lists = look(&group).await;
+    }
+    let short = find_short(&Named::from([(file.digest, Some(5))]), &lists, &roster(&group));
+    assert!(matches!(&short[..], [Short { copies: 0, from, .. }] if from.is_empty()), "{short:?}");
+    let lost = group.handles[0].read_whole(file.digest).await.unwrap_err();
+    assert!(lost.contains("jm-2") && lost.contains("jm-3"), "{lost}");
+}

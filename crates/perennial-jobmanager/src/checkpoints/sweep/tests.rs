@@ -12,7 +12,12 @@ use crate::checkpoints::store;
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
 
 fn job_directory(path: &Path) -> JobDirectory {
-    JobDirectory { job: JobId::from_bytes([7; 16]), cluster: CLUSTER, path: path.display().to_string() }
+    JobDirectory {
+        job: JobId::from_bytes([7; 16]),
+        cluster: CLUSTER,
+        path: path.display().to_string(),
+        places: Places::default(),
+    }
 }
 
 fn make(directory: &Path, paths: &[&str]) {
@@ -99,6 +104,7 @@ fn checkpoint(directory: &Path, number: u64, shared: &[&str]) {
         crc: 0,
         key_groups: None,
         digest: None,
+        inline: None,
     };
     let operator = OperatorSnapshot {
         operator: OperatorId::of_uid("count"),
@@ -124,7 +130,7 @@ fn checkpoint(directory: &Path, number: u64, shared: &[&str]) {
         counts: Default::default(),
         output: None,
     };
-    store(directory.join(format!("chk-{number}")).display().to_string(), metadata, 5).unwrap();
+    store(&Places::default(), directory.join(format!("chk-{number}")).display().to_string(), metadata, 5).unwrap();
 }
 
 /// What a job has claimed goes whole, and leaves the checkpoints beside it whole.

@@ -162,7 +162,8 @@ impl From<StateFile> for pb::StateFile {
             .key_groups
             .map(|range| pb::KeyGroupRange { first: u32::from(range.first), last: u32::from(range.last) });
         let digest = file.digest.map(|digest| digest.as_bytes().to_vec().into());
-        Self { name: file.name, bytes: file.bytes, crc: file.crc, key_groups, shared: file.shared, digest }
+        let inline = file.inline.map(Into::into);
+        Self { name: file.name, bytes: file.bytes, crc: file.crc, key_groups, shared: file.shared, digest, inline }
     }
 }
 
@@ -177,6 +178,7 @@ impl TryFrom<pb::StateFile> for StateFile {
             crc: file.crc,
             key_groups: file.key_groups.map(key_groups).transpose()?,
             digest: file.digest.map(|digest| id(&digest, "state_file.digest")).transpose()?,
+            inline: file.inline.map(Into::into),
         })
     }
 }

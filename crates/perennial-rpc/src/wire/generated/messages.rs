@@ -715,6 +715,8 @@ pub struct StateFile {
     pub shared: bool,
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub digest: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub inline: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyGroupRange {

@@ -125,7 +125,7 @@ fn checkpoint(operator: &mut Operator, directory: &str) -> OperatorRestore {
     let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
     let taken = Taken { of, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO };
-    let mut snapshot = upload(taken, directory).unwrap();
+    let mut snapshot = upload(&Default::default(), taken, directory).unwrap();
     let operator = snapshot.operators.remove(0);
     OperatorRestore {
         operator: operator.operator,
@@ -138,7 +138,10 @@ fn checkpoint(operator: &mut Operator, directory: &str) -> OperatorRestore {
 }
 
 fn restored(restore: &OperatorRestore, groups: KeyGroupRange) -> StateContext {
-    StateContext { restored: Restored::From(OperatorState::open(restore, CheckpointId(1), groups).unwrap()), ..fresh() }
+    StateContext {
+        restored: Restored::From(OperatorState::open(&Default::default(), restore, CheckpointId(1), groups).unwrap()),
+        ..fresh()
+    }
 }
 
 #[test]

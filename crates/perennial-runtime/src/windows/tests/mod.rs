@@ -98,7 +98,7 @@ fn restored_after<T, R>(
         broadcast: None,
     };
     let groups = KeyGroupRange { first: 0, last: 127 };
-    let restored = Restored::From(OperatorState::open(&restore, CheckpointId(1), groups).unwrap());
+    let restored = Restored::From(OperatorState::open(&Default::default(), &restore, CheckpointId(1), groups).unwrap());
     next(StateContext { restored, ..context() })
 }
 
@@ -125,5 +125,6 @@ fn write<T>(
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let max_parallelism = MaxParallelism::default_for(1);
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
-    upload(Taken { of, writer, link, align: Duration::ZERO, sync: Duration::ZERO }, location).unwrap()
+    upload(&Default::default(), Taken { of, writer, link, align: Duration::ZERO, sync: Duration::ZERO }, location)
+        .unwrap()
 }

@@ -83,15 +83,14 @@ impl<T> Answer<T> {
 }
 
 impl Bucket {
-    /// The bucket of this name, reached by settings of its own or by those of the process. Asks no server.
-    pub fn open(name: &str, settings: Option<&S3Settings>) -> io::Result<Arc<Self>> {
+    /// The bucket of this name, reached by these settings. Asks no server.
+    pub fn open(name: &str, settings: &S3Settings) -> io::Result<Arc<Self>> {
         let mut client = CLIENT.lock().unwrap_or_else(PoisonError::into_inner);
         let client = match &mut *client {
             Some(client) => client,
             none => none.insert(Client::start()?),
         };
-        let settings = settings.cloned().unwrap_or_else(S3Settings::of_process);
-        let key = (name.to_owned(), settings);
+        let key = (name.to_owned(), settings.clone());
         if let Some(bucket) = client.buckets.get(&key) {
             return Ok(Arc::clone(bucket));
         }

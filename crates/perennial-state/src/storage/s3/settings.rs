@@ -1,13 +1,10 @@
 //! How a server is reached.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::OnceLock;
 
 use perennial_types::Configuration;
-use perennial_types::config::options;
-
-/// What the process was told.
-static OF_PROCESS: OnceLock<S3Settings> = OnceLock::new();
+use perennial_types::config::{Origin, options};
 
 /// How one place in S3 is reached, instead of the options `s3.…` of the process: another bucket may have other credentials, or lie on
 /// another server.
@@ -48,9 +45,24 @@ impl S3Settings {
         Self { path_style: true, ..self }
     }
 
-    /// Those of the process.
-    pub(super) fn of_process() -> Self {
-        OF_PROCESS.get().cloned().unwrap_or_default()
+    /// What the options `s3.…` say among those of a task, which has them from its process.
+    pub fn of_options(options: &BTreeMap<String, String>) -> Self {
+        let mut config = Configuration::new();
+        for (key, value) in options {
+            // The process has refused wrong options at its start.
+            _ = config.set(key, value, Origin::Flag(key.clone()));
+        }
+        Self::of(&config)
+    }
+
+    pub(in crate::storage) fn of(config: &Configuration) -> Self {
+        Self {
+            endpoint: config.get(&options::S3_ENDPOINT),
+            region: config.get(&options::S3_REGION),
+            access_key: config.get(&options::S3_ACCESS_KEY),
+            secret_key: config.get(&options::S3_SECRET_KEY),
+            path_style: config.get(&options::S3_PATH_STYLE_ACCESS),
+        }
     }
 }
 
@@ -63,20 +75,17 @@ impl fmt::Debug for S3Settings {
     }
 }
 
-/// Takes Flink's options `s3.…` of a process; the first call counts.
-pub(in crate::storage) fn configure(config: &Configuration) {
-    _ = OF_PROCESS.set(S3Settings {
-        endpoint: config.get(&options::S3_ENDPOINT),
-        region: config.get(&options::S3_REGION),
-        access_key: config.get(&options::S3_ACCESS_KEY),
-        secret_key: config.get(&options::S3_SECRET_KEY),
-        path_style: config.get(&options::S3_PATH_STYLE_ACCESS),
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_has_the_settings_of_its_options() {
+        let options = [("s3.endpoint", "http://minio:9000"), ("s3.path.style.access", "true"), ("other", "1")];
+        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let expected = S3Settings::new().with_endpoint("http://minio:9000").with_path_style_access();
+        assert_eq!(S3Settings::of_options(&options), expected);
+    }
 
     #[test]
     fn the_secret_is_not_shown() {
