@@ -143,6 +143,37 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     judge_keys(&mut cluster, &job, &out, KEYS)
 }
 
+/// The state is ten times as large as its memory. It goes through checkpoints that the cluster keeps, the loss of its executor, and a savepoint
+/// into a job of another parallelism.
+#[test]
+fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
+    const KEYS: u64 = 20_000;
+    let mut cluster = cluster().taskmanagers(1, 3).config("taskmanager.memory.managed.size", "60 kb").start()?;
+    let out = cluster.dir().join("out");
+    let options = ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
+    let job = submit_with(&cluster, &out, &options, KEYS)?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    wait_for("keys to come back from the disk", LIMIT, || {
+        let shown = cluster.run_cli(&["job", "metrics", &job.job])?;
+        let mut reads = shown.lines().filter(|line| line.contains("stateDiskReads"));
+        ensure!(reads.any(|line| line.split_whitespace().next_back() != Some("0")), "{shown}");
+        Ok(())
+    })?;
+    more(&mut cluster, 2)?;
+    kill_executor(&cluster)?;
+    wait_restarts(&cluster, &job, 1)?;
+    more(&mut cluster, 2)?;
+    let stopped = cluster.run_cli(&["stop", &job.job])?;
+    let savepoint = stopped.lines().find_map(|line| Some(line.split_once("Path: ")?.1.trim())).context("a path")?;
+    let copy = cluster.dir().join("copy").display().to_string();
+    cluster.run_cli(&["savepoint", "get", savepoint, &copy])?;
+    let arguments = ["--keys", &KEYS.to_string(), "--rate", "20000", "--out", &out.display().to_string()];
+    let job = cluster.submit_with("exactly_once", 3, &[&options[..], &["-s", &copy]].concat(), &arguments)?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    more(&mut cluster, 6)?;
+    judge_keys(&mut cluster, &job, &out, KEYS)
+}
+
 /// The leader is killed between checkpoints and the tasks do not notice; the next leader goes on with the numbers, and an executor
 /// that is killed later goes on from a checkpoint of either.
 #[test]

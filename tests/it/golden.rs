@@ -53,15 +53,16 @@ fn checkpoints(all: &Path) -> Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
-/// Timers, broadcast state, windows and joins, from checkpoint to checkpoint: at parallelism 1 until everything is killed, then at 3 until everything
-/// is killed, then at 2 to the end. The files together have every line once.
+/// Timers, broadcast state, windows and joins, from checkpoint to checkpoint: at parallelism 1 until everything is killed, then at 3 with no memory for
+/// state until everything is killed, then at 2 to the end. The files together have every line once.
 #[test]
 fn golden_jobs_go_on_at_other_parallelisms() -> Result<()> {
     let kept = tempfile::tempdir()?;
     let place = |what: &str, job: &str| kept.path().join(format!("{what}-{job}"));
     let mut from: Vec<Option<PathBuf>> = vec![None; JOBS.len()];
     for (run, parallelism) in [1, 3, 2].into_iter().enumerate() {
-        let mut cluster = cluster().taskmanagers(2, 6).start()?;
+        let memory = if run == 1 { "1" } else { "0" };
+        let mut cluster = cluster().taskmanagers(2, 6).config("taskmanager.memory.managed.size", memory).start()?;
         let mut submitted = Vec::new();
         for ((job, _), from) in JOBS.iter().zip(&from) {
             let checkpoints =

@@ -140,6 +140,9 @@ pub struct ExecutorSpec {
     /// The directory whose files the TaskManager carries to the JobManagers. A released TaskManager has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<std::path::PathBuf>,
+    /// What the state of its slots may take. A released TaskManager does not say it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateSpec>,
     /// Path of the Unix socket to listen on.
     pub socket: std::path::PathBuf,
     /// Address its data port listens on.
@@ -156,4 +159,15 @@ pub struct ExecutorSpec {
     pub structural_hash: u64,
     /// Effective options of the job, under Flink's keys.
     pub config: std::collections::BTreeMap<String, String>,
+}
+
+/// What the state of an executor's slots may take. These are no options of the job, because a released executor refuses options that it does not know.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct StateSpec {
+    /// Where state goes that does not fit into memory.
+    pub dir: std::path::PathBuf,
+    /// Memory for the state of each slot.
+    pub managed_bytes: u64,
+    /// Each slot's part of the memory of the container or machine.
+    pub resident_bytes: u64,
 }

@@ -7,14 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use perennial_exchange::{
     Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl, WriterSettings,
 };
-use perennial_state::Places;
+use perennial_state::{Budget, Places, SpillDirectory, StateHome};
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
 use crate::chain_thread::ChainThread;
-use crate::snapshot::OperatorState;
 use crate::{
-    ChainEvent, OperatorMeters, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskContext, TaskError,
-    TaskMeters, Waker,
+    ChainEvent, OperatorMeters, OperatorState, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskContext,
+    TaskError, TaskMeters, Waker,
 };
 
 /// Says that an operator has more than it can work off: the task reads nothing until all of them have room. Only its own thread says so.
@@ -59,6 +58,8 @@ pub struct TaskBuilder {
     /// The checkpoint to go on from.
     restore: Option<Arc<TaskRestore>>,
     places: Places,
+    /// The budget of its slot, and where stores spill.
+    memory: Option<(Arc<Budget>, Arc<SpillDirectory>)>,
     clock: TaskClock,
     room: Arc<Room>,
     writers: Vec<SharedWriter>,
@@ -78,12 +79,31 @@ impl TaskBuilder {
     ) -> Self {
         let (clock, writers, threads) = (TaskClock::new(), Vec::new(), RefCell::default());
         let (held, ended, places) = (Arc::default(), Arc::default(), Places::default());
-        Self { context, edges, settings, meters, restore, places, clock, room, writers, threads, held, ended }
+        Self {
+            context,
+            edges,
+            settings,
+            meters,
+            restore,
+            places,
+            memory: None,
+            clock,
+            room,
+            writers,
+            threads,
+            held,
+            ended,
+        }
     }
 
     /// With the places of its process, where the files of the checkpoint lie.
     pub(crate) fn with_places(self, places: Places) -> Self {
         Self { places, ..self }
+    }
+
+    /// With a limit to the memory of its state.
+    pub(crate) fn with_memory(self, memory: (Arc<Budget>, Arc<SpillDirectory>)) -> Self {
+        Self { memory: Some(memory), ..self }
     }
 
     /// With another clock than that of the machine.
@@ -121,13 +141,15 @@ impl TaskBuilder {
     pub fn state_of(&self, operator: &OperatorInfo, name: &str) -> Result<StateContext, TaskError> {
         let mut of = StateContext::of(operator, name);
         of.meters = self.operator(operator.id);
+        let TaskContext { attempt, parallelism, max_parallelism, .. } = self.context;
+        let groups = KeyGroupRange::of_subtask(attempt.subtask, max_parallelism, parallelism);
+        let (budget, directory) = self.memory.clone().unwrap_or((of.home.budget, of.home.directory));
+        of.home = StateHome { budget, directory, groups, max_parallelism, meter: of.home.meter };
         let restore = self.restore.as_ref().and_then(|all| {
             let of = all.operators.iter().find(|one| one.operator == operator.id)?;
             Some((all, of))
         });
         if let Some((all, restore)) = restore {
-            let TaskContext { attempt, parallelism, max_parallelism, .. } = &self.context;
-            let groups = KeyGroupRange::of_subtask(attempt.subtask, *max_parallelism, *parallelism);
             let state = OperatorState::open(&self.places, restore, all.checkpoint, groups);
             let mut state = state.map_err(|error| of.error(error))?;
             (state.job_went_on, state.origin) = (all.job_went_on, all.origin.clone());

@@ -40,6 +40,7 @@ pub(crate) use self::task_executor::{About, StartSlot, TaskExecutor};
 use crate::ExecutableJob;
 use crate::settings::{TaskSettings, configuration};
 use crate::slot::{Slot, TaskEvent};
+use crate::state_memory::StateMemory;
 use crate::upload::{Taken, Uploaded, Uploads};
 
 /// How often counters are told, and the output file and the orphan timeout are looked at.
@@ -162,6 +163,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         taskmanager: spec.taskmanager.clone(),
         config: Arc::new(spec.config.clone()),
         places: places.clone(),
+        memory: StateMemory::new(spec.state.clone()),
     };
     let uploads = Uploads::new(events.clone(), places);
     let start_slot = Box::new(move |name: &str| Slot::start(name, settings, events.clone()));
@@ -348,6 +350,7 @@ impl Executor<'_> {
     fn tick(&mut self) {
         self.output.roll_if_full();
         self.tell_of_stuck_tasks();
+        self.tasks.about.memory.watch();
         if self.peer.is_none() && !self.is_reachable() {
             self.abandon(ExecutorError::Unreachable { path: self.spec.socket.display().to_string() });
         }

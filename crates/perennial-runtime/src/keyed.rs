@@ -1,7 +1,7 @@
 //! Operators with a state per key.
 
 use perennial_exchange::KeyHash;
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore};
 use perennial_types::layout::{StateLayout, kept};
 use perennial_types::{Key, Record};
 
@@ -38,7 +38,7 @@ pub struct KeyedFold<T, Sel: KeySelector<T>, S, I, F, E, O> {
     init: I,
     fold: F,
     emit: E,
-    state: KeyedTable<Sel::Key, S>,
+    state: KeyedStore<Sel::Key, S>,
     out: Vec<O>,
     next: Box<dyn Output<O>>,
 }
@@ -58,7 +58,7 @@ where
         (init, fold, emit): (I, F, E),
         next: Box<dyn Output<O>>,
     ) -> Result<Self, TaskError> {
-        let (state, out) = (of.take_table(STATE)?, Vec::new());
+        let (state, out) = (of.take_store(STATE)?, Vec::new());
         Ok(Self { of, selector, init, fold, emit, state, out, next })
     }
 }
@@ -75,6 +75,7 @@ where
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
         let Self { selector, init, fold, emit, state, out, next, .. } = self;
+        state.begin(batch, selector)?;
         out.reserve(batch.len());
         // An iterator of known length: the vector's length is written once.
         out.extend(batch.drain(..).map(|record| {
@@ -86,7 +87,7 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.of, STATE, &mut self.state);
+        event.keyed(&self.of, STATE, &mut self.state)?;
         self.next.control(event)
     }
 

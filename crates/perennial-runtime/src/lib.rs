@@ -32,10 +32,12 @@ mod meters;
 mod metrics;
 mod panics;
 mod presence;
+mod restore;
 mod settings;
 mod slot;
 mod snapshot;
 mod source;
+mod state_memory;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -57,7 +59,8 @@ pub use operator::{
 };
 pub use perennial_exchange::{Counters, KeyHash, Payload, Route};
 pub use perennial_state::{ByOwned, ByRef, KeySelector};
-pub use snapshot::{Durable, OperatorState, Restored, SnapshotWriter, StateContext};
+pub use restore::{OperatorState, Restored, StateContext};
+pub use snapshot::{Durable, SnapshotWriter};
 pub use source::{Source, SourceOutput, SplitsHead, splits_state};
 pub use timers::{TimeDomain, Timer, Timers};
 pub use vertex::{Delivered, ExecutableJob, Head, TaskContext, VertexFactory};

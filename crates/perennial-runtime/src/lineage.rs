@@ -7,6 +7,7 @@
 //!
 //! An attempt begins with a base of its own and builds on nobody else's files.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use perennial_state::Freeze;
@@ -23,6 +24,8 @@ pub(crate) struct Lineage(Mutex<Files>);
 struct Files {
     /// The base, and what goes on top of it, in order.
     written: Vec<StateFile>,
+    /// The runs below them, by their numbers. A run is stored once, whichever base lies on top of it.
+    runs: BTreeMap<u64, StateFile>,
     /// Number of the snapshot that the last of them is of.
     last: u64,
     /// Snapshots taken, or that are to be.
@@ -80,6 +83,16 @@ impl Link {
     pub(crate) fn below(&self) -> Vec<String> {
         let files = self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner);
         files.written.iter().map(|file| file.name.clone()).collect()
+    }
+
+    /// The runs that the last snapshot has named, by their numbers.
+    pub(crate) fn runs(&self) -> BTreeMap<u64, StateFile> {
+        self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner).runs.clone()
+    }
+
+    /// This snapshot names these runs.
+    pub(crate) fn names(&self, runs: BTreeMap<u64, StateFile>) {
+        self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner).runs = runs;
     }
 
     /// The snapshot's file is there. Returns all files that make up the state now, in order.

@@ -9,9 +9,11 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use perennial_exchange::{Counters, CreditView, Gate};
+use perennial_state::StateMeter;
 use perennial_types::OperatorId;
 use perennial_types::metrics::{
-    NEXT_EVENT_TIMER, NO_WATERMARK, OperatorMetrics, SILENT_SPLITS, TaskCounts, TaskMetrics,
+    NEXT_EVENT_TIMER, NO_WATERMARK, OperatorMetrics, SILENT_SPLITS, STATE_DISK_BYTES, STATE_DISK_READS,
+    STATE_MEMORY_BYTES, TaskCounts, TaskMetrics,
 };
 
 use crate::metrics::{Gauge, MetricGroup};
@@ -160,6 +162,17 @@ impl OperatorMeters {
         if count > 0 || self.silent_splits.get().is_some() {
             self.silent_splits.get_or_init(|| self.own.gauge(SILENT_SPLITS)).set(count as f64);
         }
+    }
+
+    /// Shows how large the keyed state of the operator is.
+    pub(crate) fn has_keyed_state(&self, meter: &Arc<StateMeter>) {
+        let gauge = |name, value: fn(&StateMeter) -> &AtomicU64| {
+            let meter = Arc::clone(meter);
+            self.own.gauge_of(name, move || value(&meter).load(Ordering::Relaxed) as f64);
+        };
+        gauge(STATE_MEMORY_BYTES, |meter| &meter.memory_bytes);
+        gauge(STATE_DISK_BYTES, |meter| &meter.disk_bytes);
+        gauge(STATE_DISK_READS, |meter| &meter.disk_reads);
     }
 
     /// Says how many records a source could not read, in all.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use perennial_exchange::ExchangeError;
-use perennial_state::{KeyedTable, StateFileError};
+use perennial_state::{KeyedStore, StateFileError};
 use perennial_types::layout::Unreadable;
 use perennial_types::{CheckpointId, DecodeError, Key, Record};
 
@@ -87,11 +87,18 @@ impl TaskError {
         match self {
             Self::User { source, .. } => source.is::<SuppressRestarts>(),
             Self::Restore { source, .. } => match source.downcast_ref::<StateFileError>() {
-                Some(error) => !matches!(error, StateFileError::Read(_)),
+                Some(error) => !matches!(error, StateFileError::Read(_) | StateFileError::Write(_)),
                 None => source.is::<SuppressRestarts>() || source.is::<DecodeError>() || source.is::<Unreadable>(),
             },
             _ => false,
         }
+    }
+}
+
+/// State that does not fit into memory cannot be written to the local disk, or read from there.
+impl From<StateFileError> for TaskError {
+    fn from(error: StateFileError) -> Self {
+        Self::user("keyed state", error)
     }
 }
 
@@ -131,30 +138,39 @@ pub enum ChainEvent<'a> {
 }
 
 impl ChainEvent<'_> {
-    /// Does for a table of an operator whatever the event asks of tables. Called once for each table and event, by the name
-    /// the operator has for the table alone: whatever comes to be in a snapshot under it, [`StateContext::take_table`] gives back.
-    pub fn keyed<K: Key, V: Record>(&mut self, of: &StateContext, name: &str, table: &mut KeyedTable<K, V>) {
-        match self {
-            Self::Snapshot(writer) => writer.keyed(of, name, table),
-            Self::Sweep(sweeping) => sweeping.more |= table.sweep(sweeping.until),
-            Self::End => table.retire(),
-            _ => {}
-        }
-    }
-
-    /// The same for a state that lies in several tables, which come with what sets their values apart, in any order but always the
-    /// same. [`StateContext::take_entries`] gives it back.
-    pub fn keyed_parts<'t, K: Key, P: Record, V: Record>(
+    /// Does for a store of an operator whatever the event asks of stores. Called once for each store and event, by the name
+    /// the operator has for the store alone: whatever comes to be in a snapshot under it, [`StateContext::take_store`] gives back.
+    pub fn keyed<K: Key, V: Record>(
         &mut self,
         of: &StateContext,
         name: &str,
-        parts: impl Iterator<Item = (P, &'t mut KeyedTable<K, V>)>,
-    ) {
+        store: &mut KeyedStore<K, V>,
+    ) -> Result<(), TaskError> {
         match self {
-            Self::Snapshot(writer) => writer.keyed_parts(of, name, parts),
-            Self::Sweep(sweeping) => sweeping.sweep(parts.map(|(_, table)| table)),
+            Self::Snapshot(writer) => writer.keyed(of, name, store),
+            Self::Sweep(sweeping) => sweeping.more |= store.sweep(sweeping.until),
+            Self::Completed(_) => store.tidy()?,
+            Self::End => store.retire(),
             _ => {}
         }
+        Ok(())
+    }
+
+    /// The same for a state that lies in several stores, which come with the numbers of their parts, in any order but always the
+    /// same. [`StateContext::take_parts`] gives it back.
+    pub fn keyed_parts<'t, K: Key, V: Record>(
+        &mut self,
+        of: &StateContext,
+        name: &str,
+        mut parts: impl Iterator<Item = (i64, &'t mut KeyedStore<K, V>)>,
+    ) -> Result<(), TaskError> {
+        match self {
+            Self::Snapshot(writer) => writer.keyed_parts(of, name, parts),
+            Self::Sweep(sweeping) => sweeping.sweep(parts.map(|(_, store)| store)),
+            Self::Completed(_) => parts.try_for_each(|(_, store)| store.tidy())?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 
@@ -171,7 +187,7 @@ impl Sweeping {
     }
 
     /// Goes on with some of these tables: together they do a little even if the time has come.
-    pub(crate) fn sweep<'t, K: Key, V: Record>(&mut self, tables: impl Iterator<Item = &'t mut KeyedTable<K, V>>) {
+    pub(crate) fn sweep<'t, K: Key, V: Record>(&mut self, tables: impl Iterator<Item = &'t mut KeyedStore<K, V>>) {
         let mut left = tables.filter(|table| table.is_swept());
         while let Some(table) = left.next() {
             if table.sweep(self.until) || Instant::now() >= self.until {

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial_exchange::{Barrier, Counters, Guarantee, Room};
-use perennial_state::KeyedTable;
 use perennial_types::config::Configuration;
 use perennial_types::{
     CheckpointId, DEFAULT_SLOT_SHARING_GROUP, Declined, ExecutionAttemptId, ExecutionState, JobEdge, JobGraph, JobId,
@@ -429,14 +428,14 @@ fn states_are_found_by_name_and_by_version() {
     let directory = directory.path().to_str().unwrap();
     let version = |version| StateContext::of(&OperatorInfo { state_version: version, ..operator("window") }, "window");
     let mut of = version(3);
-    let mut panes = of.take_table::<u64, u64>("panes").unwrap();
-    (0..100).for_each(|key| panes.insert(key, key + 1));
-    let mut words = KeyedTable::<u64, String>::new();
-    words.insert(7, "seven".to_owned());
+    let mut panes = of.take_store::<u64, u64>("panes").unwrap();
+    (0..100).for_each(|key| panes.set(key, Some(key + 1)).unwrap());
+    let mut words = perennial_state::KeyedStore::<u64, String>::new(&of.home);
+    words.set(7, Some("seven".to_owned())).unwrap();
     let mut writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Checkpoint);
     let mut snapshot = ChainEvent::Snapshot(&mut writer);
-    snapshot.keyed_parts(&of, "words", [(9i64, &mut words)].into_iter());
-    snapshot.keyed(&of, "panes", &mut panes);
+    snapshot.keyed_parts(&of, "words", [(9i64, &mut words)].into_iter()).unwrap();
+    snapshot.keyed(&of, "panes", &mut panes).unwrap();
     while words.sweep(Instant::now()) {}
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let max_parallelism = MaxParallelism::default_for(1);
@@ -447,25 +446,18 @@ fn states_are_found_by_name_and_by_version() {
 
     let restored = |now| {
         let groups = KeyGroupRange { first: 0, last: 127 };
-        let state = crate::snapshot::OperatorState::open(
-            &Default::default(),
-            &restore.operators[0],
-            restore.checkpoint,
-            groups,
-        )
-        .unwrap();
+        let state =
+            crate::OperatorState::open(&Default::default(), &restore.operators[0], restore.checkpoint, groups).unwrap();
         StateContext { restored: crate::Restored::From(state), ..version(now) }
     };
     let mut same = restored(3);
-    let panes: BTreeMap<u64, u64> =
-        same.take_table("panes").unwrap().iter().map(|(key, value)| (*key, *value)).collect();
+    let panes: BTreeMap<u64, u64> = same.take_entries("panes").unwrap();
     assert_eq!(panes, (0..100).map(|key| (key, key + 1)).collect());
-    let mut words = Vec::new();
-    same.take_entries("words", |key: u64, value: (i64, String)| words.push((key, value))).unwrap();
-    assert_eq!(words, [(7, (9, "seven".to_owned()))]);
-    assert!(same.take_table::<u64, u64>("new in this version").unwrap().is_empty());
+    let words = same.take_parts::<u64, String>("words").unwrap();
+    assert_eq!((words.len(), words[&9].get(&7).map(String::as_str)), (1, Some("seven")));
+    assert!(same.take_entries::<u64, u64>("new in this version").unwrap().is_empty());
     let error =
-        restored(4).take_table::<u64, u64>("panes").err().map(|error| perennial_types::error_chain(&error)).unwrap();
+        restored(4).take_store::<u64, u64>("panes").err().map(|error| perennial_types::error_chain(&error)).unwrap();
     for part in ["`window`", "`panes`", "schema version 3", "version 4"] {
         assert!(error.contains(part), "{error}");
     }
@@ -550,7 +542,7 @@ fn transactions_are_committed_in_order_by_the_checkpoint_that_has_them() {
         broadcast: None,
     };
     let groups = perennial_types::KeyGroupRange { first: 0, last: 127 };
-    let state = crate::snapshot::OperatorState::open(&Default::default(), &restore, CheckpointId(5), groups).unwrap();
+    let state = crate::OperatorState::open(&Default::default(), &restore, CheckpointId(5), groups).unwrap();
     let of = StateContext { restored: crate::Restored::From(state), ..fresh() };
     TwoPhaseOperator::new(of, sink(), &RuntimeContext::for_tests(), Arc::<Counters>::default()).unwrap();
     assert_eq!(said(), ["open Some((5, [(5, 3)]))", "commit 3 of 5"], "a restored checkpoint was complete");

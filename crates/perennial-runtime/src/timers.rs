@@ -1,18 +1,12 @@
 //! Timers of keys: what is to happen for a key at a time.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
-
-use perennial_state::KeyedTable;
+use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::Key;
 
 use crate::{ChainEvent, StateContext, TaskError};
 
 /// The state timers lie under in a checkpoint.
 const STATE: &str = "timers";
-
-/// Stale entries of a queue from which on it is made anew, if they are more than half of it.
-const STALE_MIN: usize = 1024;
 
 /// Which time a timer waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,25 +40,33 @@ impl Timer {
 
 /// Timers of one operator in one subtask. Per key a timer exists once; they come out in the order of their times.
 ///
-/// The truth is a table of the keys' timers, which is what a checkpoint has; beside it lies a queue for each domain that says what
+/// The truth is a store of the keys' timers, which is what a checkpoint has; beside it lies a queue for each domain that says what
 /// is due next. A timer that is deleted leaves its entry in the queue, which is skipped; many of those make it anew.
 pub struct Timers<K> {
     /// Times of each key, ascending: event time, then processing time. A key without any has no entry.
-    pending: KeyedTable<K, (Vec<i64>, Vec<i64>)>,
-    event_time: Queue<K>,
-    processing_time: Queue<K>,
+    pending: KeyedStore<K, (Vec<i64>, Vec<i64>)>,
+    event_time: TimeQueue<K>,
+    processing_time: TimeQueue<K>,
 }
 
 impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
-        let pending: KeyedTable<K, (Vec<i64>, Vec<i64>)> = of.take_table(STATE)?;
-        let (mut event_time, mut processing_time) = (Queue::default(), Queue::default());
-        for (key, (event, processing)) in pending.iter() {
+        let pending: KeyedStore<K, (Vec<i64>, Vec<i64>)> = of.take_store(STATE)?;
+        let (mut event_time, mut processing_time) = (TimeQueue::new(&of.home), TimeQueue::new(&of.home));
+        pending.scan(|key, (event, processing)| {
             event.iter().for_each(|time| event_time.push(*time, key));
             processing.iter().for_each(|time| processing_time.push(*time, key));
-        }
+            event_time.tidy().and_then(|()| processing_time.tidy())
+        })?;
         Ok(Self { pending, event_time, processing_time })
+    }
+
+    /// Has the timers of the keys of these records at hand. Only timers of keys at hand are registered and deleted.
+    pub fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
+        self.event_time.tidy()?;
+        self.processing_time.tidy()?;
+        Ok(self.pending.begin(batch, selector)?)
     }
 
     /// Adds a timer for a key. Returns whether there was none like it.
@@ -88,44 +90,32 @@ impl<K: Key> Timers<K> {
         true
     }
 
-    /// Takes the first timer of a domain that is due at `until`, with its key.
-    pub fn pop(&mut self, domain: TimeDomain, until: i64) -> Option<(Timer, K)> {
-        loop {
-            let (timestamp, key) = self.queue(domain).pop(until)?;
+    /// Takes the first timer of a domain that is due at `until`, with its key, which is at hand then.
+    pub fn pop(&mut self, domain: TimeDomain, until: i64) -> Result<Option<(Timer, K)>, TaskError> {
+        while let Some((timestamp, key)) = self.queue(domain).pop(until)? {
+            self.event_time.tidy()?;
+            self.processing_time.tidy()?;
+            self.pending.load(&key)?;
             let timer = Timer { timestamp, domain };
             if self.take(&key, timer) {
-                return Some((timer, key));
+                return Ok(Some((timer, key)));
             }
             self.queue(domain).skipped();
         }
+        Ok(None)
     }
 
-    /// Time of the first timer of a domain.
-    pub fn first(&mut self, domain: TimeDomain) -> Option<i64> {
-        loop {
-            let Reverse(due) = self.queue(domain).heap.peek()?;
-            let (timestamp, key) = (due.timestamp, due.key.clone());
-            let exists = self.pending.get(&key).is_some_and(|(event, processing)| {
-                let times = if domain == TimeDomain::EventTime { event } else { processing };
-                times.binary_search(&timestamp).is_ok()
-            });
-            if exists {
-                return Some(timestamp);
-            }
-            let queue = self.queue(domain);
-            queue.heap.pop();
-            queue.skipped();
+    /// Time of the first timer of a domain, or of an earlier one that was deleted.
+    pub fn first(&self, domain: TimeDomain) -> Option<i64> {
+        match domain {
+            TimeDomain::EventTime => self.event_time.first(),
+            TimeDomain::ProcessingTime => self.processing_time.first(),
         }
     }
 
-    /// Event time of the first timer, or of one that was deleted not long ago.
-    pub(crate) fn next_event_time(&self) -> Option<i64> {
-        self.event_time.first()
-    }
-
     /// Does its part in an event of the chain: the timers are in the snapshot of their operator.
-    pub fn control(&mut self, of: &StateContext, event: &mut ChainEvent<'_>) {
-        event.keyed(of, STATE, &mut self.pending);
+    pub fn control(&mut self, of: &StateContext, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
+        event.keyed(of, STATE, &mut self.pending)
     }
 
     /// Removes a timer from what is pending.
@@ -140,20 +130,22 @@ impl<K: Key> Timers<K> {
         true
     }
 
-    fn queue(&mut self, domain: TimeDomain) -> &mut Queue<K> {
+    fn queue(&mut self, domain: TimeDomain) -> &mut TimeQueue<K> {
         match domain {
             TimeDomain::EventTime => &mut self.event_time,
             TimeDomain::ProcessingTime => &mut self.processing_time,
         }
     }
 
+    /// Makes a queue anew. Timers on disk are not read for that: their stale entries are on disk as well, until they are due.
     fn rebuild(&mut self, domain: TimeDomain) {
-        let mut queue = Queue::default();
-        for (key, (event, processing)) in self.pending.iter() {
+        let Some(pending) = self.pending.unspilled() else { return };
+        let queue = if domain == TimeDomain::EventTime { &mut self.event_time } else { &mut self.processing_time };
+        queue.clear();
+        for (key, (event, processing)) in pending {
             let times = if domain == TimeDomain::EventTime { event } else { processing };
             times.iter().for_each(|time| queue.push(*time, key));
         }
-        *self.queue(domain) = queue;
     }
 }
 
@@ -163,81 +155,6 @@ fn of_domain(pending: &mut (Vec<i64>, Vec<i64>), domain: TimeDomain) -> &mut Vec
         TimeDomain::ProcessingTime => &mut pending.1,
     }
 }
-
-/// What is due, the earliest first; of one time, what was registered first.
-pub(crate) struct Queue<K> {
-    heap: BinaryHeap<Reverse<Due<K>>>,
-    registered: u64,
-    /// Entries whose timer was deleted. It may count too few when one was registered again.
-    stale: usize,
-}
-
-impl<K> Default for Queue<K> {
-    fn default() -> Self {
-        Self { heap: BinaryHeap::new(), registered: 0, stale: 0 }
-    }
-}
-
-impl<K: Clone> Queue<K> {
-    pub(crate) fn push(&mut self, timestamp: i64, key: &K) {
-        self.registered += 1;
-        self.heap.push(Reverse(Due { timestamp, number: self.registered, key: key.clone() }));
-    }
-
-    /// Number of entries, stale ones included.
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.heap.len()
-    }
-
-    /// Time of the first entry.
-    pub(crate) fn first(&self) -> Option<i64> {
-        self.heap.peek().map(|Reverse(due)| due.timestamp)
-    }
-
-    /// Takes the first entry that is due at `until`.
-    pub(crate) fn pop(&mut self, until: i64) -> Option<(i64, K)> {
-        self.first().filter(|timestamp| *timestamp <= until)?;
-        self.heap.pop().map(|Reverse(due)| (due.timestamp, due.key))
-    }
-
-    /// An entry is not to be found any more by what it says. Returns whether it is time to make the queue anew.
-    pub(crate) fn has_one_more_stale(&mut self) -> bool {
-        self.stale += 1;
-        self.stale > STALE_MIN && self.stale * 2 > self.heap.len()
-    }
-
-    /// A stale entry has gone.
-    pub(crate) fn skipped(&mut self) {
-        self.stale = self.stale.saturating_sub(1);
-    }
-}
-
-struct Due<K> {
-    timestamp: i64,
-    number: u64,
-    key: K,
-}
-
-impl<K> Ord for Due<K> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.timestamp, self.number).cmp(&(other.timestamp, other.number))
-    }
-}
-
-impl<K> PartialOrd for Due<K> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<K> PartialEq for Due<K> {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl<K> Eq for Due<K> {}
 
 #[cfg(test)]
 mod tests {
@@ -288,7 +205,7 @@ mod tests {
                     On::Advance(domain, until) => {
                         let due = |entry: &(TimeDomain, i64, u8)| entry.0 == domain && entry.1 <= until;
                         let mut last = i64::MIN;
-                        while let Some((timer, key)) = timers.pop(domain, until) {
+                        while let Some((timer, key)) = timers.pop(domain, until).unwrap() {
                             prop_assert!(timer.timestamp >= last && timer.domain == domain);
                             last = timer.timestamp;
                             prop_assert!(due(&(domain, last, key)) && model.remove(&(domain, last, key)));
@@ -299,7 +216,7 @@ mod tests {
                 }
                 for domain in [TimeDomain::EventTime, TimeDomain::ProcessingTime] {
                     let first = model.iter().find(|entry| entry.0 == domain).map(|entry| entry.1);
-                    prop_assert_eq!(timers.first(domain), first);
+                    prop_assert!(first.is_none_or(|first| timers.first(domain).is_some_and(|told| told <= first)));
                 }
             }
         }
@@ -312,9 +229,9 @@ mod tests {
             timers.register(&1, Timer::event_time(time + 1_000_000));
             timers.delete(&1, Timer::event_time(time + 999_999));
         }
-        assert!(timers.event_time.heap.len() <= 2 * STALE_MIN + 2);
-        assert_eq!(timers.pop(TimeDomain::EventTime, i64::MAX), Some((Timer::event_time(1_099_999), 1)));
-        assert_eq!(timers.pop(TimeDomain::EventTime, i64::MAX), None);
-        assert!(timers.pending.is_empty());
+        assert!(timers.event_time.len() <= 2_050);
+        assert_eq!(timers.pop(TimeDomain::EventTime, i64::MAX).unwrap(), Some((Timer::event_time(1_099_999), 1)));
+        assert_eq!(timers.pop(TimeDomain::EventTime, i64::MAX).unwrap(), None);
+        assert!(timers.pending.unspilled().unwrap().next().is_none());
     }
 }

@@ -1,13 +1,13 @@
 //! Makes the snapshots of an executor's tasks durable, on a thread of its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_state::{EntryOrder, KeyedState, Places, StateFileHeader, write_state_file};
+use perennial_state::{EntryOrder, KeyedState, Places, Run, StateFileHeader, write_state_file};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorSnapshot,
     SnapshotKind, StateFile, TaskSnapshot,
@@ -245,7 +245,8 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         let ExecutionAttemptId { vertex, subtask, attempt } = of.attempt;
         let is_base = keyed.iter().all(|state| state.frozen.is_base());
         link.as_ref().map_or(Ok(()), |link| link.check(is_base))?;
-        let name = format!("{vertex}-{subtask}-{attempt}-{checkpoint}.state");
+        let owner = format!("{vertex}-{subtask}-{attempt}");
+        let name = format!("{owner}-{checkpoint}.state");
         let header = StateFileHeader {
             job: of.job,
             checkpoint,
@@ -270,13 +271,32 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
                 _ => error.into(),
             })?;
         }
+        let stored = link.as_ref().filter(|_| order == EntryOrder::AsSwept).map(Link::runs).unwrap_or_default();
+        let mut runs = BTreeMap::new();
+        let mut store = |run: &Run| {
+            let file = match stored.get(&run.number()).filter(|file| storage.get(&file.name, Some(0..1)).is_ok()) {
+                Some(file) => file.clone(),
+                None => {
+                    let file = run.as_file(&owner, checkpoint, shared);
+                    run.store(&file, &*storage)?;
+                    bytes += file.bytes;
+                    file
+                }
+            };
+            Ok(runs.entry(run.number()).or_insert(file).name.clone())
+        };
+        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store))?;
         let written = write_state_file(&*storage, name, header, keyed, order)?;
         (file.bytes, file.crc) = (written.bytes, written.crc);
         bytes += written.bytes;
-        files = match link {
-            Some(link) => link.written(is_base, file),
+        files = runs.values().cloned().collect();
+        files.extend(match link {
+            Some(link) => {
+                link.names(runs);
+                link.written(is_base, file)
+            }
             None => vec![file],
-        };
+        });
     }
     let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast, is_keyed)| {
         let keyed = if is_keyed { files.clone() } else { Vec::new() };
@@ -296,7 +316,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
 mod tests {
     use std::sync::mpsc::channel;
 
-    use perennial_state::KeyedTable;
+    use perennial_state::{KeyedStore, StateHome};
     use perennial_types::{OperatorId, SnapshotKind, VertexId};
 
     use super::*;
@@ -307,8 +327,8 @@ mod tests {
 
     /// A snapshot with a state file, which is written after this work.
     fn taken(checkpoint: u64, kind: SnapshotKind, work: impl FnOnce() + Send + 'static) -> Taken {
-        let mut table = KeyedTable::<u64, u64>::new();
-        table.insert(1, 1);
+        let mut table = KeyedStore::<u64, u64>::new(&StateHome::alone(u64::MAX));
+        table.set(1, Some(1)).unwrap();
         let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), kind);
         writer.keyed(&StateContext::fresh(OperatorId::from_bytes([1; 16]), "count"), "count", &mut table);
         while table.sweep(Instant::now() + PATIENCE) {}

@@ -78,7 +78,8 @@ pub fn stand_alone(mut metadata: CheckpointMetadata) -> CheckpointMetadata {
     metadata
 }
 
-fn copy_file(
+/// Has the file at an address in another storage too, under its name.
+pub(crate) fn copy_file(
     places: &Places,
     file: &StateFile,
     address: &str,

@@ -252,7 +252,7 @@ pub(crate) struct Outlet {
     fixed: Option<usize>,
     /// What comes before each value, encoded; it is part of the value in the layout.
     common: Vec<u8>,
-    to: Box<dyn Fn(Swept) + Send>,
+    to: Box<dyn Fn(Swept) + Send + Sync>,
 }
 
 impl Outlet {

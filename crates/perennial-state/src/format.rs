@@ -1,4 +1,4 @@
-//! The state file of one subtask in one checkpoint, versions 1 to 3.
+//! The state file of one subtask in one checkpoint, versions 1 to 4.
 //!
 //! ```text
 //! magic "PRNS", u32 version
@@ -25,6 +25,9 @@
 //! A file may hold, of each state, only what has changed since the subtask wrote its file before: entries that are new or different,
 //! and behind them the keys that are gone, in blocks of their own. Read in order from the last file that has all of a state, such
 //! files are the state.
+//!
+//! In version 4 a state may name runs (`run.rs`), which are files of the same checkpoint. The runs that the newest file names lie below all
+//! entries and removed keys of these files. A file that names no run is written in version 1 or 3.
 
 pub(crate) mod packing;
 mod read;
@@ -44,7 +47,7 @@ pub use read::{Block, StateFileReader};
 pub use write::{EntryOrder, KeyedState, WrittenFile, write_state_file};
 
 /// Newest version that is written and read.
-pub const STATE_FILE_VERSION: u32 = 3;
+pub const STATE_FILE_VERSION: u32 = 4;
 
 /// The version of files in which every block has a key group.
 const GROUPED_VERSION: u32 = 1;
@@ -117,6 +120,24 @@ pub struct StateHeader {
     pub rows: u32,
     /// Number of its rows for removed keys, behind the others.
     pub removed_rows: u32,
+    /// The runs below it, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs: Vec<RunHeader>,
+}
+
+/// What a state file says about a run of one of its states.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunHeader {
+    /// Name of its file in the checkpoint.
+    pub name: String,
+    /// What stands before each of its values in the state, if the state lies in several stores: the start of a pane.
+    pub part: Option<i64>,
+    /// The key groups for which it counts.
+    pub key_groups: KeyGroupRange,
+    /// Number of its entries. Newer runs may have the same keys.
+    pub entries: u64,
+    /// Length of its file.
+    pub bytes: u64,
 }
 
 /// Why a state file cannot be used. None of it passes by itself, except what the system says.
@@ -125,6 +146,9 @@ pub enum StateFileError {
     /// The storage did not give the bytes. Its error names the file.
     #[error(transparent)]
     Read(io::Error),
+    /// The local disk did not take state that has no room in memory. The error names the file.
+    #[error(transparent)]
+    Write(io::Error),
     /// Written by a newer build.
     #[error("{path} is a state file of version {version}; this build reads version {STATE_FILE_VERSION}")]
     Version {
@@ -157,6 +181,14 @@ pub enum StateFileError {
         /// What does not fit.
         source: DecodeError,
     },
+}
+
+impl StateFileError {
+    /// An entry of a run is not of these types.
+    pub(crate) fn in_run<K, V>(source: DecodeError) -> Self {
+        let (key_type, value_type) = (std::any::type_name::<K>(), std::any::type_name::<V>());
+        Self::Entry { path: "a run".to_owned(), offset: 0, key_type, value_type, source }
+    }
 }
 
 /// A row of the index.

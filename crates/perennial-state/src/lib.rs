@@ -1,34 +1,45 @@
-//! State: keyed tables in memory, and the files that checkpoints keep of them.
+//! State: keyed tables in memory, runs on the local disk for what does not fit there, and the files that checkpoints keep of both.
 //!
-//! Start with [`KeyedTable`], then [`write_state_file`] and [`StateFileReader`]. A [`Storage`] holds the files, and
+//! Start with [`KeyedStore`], then [`write_state_file`] and [`StateFileReader`]. A [`Storage`] holds the files, and
 //! [`Places`] finds the storage at an address.
 //! Everything here blocks, so files are written and read by threads that may wait for a disk.
 
+mod background;
+mod budget;
 mod copy;
 mod entries;
 mod format;
 mod kept;
 mod memory;
 mod metadata;
+mod run;
 mod selector;
+mod spill_directory;
 mod storage;
+mod store;
 mod sweep;
 mod table;
+mod time_queue;
 
+pub use budget::{Budget, StateHome, StateMeter};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
 pub use entries::{Entries, EntryBuffer};
 pub use format::{
-    Block, EntryOrder, KeyedState, STATE_FILE_VERSION, StateFileError, StateFileHeader, StateFileReader, StateHeader,
-    WrittenFile, write_state_file,
+    Block, EntryOrder, KeyedState, RunHeader, STATE_FILE_VERSION, StateFileError, StateFileHeader, StateFileReader,
+    StateHeader, WrittenFile, write_state_file,
 };
 pub use kept::{Kept, delete_checkpoint, is_mark, shared_names};
 pub use metadata::{
     EncodedMetadata, METADATA_FILE, METADATA_VERSION, MetadataError, check_files, encode_metadata, metadata_file,
     read_metadata, write_metadata,
 };
+pub use run::{Run, read_runs};
 pub use selector::{ByOwned, ByRef, KeySelector};
+pub use spill_directory::SpillDirectory;
 #[cfg(feature = "s3")]
 pub use storage::s3;
 pub use storage::{AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, marked_directory};
+pub use store::KeyedStore;
 pub use sweep::{Freeze, Frozen};
 pub use table::KeyedTable;
+pub use time_queue::TimeQueue;

@@ -8,6 +8,7 @@ use std::alloc::Layout;
 use std::ptr::NonNull;
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
+use rustix::mm::{Advice, madvise};
 
 /// Bytes of a huge page wherever it matters; others round more off.
 const HUGE_PAGE: usize = 2 << 20;
@@ -31,7 +32,7 @@ unsafe impl Allocator for TableMemory {
     }
 }
 
-/// Only for huge pages that lie in it whole.
+/// Only for huge pages that lie in it whole. They are had at once: else the first records of a table would wait for all of its pages.
 fn ask_for_huge_pages(memory: NonNull<[u8]>) {
     let to_first = memory.cast::<u8>().align_offset(HUGE_PAGE);
     let whole = memory.len().saturating_sub(to_first) / HUGE_PAGE * HUGE_PAGE;
@@ -39,10 +40,13 @@ fn ask_for_huge_pages(memory: NonNull<[u8]>) {
         return;
     }
     #[expect(unsafe_code, reason = "advice may in general take memory away")]
-    // SAFETY: the range lies in `memory`, which was allocated just now, and this advice changes no content.
-    let _refused_without_huge_pages = unsafe {
+    // SAFETY: the range lies in `memory`, which was allocated just now, and neither advice changes any content.
+    let _refused_by_old_kernels = unsafe {
         let first = memory.cast::<u8>().add(to_first);
-        rustix::mm::madvise(first.as_ptr().cast(), whole, rustix::mm::Advice::LinuxHugepage)
+        let advise = |at: usize, bytes, advice| madvise(first.add(at).as_ptr().cast(), bytes, advice);
+        _ = advise(0, whole, Advice::LinuxHugepage);
+        // One at a time, because the process cannot map other memory meanwhile.
+        (0..whole).step_by(HUGE_PAGE).try_for_each(|at| advise(at, HUGE_PAGE, Advice::LinuxPopulateWrite))
     };
 }
 

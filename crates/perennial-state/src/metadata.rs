@@ -11,7 +11,7 @@ use std::io;
 use perennial_types::{CheckpointMetadata, StateFile};
 use serde::{Deserialize, Serialize};
 
-use crate::{Places, StateFileError, StateFileReader, StateHeader};
+use crate::{Places, Run, StateFileError, StateFileReader, StateHeader};
 
 /// Name of the file.
 pub const METADATA_FILE: &str = "_metadata";
@@ -161,8 +161,12 @@ pub fn check_files(
     for file in files(metadata) {
         let at = file.location(location);
         let (storage, name) = places.open_file(file, &at).map_err(read)?;
-        let opened = StateFileReader::open(storage, name, file.bytes);
-        let opened = opened.map_err(|source| MetadataError::Partial { location: location.to_owned(), source })?;
+        let partial = |source| MetadataError::Partial { location: location.to_owned(), source };
+        if Run::is(file) {
+            Run::check(&*storage, name, file.bytes).map_err(partial)?;
+            continue;
+        }
+        let opened = StateFileReader::open(storage, name, file.bytes).map_err(partial)?;
         states.extend(opened.header().states.iter().cloned());
     }
     Ok(states)

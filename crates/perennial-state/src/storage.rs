@@ -98,7 +98,7 @@ impl LocalDirectory {
     }
 
     /// The same for copies of files that are made durable elsewhere. A long file is still synced in pieces, since a log may share the disk.
-    fn of_copies(root: impl Into<PathBuf>) -> Self {
+    pub(crate) fn of_copies(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into(), is_durable: false }
     }
 

@@ -13,12 +13,15 @@
 //! keeps its number until the table grows or rehashes. Then the sweep ends first, and the marks are worth nothing any more:
 //! the next snapshot holds everything. This is rare, and each time as many entries were inserted before as are written then, about.
 
+use std::io;
+
 use hashbrown::HashTable;
 use perennial_types::{Key, Record};
 
-use crate::EntryBuffer;
 use crate::entries::{Entries, Outlet};
 use crate::memory::TableMemory;
+use crate::store::FrozenRuns;
+use crate::{EntryBuffer, Run, RunHeader};
 
 /// Words of marks that a step of a sweep looks at: 1024 buckets.
 const STEP_WORDS: usize = 16;
@@ -48,18 +51,50 @@ pub struct Frozen {
     pub(crate) entries: Entries,
     /// Keys that are gone, and were not when the table was frozen before. One that came again is among the entries, too.
     pub(crate) removed: Option<Entries>,
+    /// The runs below all that, of each part if the state has parts. They are named when they are [stored](Self::store_runs).
+    pub(crate) runs: Vec<(Option<i64>, FrozenRuns)>,
+    pub(crate) named: Vec<RunHeader>,
 }
 
 impl Frozen {
     /// State that is all there.
     pub fn whole(entries: EntryBuffer) -> Self {
-        Self { base: true, entries: entries.into(), removed: None }
+        Self::new(true, entries.into(), None)
+    }
+
+    fn new(base: bool, entries: Entries, removed: Option<Entries>) -> Self {
+        Self { base, entries, removed, runs: Vec::new(), named: Vec::new() }
+    }
+
+    /// Nothing yet, of a state on top of runs.
+    pub(crate) fn above_runs<K: Key, V: Record>(base: bool) -> Self {
+        Self::new(base, EntryBuffer::new::<K, V>().into(), Some(EntryBuffer::new::<K, ()>().into()))
+    }
+
+    /// Adds the entries of a table, and those of another one as keys that are gone.
+    pub(crate) fn add(&mut self, table: Self, gone: Self) {
+        self.entries.append(table.entries);
+        if let Some(removed) = &mut self.removed {
+            removed.append(gone.entries);
+        }
+    }
+
+    /// Has `store` make each run a part of the checkpoint and say its name there. Waits for runs that are still being written.
+    pub fn store_runs(&mut self, store: &mut dyn FnMut(&Run) -> io::Result<String>) -> io::Result<()> {
+        for (part, runs) in std::mem::take(&mut self.runs) {
+            for run in runs.wait()? {
+                let (key_groups, entries, bytes) = (run.groups(), run.entries(), run.bytes());
+                self.named.push(RunHeader { name: store(&run)?, part, key_groups, entries, bytes });
+            }
+        }
+        Ok(())
     }
 
     /// Adds entries of the same types that are all there, too, or will be.
     pub fn append(&mut self, more: Self) {
         debug_assert!(self.base && more.base && more.removed.is_none(), "what has changed is of one table");
         self.entries.append(more.entries);
+        self.runs.extend(more.runs);
     }
 
     /// Whether it is everything.
@@ -129,7 +164,7 @@ impl Marks {
         let base = delta.is_none();
         let (wanted, removed) = delta.map(|before| (before.written, before.removed.into())).unzip();
         let (outlet, entries) = Outlet::new::<K, V>(Vec::new());
-        (Self::swept::<K>(buckets, wanted, how != Freeze::Whole, outlet), Frozen { base, entries, removed })
+        (Self::swept::<K>(buckets, wanted, how != Freeze::Whole, outlet), Frozen::new(base, entries, removed))
     }
 
     /// Begins a sweep over all of a table of so many buckets; before each value comes what they have in common.
@@ -137,7 +172,7 @@ impl Marks {
         let mut encoded = Vec::new();
         common.encode(&mut encoded);
         let (outlet, entries) = Outlet::new::<K, (P, V)>(encoded);
-        (Self::swept::<K>(buckets, None, false, outlet), Frozen { base: true, entries, removed: None })
+        (Self::swept::<K>(buckets, None, false, outlet), Frozen::new(true, entries, None))
     }
 
     fn swept<K: Key>(buckets: usize, wanted: Option<Bits>, deltas: bool, outlet: Outlet) -> Self {
@@ -153,6 +188,16 @@ impl Marks {
     /// Whether a sweep goes on.
     pub(crate) fn is_swept(&self) -> bool {
         self.sweep.is_some()
+    }
+
+    /// Whether a delta may follow.
+    pub(crate) fn allows_delta(&self) -> bool {
+        self.deltas
+    }
+
+    /// No delta will follow.
+    pub(crate) fn forget_changes(&mut self) {
+        self.deltas = false;
     }
 
     /// Whether anybody needs the marks.

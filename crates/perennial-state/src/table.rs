@@ -1,4 +1,4 @@
-//! A table from key to value: the keyed state of one operator in one subtask.
+//! A table from key to value: the part of a keyed state that is in memory.
 //!
 //! A Swiss table (hashbrown) with a quick hash (foldhash), asked once per record. Three other shapes were built and measured
 //! against it, in the operator and alone, at a thousand and at a million keys: an index beside dense entries, open
@@ -22,14 +22,12 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
+use crate::background::drop_aside;
 use crate::memory::TableMemory;
 use crate::sweep::Marks;
 use crate::{Freeze, Frozen, KeySelector};
 
-/// Entries that take longer to free than a thread to start.
-const RETIRED_ASIDE_MIN: usize = 1 << 12;
-
-/// Keyed state of one operator in one subtask: a value per key.
+/// A value per key, in memory.
 pub struct KeyedTable<K, V> {
     hasher: RandomState,
     entries: HashTable<(K, V), TableMemory>,
@@ -47,6 +45,40 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// An empty table.
     pub fn new() -> Self {
         Self { hasher: RandomState::default(), entries: HashTable::new_in(TableMemory), marks: None }
+    }
+
+    /// Memory of a bucket, with its control byte.
+    pub(crate) const BUCKET_BYTES: usize = size_of::<(K, V)>() + 1;
+
+    /// An empty table with room for so many entries.
+    pub(crate) fn with_capacity(entries: usize) -> Self {
+        Self { entries: HashTable::with_capacity_in(entries, TableMemory), ..Self::new() }
+    }
+
+    /// Makes the table that takes the place of this one. Both hash alike, so entries that move in the order of their buckets arrive in order.
+    pub(crate) fn successor(&self, entries: usize) -> impl FnOnce() -> Self + Send + use<K, V> {
+        let hasher = self.hasher.clone();
+        move || Self { hasher, ..Self::with_capacity(entries) }
+    }
+
+    /// Memory of a table with room for so many entries.
+    pub(crate) fn bytes_for(entries: usize) -> u64 {
+        ((entries / 7 * 8).next_power_of_two() * Self::BUCKET_BYTES) as u64
+    }
+
+    /// Its memory, if each entry owns so many bytes beside its bucket.
+    pub(crate) fn bytes(&self, owned_bytes: u64) -> u64 {
+        (self.entries.num_buckets() * Self::BUCKET_BYTES) as u64 + self.len() as u64 * owned_bytes
+    }
+
+    /// Whether it is as large as a new table for so many entries.
+    pub(crate) fn suits(&self, entries: usize) -> bool {
+        self.bytes(0) == Self::bytes_for(entries)
+    }
+
+    /// Entries that may come before it has to grow.
+    pub(crate) fn room(&self) -> usize {
+        self.entries.capacity() - self.entries.len()
     }
 
     /// Number of entries.
@@ -84,10 +116,8 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     pub fn retire(&mut self) {
         self.marks = None;
         let entries = std::mem::replace(&mut self.entries, HashTable::new_in(TableMemory));
-        if needs_drop::<(K, V)>() && entries.len() >= RETIRED_ASIDE_MIN {
-            let free = move || drop(entries);
-            // If there is no thread to be had they are freed here, with the closure.
-            let _ = std::thread::Builder::new().name("retired state".to_owned()).spawn(free);
+        if needs_drop::<(K, V)>() {
+            drop_aside(entries.len(), entries);
         }
     }
 
@@ -133,42 +163,60 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Removes a key and gives its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.remove_entry(key).map(|(_, value)| value)
+    }
+
+    pub(crate) fn remove_entry(&mut self, key: &K) -> Option<(K, V)> {
         let Self { hasher, entries, marks } = self;
         let len = entries.len();
         let entry = entries.find_entry(hasher.hash_one(key), |(other, _)| other == key).ok()?;
         if let Some(marks) = marks {
             marks.removes(entry.bucket_index(), entry.get(), len);
         }
-        let ((_, value), _) = entry.remove();
+        let (entry, _) = entry.remove();
         self.drop_marks();
-        Some(value)
+        Some(entry)
     }
 
-    /// Removes the entries for which `keep` is false.
-    pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
-        let Self { entries, marks, .. } = self;
-        for bucket in 0..entries.num_buckets() {
-            let len = entries.len();
-            let Ok(entry) = entries.get_bucket_entry(bucket) else { continue };
-            let (key, value) = entry.get();
-            if !keep(key, value) {
-                if let Some(marks) = marks {
-                    marks.removes(bucket, entry.get(), len);
-                }
-                entry.remove();
-            }
-        }
+    /// Moves the entries of so many buckets from `next` on to a table that has none of their keys. Returns whether buckets are left. No delta
+    /// follows.
+    pub(crate) fn move_to(&mut self, other: &mut Self, next: &mut usize, buckets: usize) -> bool {
+        self.marks.iter_mut().for_each(|marks| marks.forget_changes());
         self.drop_marks();
+        let Self { entries, marks, .. } = self;
+        let end = entries.num_buckets().min(next.saturating_add(buckets));
+        for bucket in std::mem::replace(next, end)..end {
+            let Ok(entry) = entries.get_bucket_entry(bucket) else { continue };
+            mark(marks, &entry, false);
+            let ((key, value), _) = entry.remove();
+            other.insert(key, value);
+        }
+        end < entries.num_buckets()
+    }
+
+    /// The entry of a bucket.
+    pub(crate) fn bucket(&self, bucket: usize) -> Option<&(K, V)> {
+        self.entries.get_bucket(bucket)
+    }
+
+    /// All entries with their buckets.
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = (usize, &K, &V)> {
+        let buckets = self.entries.iter_buckets();
+        buckets.filter_map(|bucket| self.bucket(bucket).map(|(key, value)| (bucket, key, value)))
+    }
+
+    /// The entries of some buckets behind this one, which goes round as they are taken.
+    pub(crate) fn some_entries(&self, bucket: &mut usize) -> impl Iterator<Item = &(K, V)> {
+        let buckets = self.entries.num_buckets();
+        (0..buckets.min(1 << 12)).filter_map(move |_| {
+            *bucket = (*bucket + 1) % buckets;
+            self.bucket(*bucket)
+        })
     }
 
     /// All entries, in no order.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.iter().map(|(key, value)| (key, value))
-    }
-
-    /// All entries, in no order, and an end to the table.
-    pub fn into_entries(self) -> impl Iterator<Item = (K, V)> {
-        self.entries.into_iter()
     }
 
     /// The entry of a record's key, made with `init` when there is none: key, value, and whether it was made.
@@ -219,6 +267,11 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         frozen
     }
 
+    /// Whether a delta would have the changes alone.
+    pub(crate) fn knows_changes(&self) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.allows_delta())
+    }
+
     /// Whether something is left of what was frozen last.
     pub fn is_swept(&self) -> bool {
         self.marks.as_ref().is_some_and(|marks| marks.is_swept())
@@ -261,7 +314,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     ///
     /// A sweep ends here, all of it at once. Growing a table takes longer than that.
     #[cold]
-    fn forget_buckets(&mut self) {
+    pub(crate) fn forget_buckets(&mut self) {
         while self.step() {}
         self.marks = None;
     }
@@ -331,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_retired_table_is_empty_however_much_it_held() {
-        for entries in [0, 10, 2 * RETIRED_ASIDE_MIN] {
+        for entries in [0, 10, 2 * crate::background::ASIDE_MIN] {
             let mut table = KeyedTable::<usize, String>::new();
             (0..entries).for_each(|key| table.insert(key, key.to_string()));
             let _frozen = table.freeze(Freeze::Base);
@@ -403,9 +456,9 @@ mod tests {
             from: u16,
             count: u16,
         },
-        /// Removes all keys that leave this rest.
-        Retain {
-            modulus: u16,
+        /// Moves the entries of some buckets to another table.
+        Move {
+            from: u16,
         },
         Reserve(u16),
         Clear,
@@ -419,7 +472,7 @@ mod tests {
             8 => (key.clone(), 1u16..3_000, 1u16..4).prop_map(|(from, count, step)| Op::Write { from, count, step }),
             4 => (key.clone(), any::<u64>()).prop_map(|(key, value)| Op::Insert(key, value)),
             4 => (key, 1u16..2_000).prop_map(|(from, count)| Op::Remove { from, count }),
-            1 => (2u16..50).prop_map(|modulus| Op::Retain { modulus }),
+            1 => (0u16..4_000).prop_map(|from| Op::Move { from }),
             1 => (0u16..30_000).prop_map(Op::Reserve),
             1 => Just(Op::Clear),
             8 => Just(Op::Sweep),
@@ -461,9 +514,10 @@ mod tests {
                     Op::Remove { from, count } => for key in from..from.saturating_add(count) {
                         prop_assert_eq!(table.remove(&key), model.remove(&key));
                     },
-                    Op::Retain { modulus } => {
-                        table.retain(|key, _| key % modulus != 0);
-                        model.retain(|key, _| key % modulus != 0);
+                    Op::Move { from } => {
+                        let mut other = KeyedTable::new();
+                        table.move_to(&mut other, &mut from.into(), 500);
+                        prop_assert!(other.iter().all(|(key, value)| model.remove(key) == Some(*value)));
                     }
                     Op::Reserve(count) => table.reserve(count.into()),
                     Op::Clear => {

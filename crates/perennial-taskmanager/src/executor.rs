@@ -258,6 +258,7 @@ impl<S: Sink> Supervisor<S> {
             job: self.job,
             cluster,
             carried: Some(self.carried.clone()),
+            state: Some(self.settings.state_spec(self.files.state())),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),
             host: self.settings.host.clone(),

@@ -5,6 +5,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use perennial_base::memory;
+use perennial_rpc::executor::StateSpec;
 use perennial_types::config::options;
 use perennial_types::{Configuration, with_port};
 
@@ -13,6 +15,9 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options of the TaskManager that its executors need too. What a job sets wins.
 const EXECUTOR_KEYS: [&str; 5] = ["taskmanager.", "executor.", "execution.buffer-timeout.", "heartbeat.", "s3."];
+
+/// Options that executors get as a [`StateSpec`].
+const MANAGED_KEYS: &str = "taskmanager.memory.managed.";
 
 /// Options that executors have from the TaskManager alone: a job does not say whom they believe, and files lie elsewhere on
 /// other machines.
@@ -53,6 +58,9 @@ pub(crate) struct Settings {
     pub(crate) start_timeout: Duration,
     /// `taskmanager.artifact-cache.max-size`, in bytes.
     pub(crate) artifact_cache_bytes_max: u64,
+    /// Memory of the container or machine, and the part of it that is for state.
+    memory_bytes: u64,
+    managed_bytes: u64,
     /// Options that executors get below those of their job.
     executor_config: BTreeMap<String, String>,
 }
@@ -67,7 +75,10 @@ impl Settings {
         };
         let data_port_told = config.get(&options::TASKMANAGER_DATA_PORT);
         let ours = |key: &str| EXECUTOR_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_about_security(key);
+        let memory_bytes = Some(memory::available()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         Self {
+            memory_bytes,
+            managed_bytes: managed_bytes(config, memory_bytes),
             resource_id: config.get(&options::TASKMANAGER_RESOURCE_ID),
             working_dir: config.get(&options::PROCESS_WORKING_DIR).map(PathBuf::from),
             tmp_dir: PathBuf::from(config.get(&options::IO_TMP_DIRS)),
@@ -100,8 +111,27 @@ impl Settings {
     pub(crate) fn executor_config(&self, job: BTreeMap<String, String>) -> BTreeMap<String, String> {
         let mut config = self.executor_config.clone();
         config.extend(job.into_iter().filter(|(key, _)| !is_about_security(key)));
+        config.retain(|key, _| !key.starts_with(MANAGED_KEYS));
         config
     }
+
+    /// What the state of an executor's slots may take, which spill into this directory.
+    pub(crate) fn state_spec(&self, dir: PathBuf) -> StateSpec {
+        let slots = u64::from(self.slots);
+        StateSpec {
+            dir,
+            managed_bytes: self.managed_bytes / slots,
+            resident_bytes: self.memory_bytes.max(self.managed_bytes) / slots,
+        }
+    }
+}
+
+/// Flink's users set the size or the fraction to 0 for state that is all in memory. Here the default comes closest to that.
+fn managed_bytes(config: &Configuration, memory_bytes: u64) -> u64 {
+    let fraction = Some(config.get(&options::MANAGED_MEMORY_FRACTION)).filter(|fraction| *fraction > 0.0);
+    let fraction = fraction.unwrap_or_else(|| Configuration::new().get(&options::MANAGED_MEMORY_FRACTION));
+    let size = config.get(&options::MANAGED_MEMORY_SIZE).map(|size| size.0).filter(|bytes| *bytes > 0);
+    size.unwrap_or((memory_bytes as f64 * fraction.min(1.0)) as u64)
 }
 
 fn is_about_security(key: &str) -> bool {
@@ -180,6 +210,29 @@ mod tests {
     async fn a_local_jobmanager_is_faced_from_the_loopback_address() {
         let settings = Settings::read(&config(&[("taskmanager.jobmanagers", "127.0.0.1:6123")])).await;
         assert_eq!(settings.host, "127.0.0.1");
+    }
+
+    #[test]
+    fn memory_for_state_is_a_size_or_else_a_fraction() {
+        let (size, fraction) = (options::MANAGED_MEMORY_SIZE.key, options::MANAGED_MEMORY_FRACTION.key);
+        let table: [(&[(&str, &str)], u64); 4] = [
+            (&[], 8000),
+            (&[(fraction, "0.5")], 5000),
+            (&[(fraction, "0.5"), (size, "1 kb")], 1024),
+            (&[(fraction, "0"), (size, "0")], 8000),
+        ];
+        for (options, bytes) in table {
+            assert_eq!(managed_bytes(&config(options), 10_000), bytes, "{options:?}");
+        }
+    }
+
+    /// A released executor ends at an option that it does not know.
+    #[tokio::test]
+    async fn executors_get_their_memory_beside_the_options() {
+        let options = [("taskmanager.memory.managed.size", "4 kb"), ("taskmanager.numberOfTaskSlots", "4")];
+        let settings = Settings::read(&config(&options)).await;
+        assert_eq!(settings.state_spec(PathBuf::new()).managed_bytes, 1024);
+        assert!(settings.executor_config(BTreeMap::new()).keys().all(|key| !key.contains("managed")));
     }
 
     #[tokio::test]

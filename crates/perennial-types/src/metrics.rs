@@ -23,6 +23,15 @@ pub const NEXT_EVENT_TIMER: &str = "nextEventTimer";
 /// Metric of an operator that makes watermarks: splits of its source that have given no record for a while, and for which event time waits.
 pub const SILENT_SPLITS: &str = "silentSplits";
 
+/// Metric of an operator with keyed state: estimated bytes of it in memory.
+pub const STATE_MEMORY_BYTES: &str = "stateMemoryBytes";
+
+/// Metric of an operator with keyed state: bytes of it on the local disk.
+pub const STATE_DISK_BYTES: &str = "stateDiskBytes";
+
+/// Metric of an operator with keyed state: blocks that were read from the local disk to find a key.
+pub const STATE_DISK_READS: &str = "stateDiskReads";
+
 /// What a task has done. Counts of one attempt never fall.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TaskCounts {

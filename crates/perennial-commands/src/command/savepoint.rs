@@ -149,7 +149,7 @@ fn shown(metadata: &CheckpointMetadata, states: &[StateHeader]) -> Vec<Shown> {
         }
         for ((operator, name), mut of) in of_vertex {
             for state in states.iter().filter(|state| state.operator == operator && state.name == name) {
-                of.entries += state.entries;
+                of.entries += state.entries + state.runs.iter().map(|run| run.entries).sum::<u64>();
                 of.bytes += state.bytes;
             }
             let info = vertex.operators.iter().find(|info| info.id == operator);

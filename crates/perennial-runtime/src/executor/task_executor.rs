@@ -19,6 +19,7 @@ use super::executions::Executions;
 use crate::mailbox::TaskCommand;
 use crate::settings::TaskSettings;
 use crate::slot::{Slot, TaskEvent};
+use crate::state_memory::StateMemory;
 use crate::upload::{Taken, Uploaded, Uploads};
 use crate::wiring::Wiring;
 use crate::{ExecutableJob, TaskClock, TaskError, panics};
@@ -38,6 +39,7 @@ pub(crate) struct About {
     pub(crate) config: Arc<BTreeMap<String, String>>,
     /// Where the files lie that tasks start from.
     pub(crate) places: Places,
+    pub(crate) memory: StateMemory,
 }
 
 /// The runner of one job's subtasks. See the [module](self).

@@ -22,6 +22,7 @@ use crate::clock::unix_ms;
 use crate::executor::{About, StartSlot, TaskExecutor};
 use crate::settings::{TaskSettings, configuration};
 use crate::slot::{Slot, TaskEvent};
+use crate::state_memory::StateMemory;
 use crate::upload::Uploads;
 
 /// The one TaskManager there is for the core.
@@ -104,8 +105,10 @@ impl JobMaster {
         let settings = TaskSettings::new(&config);
         let mut checkpoints = Checkpoints::new(id, &config, places.clone());
         let core = core_of(job, &config, restarts.policy(&config), &mut checkpoints)?;
+        let slots = job.graph.vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(1);
+        let memory = StateMemory::local(&config, slots);
         let (taskmanager, config) = (HERE.to_owned(), Arc::new(options));
-        let about = About { id, cluster: None, job: job.clone(), taskmanager, config, places: places.clone() };
+        let about = About { memory, id, cluster: None, job: job.clone(), taskmanager, config, places: places.clone() };
         let uploads = Uploads::new(events.clone(), places);
         let master = Self {
             job: core,

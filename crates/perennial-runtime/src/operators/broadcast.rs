@@ -209,7 +209,7 @@ where
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
         let Self { core, input, broadcast, function, .. } = self;
-        core.begin();
+        core.begin(batch, input.selector())?;
         input.each(batch, |record, selector, timestamp| {
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element(ctx, record, state, broadcast, out)

@@ -1,6 +1,6 @@
 //! What operators with keyed state and timers have in common, be it with one input or two.
 
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore};
 use perennial_types::{Key, Record};
 
 use super::collector::{Collector, SideOutputs};
@@ -14,7 +14,7 @@ use crate::{ChainEvent, Output, StateContext, TaskClock, TaskError, UserError};
 /// State, timers and outputs of an operator.
 pub(super) struct KeyedCore<K, S, U> {
     of: StateContext,
-    table: KeyedTable<K, S>,
+    table: KeyedStore<K, S>,
     timers: Timers<K>,
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
@@ -33,19 +33,19 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let (table, timers) = (of.take_table(STATE)?, Timers::restore(&mut of)?);
+        let (table, timers) = (of.take_store(STATE)?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
         let (watermark, results) = (i64::MIN, Vec::new());
-        let mut core = Self { of, table, timers, ttl, clock, watermark, results, sides, next };
+        let core = Self { of, table, timers, ttl, clock, watermark, results, sides, next };
         core.ask_for_time();
         Ok(core)
     }
 
-    /// A batch begins.
-    pub(super) fn begin(&mut self) {
-        if let Some(ttl) = &mut self.ttl {
-            ttl.begin();
-        }
+    /// A batch begins: all that belongs to its keys is at hand from now on.
+    pub(super) fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
+        self.table.begin(batch, selector)?;
+        self.timers.begin(batch, selector)?;
+        self.ttl.as_mut().map_or(Ok(()), |ttl| ttl.begin(batch, selector))
     }
 
     /// Calls a function with a record and what belongs to its key.
@@ -58,7 +58,8 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         call: impl FnOnce(&mut KeyContext<'_, K>, T, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
         let Self { of, table, timers, ttl, clock, watermark, results, sides, next } = self;
-        let (key, value, mut is_new) = table.entry(&record, selector, |_| S::default());
+        let (key, value, is_made) = table.entry(&record, selector, |_| S::default());
+        let mut is_new = is_made;
         if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key)) {
             *value = S::default();
             is_new = true;
@@ -69,7 +70,11 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             .map_err(|error| TaskError::user(&of.name, error))?;
         if state.is_absent(is_new) {
             let key = key.clone();
-            table.remove(&key);
+            if is_made {
+                table.unmake(&key)
+            } else {
+                drop(table.remove(&key))
+            }
             ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
         } else if let Some(ttl) = ttl {
             ttl.was_used(key, state.is_written());
@@ -104,14 +109,17 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             &mut Collector<'_, U>,
         ) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
-        self.begin();
+        self.ttl.iter_mut().for_each(Ttl::read_clock);
         let Self { of, table, timers, ttl, clock, watermark, results, sides, next } = self;
-        while let Some((timer, key)) = timers.pop(domain, until) {
+        while let Some((timer, key)) = timers.pop(domain, until)? {
+            table.load(&key)?;
+            ttl.as_mut().map_or(Ok(()), |ttl| ttl.load(&key))?;
             let mut is_new = false;
             let value = table.get_or_insert_with(&key, || {
                 is_new = true;
                 S::default()
             });
+            let is_made = is_new;
             if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(&key)) {
                 *value = S::default();
                 is_new = true;
@@ -122,7 +130,11 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             call(timer, &mut context, &mut state, &mut Collector::new(results, sides))
                 .map_err(|error| TaskError::user(&of.name, error))?;
             if state.is_absent(is_new) {
-                table.remove(&key);
+                if is_made {
+                    table.unmake(&key)
+                } else {
+                    drop(table.remove(&key))
+                }
                 ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
             } else if let Some(ttl) = ttl {
                 ttl.was_used(&key, state.is_written());
@@ -137,9 +149,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     /// A batch has ended: passes on what was emitted.
     pub(super) fn end(&mut self) -> Result<(), TaskError> {
         if let Some(ttl) = &mut self.ttl {
-            ttl.end(&mut self.table);
+            ttl.end(&mut self.table)?;
         }
-        self.of.meters.waits_for(self.timers.next_event_time());
+        self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
         self.flush()
     }
 
@@ -165,7 +177,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             ChainEvent::Watermark(time) => {
                 self.watermark = *time;
                 self.fire(TimeDomain::EventTime, *time, on_timer)?;
-                self.of.meters.waits_for(self.timers.next_event_time());
+                self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
             }
             ChainEvent::Time(now_ms) => {
                 self.fire(TimeDomain::ProcessingTime, *now_ms, on_timer)?;
@@ -174,15 +186,15 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             _ => {}
         }
         if let Some(ttl) = &mut self.ttl {
-            ttl.control(&self.of, event, &mut self.table);
+            ttl.control(&self.of, event, &mut self.table)?;
         }
-        event.keyed(&self.of, STATE, &mut self.table);
-        self.timers.control(&self.of, event);
+        event.keyed(&self.of, STATE, &mut self.table)?;
+        self.timers.control(&self.of, event)?;
         self.sides.control(event)?;
         self.next.control(event)
     }
 
-    fn ask_for_time(&mut self) {
+    fn ask_for_time(&self) {
         if let Some(first) = self.timers.first(TimeDomain::ProcessingTime) {
             self.clock.wake_at(first);
         }

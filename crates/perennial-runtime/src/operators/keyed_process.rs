@@ -1,9 +1,10 @@
 //! Functions over the state of a key, with everything an output can be: many records, side outputs, a last word at the end.
 
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore};
 use perennial_types::Record;
 
 use super::collector::{Collector, SideOutputs, collect_each};
+use crate::batch::flush_records;
 use crate::keyed::STATE;
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError};
 
@@ -16,7 +17,7 @@ pub struct KeyedFunction<T, Sel: KeySelector<T>, S, I, F, E, U> {
     init: I,
     process: F,
     end: E,
-    state: KeyedTable<Sel::Key, S>,
+    state: KeyedStore<Sel::Key, S>,
     results: Vec<U>,
     sides: SideOutputs,
     next: Box<dyn Output<U>>,
@@ -38,7 +39,7 @@ where
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let state = of.take_table(STATE)?;
+        let state = of.take_store(STATE)?;
         Ok(Self { of, selector, init, process, end, state, results: Vec::new(), sides, next })
     }
 }
@@ -55,6 +56,7 @@ where
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
         let Self { of: StateContext { name, .. }, selector, init, process, state, results, sides, next, .. } = self;
+        state.begin(batch, selector)?;
         collect_each(name, batch.drain(..), (results, sides, &mut **next), |record, out| {
             let (key, value, _) = state.entry(&record, selector, &mut *init);
             process(key, record, value, out)
@@ -62,16 +64,21 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.of, STATE, &mut self.state);
+        event.keyed(&self.of, STATE, &mut self.state)?;
         self.sides.control(event)?;
         self.next.control(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
         let Self { of: StateContext { name, .. }, end, state, results, sides, next, .. } = self;
-        collect_each(name, state.iter(), (&mut *results, &mut *sides, &mut **next), |(key, value), out| {
-            end(key, value, out)
+        state.scan(|key, value| {
+            end(key, value, &mut Collector::new(results, sides)).map_err(|error| TaskError::user(name, error))?;
+            if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
         })?;
+        if !results.is_empty() {
+            next.push(results)?;
+        }
+        sides.flush(name)?;
         sides.finish()?;
         next.finish()
     }

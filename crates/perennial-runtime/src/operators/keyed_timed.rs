@@ -99,6 +99,10 @@ impl<T, Sel> KeyedInput<T, Sel> {
         Self { selector, timestamps, times: Vec::new() }
     }
 
+    pub(super) fn selector(&self) -> &Sel {
+        &self.selector
+    }
+
     /// Calls a function with each record of a batch, the key selector and the timestamp.
     #[inline(always)]
     pub(super) fn each(
@@ -149,7 +153,7 @@ where
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
         let Self { core, input, function } = self;
-        core.begin();
+        core.begin(batch, input.selector())?;
         input.each(batch, |record, selector, timestamp| {
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element(ctx, record, state, out)
@@ -204,7 +208,7 @@ where
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
         let Self { core, first, function, .. } = self;
-        core.begin();
+        core.begin(batch, first.selector())?;
         first.each(batch, |record, selector, timestamp| {
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element1(ctx, record, state, out)
@@ -215,7 +219,7 @@ where
 
     fn push2(&mut self, batch: &mut Vec<B>) -> Result<(), TaskError> {
         let Self { core, second, function, .. } = self;
-        core.begin();
+        core.begin(batch, second.selector())?;
         second.each(batch, |record, selector, timestamp| {
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element2(ctx, record, state, out)

@@ -8,8 +8,8 @@ use super::broadcast::{BroadcastProcess, BroadcastProcessFunction};
 use super::function_state::{FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, StatefulProcess};
 use super::{Collector, Discard, SideOutputs};
 use crate::head::TwoInputs;
-use crate::snapshot::{OperatorState, SnapshotPart};
-use crate::{ChainEvent, Output, Restored, SnapshotWriter, StateContext, UserError};
+use crate::snapshot::SnapshotPart;
+use crate::{ChainEvent, OperatorState, Output, Restored, SnapshotWriter, StateContext, UserError};
 
 fn fresh() -> StateContext {
     StateContext::fresh(OperatorId::of_uid("function"), "function")

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use perennial_state::KeyedTable;
+use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::{Key, Record};
 
-use crate::timers::Queue;
 use crate::{ChainEvent, StateContext, TaskClock, TaskError};
 
 /// The state under which the times of last use lie.
@@ -53,8 +52,8 @@ impl StateTtlConfig {
 pub(super) struct Ttl<K> {
     ttl_ms: i64,
     update: UpdateType,
-    used: KeyedTable<K, Use>,
-    queue: Queue<K>,
+    used: KeyedStore<K, Use>,
+    queue: TimeQueue<K>,
     clock: TaskClock,
     /// Processing time of the batch at hand.
     now_ms: i64,
@@ -70,23 +69,38 @@ impl<K: Key> Ttl<K> {
         of: &mut StateContext,
         config: StateTtlConfig,
         clock: TaskClock,
-        values: &KeyedTable<K, S>,
+        values: &KeyedStore<K, S>,
     ) -> Result<Self, TaskError> {
-        let (used, now_ms) = (of.take_table(STATE)?, clock.now_ms());
+        let (used, now_ms) = (of.take_store(STATE)?, clock.now_ms());
         let ttl_ms = i64::try_from(config.ttl.as_millis()).unwrap_or(i64::MAX).max(1);
-        let mut ttl = Self { ttl_ms, update: config.update, used, queue: Queue::default(), clock, now_ms };
-        for (key, _) in values.iter() {
+        let mut ttl = Self { ttl_ms, update: config.update, used, queue: TimeQueue::new(&of.home), clock, now_ms };
+        values.scan(|key, _| {
+            ttl.used.load(key)?;
             let (used, due) = ttl.used.get_or_insert_with(key, || (now_ms, 0));
             *due = used.saturating_add(ttl_ms);
             ttl.queue.push(*due, key);
-        }
+            ttl.queue.tidy()
+        })?;
         ttl.ask_for_time();
         Ok(ttl)
     }
 
-    /// A batch begins, or a timer fires.
-    pub(super) fn begin(&mut self) {
+    /// What follows happens now.
+    pub(super) fn read_clock(&mut self) {
         self.now_ms = self.clock.now_ms();
+    }
+
+    /// A batch begins.
+    pub(super) fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
+        self.read_clock();
+        self.queue.tidy()?;
+        Ok(self.used.begin(batch, selector)?)
+    }
+
+    /// Has one key at hand.
+    pub(super) fn load(&mut self, key: &K) -> Result<(), TaskError> {
+        self.queue.tidy()?;
+        Ok(self.used.load(key)?)
     }
 
     /// Whether the state of the key is there only because it was not removed yet.
@@ -102,23 +116,27 @@ impl<K: Key> Ttl<K> {
             }
         } else {
             let due = self.now_ms.saturating_add(self.ttl_ms);
-            self.used.insert(key.clone(), (self.now_ms, due));
+            self.used.get_or_insert_with(key, || (self.now_ms, due));
             self.queue.push(due, key);
         }
     }
 
     /// The state of a key is gone, if there was any. Its entry in the queue is skipped when it comes.
     pub(super) fn is_gone(&mut self, key: &K) {
-        if self.used.remove(key).is_some() && self.queue.has_one_more_stale() {
-            self.queue = Queue::default();
-            self.used.iter().for_each(|(key, (_, due))| self.queue.push(*due, key));
+        if self.used.remove(key).is_some()
+            && self.queue.has_one_more_stale()
+            && let Some(used) = self.used.unspilled()
+        {
+            self.queue.clear();
+            used.for_each(|(key, (_, due))| self.queue.push(*due, key));
         }
     }
 
     /// Removes expired keys, some at a time.
-    fn sweep<S: Record>(&mut self, values: &mut KeyedTable<K, S>) {
+    fn sweep<S: Record>(&mut self, values: &mut KeyedStore<K, S>) -> Result<(), TaskError> {
         for _ in 0..SWEEP_MAX {
-            let Some((due, key)) = self.queue.pop(self.now_ms) else { return };
+            let Some((due, key)) = self.queue.pop(self.now_ms)? else { break };
+            self.load(&key)?;
             let Some((used, own)) = self.used.get_mut(&key).filter(|(_, own)| *own == due) else {
                 self.queue.skipped();
                 continue;
@@ -126,18 +144,20 @@ impl<K: Key> Ttl<K> {
             let expires = used.saturating_add(self.ttl_ms);
             if expires <= self.now_ms {
                 self.used.remove(&key);
-                values.remove(&key);
+                values.set(key, None)?;
             } else {
                 *own = expires;
                 self.queue.push(expires, &key);
             }
         }
+        Ok(())
     }
 
     /// A batch has ended.
-    pub(super) fn end<S: Record>(&mut self, values: &mut KeyedTable<K, S>) {
-        self.sweep(values);
+    pub(super) fn end<S: Record>(&mut self, values: &mut KeyedStore<K, S>) -> Result<(), TaskError> {
+        self.sweep(values)?;
         self.ask_for_time();
+        Ok(())
     }
 
     /// Does its part in an event of the chain: what has expired goes before a snapshot, as much as with a batch, and when there is
@@ -146,20 +166,20 @@ impl<K: Key> Ttl<K> {
         &mut self,
         of: &StateContext,
         event: &mut ChainEvent<'_>,
-        values: &mut KeyedTable<K, S>,
-    ) {
+        values: &mut KeyedStore<K, S>,
+    ) -> Result<(), TaskError> {
         match event {
             ChainEvent::Snapshot(_) => {
-                self.begin();
-                self.sweep(values);
+                self.read_clock();
+                self.sweep(values)?;
             }
             ChainEvent::Time(now_ms) => {
                 self.now_ms = *now_ms;
-                self.end(values);
+                self.end(values)?;
             }
             _ => {}
         }
-        event.keyed(of, STATE, &mut self.used);
+        event.keyed(of, STATE, &mut self.used)
     }
 
     fn ask_for_time(&self) {
@@ -175,30 +195,34 @@ mod tests {
 
     use super::*;
 
+    fn len<V: Record>(store: &KeyedStore<u64, V>) -> usize {
+        store.unspilled().unwrap().count()
+    }
+
     /// A key has one entry, however often its state is cleared and made again, and however long it lives.
     #[test]
     fn what_is_due_takes_no_more_memory_than_what_lives() {
         let mut of = StateContext::fresh(OperatorId::of_uid("ttl"), "ttl");
-        let (clock, mut values) = (TaskClock::standing(0), KeyedTable::<u64, u64>::new());
+        let (clock, mut values) = (TaskClock::standing(0), KeyedStore::<u64, u64>::new(&of.home));
         let config = StateTtlConfig::new(Duration::from_millis(100));
         let mut ttl = Ttl::restore(&mut of, config, clock.clone(), &values).unwrap();
         for now_ms in 0..20_000 {
             clock.set(now_ms);
-            ttl.begin();
+            ttl.read_clock();
             for key in 0..10 {
                 ttl.is_gone(&key);
-                values.insert(key, 7);
+                values.set(key, Some(7)).unwrap();
                 ttl.was_used(&key, true);
             }
-            values.insert(99, 7);
+            values.set(99, Some(7)).unwrap();
             ttl.was_used(&99, true);
-            ttl.end(&mut values);
+            ttl.end(&mut values).unwrap();
             assert!(ttl.queue.len() < 2_500, "{} entries at {now_ms}", ttl.queue.len());
         }
-        assert_eq!((values.len(), ttl.used.len()), (11, 11));
+        assert_eq!((len(&values), len(&ttl.used)), (11, 11));
         clock.set(20_200);
-        ttl.begin();
-        ttl.end(&mut values);
-        assert_eq!((values.len(), ttl.used.len(), ttl.queue.len()), (0, 0, 0));
+        ttl.read_clock();
+        ttl.end(&mut values).unwrap();
+        assert_eq!((len(&values), len(&ttl.used), ttl.queue.len()), (0, 0, 0));
     }
 }

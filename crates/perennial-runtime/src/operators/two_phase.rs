@@ -8,8 +8,7 @@ use std::sync::atomic::Ordering;
 use perennial_types::layout::{StateLayout, TRANSACTIONS, encoded};
 use perennial_types::{CheckpointId, JobOrigin, PreparedOutput, Record, SnapshotKind};
 
-use crate::snapshot::{Durable, Restored, StateContext};
-use crate::{ChainEvent, Counters, Output, RuntimeContext, TaskError, UserError};
+use crate::{ChainEvent, Counters, Durable, Output, Restored, RuntimeContext, StateContext, TaskError, UserError};
 
 /// What a [`TwoPhaseSink`] keeps.
 pub fn transactions_state<X: Record>() -> StateLayout {

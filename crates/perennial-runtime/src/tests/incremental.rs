@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use perennial_state::{KeyedStore, Run, StateHome};
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore,
     SnapshotKind, StateFile, VertexId,
@@ -11,56 +12,63 @@ use perennial_types::{
 use proptest::prelude::*;
 
 use crate::lineage::Lineage;
-use crate::snapshot::OperatorState;
 use crate::upload::{SnapshotOf, Taken, upload};
-use crate::{ChainEvent, Restored, SnapshotWriter, StateContext, Sweeping};
+use crate::{ChainEvent, OperatorState, Restored, SnapshotWriter, StateContext, Sweeping};
 
 const MAX_PARALLELISM: u32 = 128;
 
-fn context() -> StateContext {
-    StateContext::fresh(OperatorId::of_uid("count"), "count")
+/// The operator in a subtask of several, with so many bytes of memory.
+fn context(subtask: u32, parallelism: u32, budget: u64) -> StateContext {
+    let groups = KeyGroupRange::of_subtask(subtask, MaxParallelism::new(MAX_PARALLELISM).unwrap(), parallelism);
+    let home = StateHome { groups, ..StateHome::alone(budget) };
+    StateContext { home, ..StateContext::fresh(OperatorId::of_uid("count"), "count") }
 }
 
 /// A subtask of several that has a table, and takes incremental checkpoints of it.
 struct Subtask {
     of: SnapshotOf,
     state: StateContext,
-    table: perennial_state::KeyedTable<u64, u64>,
+    table: KeyedStore<u64, u64>,
     model: BTreeMap<u64, u64>,
     lineage: Arc<Lineage>,
 }
 
 impl Subtask {
     fn new(subtask: u32, parallelism: u32) -> Self {
-        let mut state = context();
+        Self::of(context(subtask, parallelism, u64::MAX), subtask, parallelism)
+    }
+
+    fn of(mut state: StateContext, subtask: u32, parallelism: u32) -> Self {
         let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: 0 };
         let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
         let of = SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism, max_parallelism };
-        let table = state.take_table("state").unwrap();
+        let table = state.take_store("state").unwrap();
         Self { of, state, table, model: BTreeMap::new(), lineage: Arc::default() }
     }
 
     fn take(&mut self, checkpoint: u64, kind: SnapshotKind) -> Taken {
         let (freeze, link) = self.lineage.link(kind);
         let mut writer = SnapshotWriter::frozen_for(CheckpointId(checkpoint), kind, freeze);
-        ChainEvent::Snapshot(&mut writer).keyed(&self.state, "state", &mut self.table);
+        ChainEvent::Snapshot(&mut writer).keyed(&self.state, "state", &mut self.table).unwrap();
         Taken { of: self.of, writer, link, align: Duration::ZERO, sync: Duration::ZERO }
     }
 
     fn write(&mut self, key: u64, value: u64) {
-        self.table.insert(key, value);
+        self.table.load(&key).unwrap();
+        assert_eq!(self.table.get(&key), self.model.get(&key));
+        *self.table.get_or_insert_with(&key, || 0) = value;
         self.model.insert(key, value);
     }
 
     fn remove(&mut self, key: u64) {
-        self.table.remove(&key);
-        self.model.remove(&key);
+        self.table.load(&key).unwrap();
+        assert_eq!(self.table.remove(&key), self.model.remove(&key));
     }
 
     fn sweep(&mut self) {
         loop {
             let mut sweeping = Sweeping::new(Instant::now());
-            ChainEvent::Sweep(&mut sweeping).keyed(&self.state, "state", &mut self.table);
+            ChainEvent::Sweep(&mut sweeping).keyed(&self.state, "state", &mut self.table).unwrap();
             if !sweeping.more() {
                 return;
             }
@@ -68,24 +76,22 @@ impl Subtask {
     }
 }
 
+/// A subtask of several that goes on from these files.
+fn restoring(files: &[StateFile], directory: &str, subtask: u32, parallelism: u32, budget: u64) -> StateContext {
+    let of = context(subtask, parallelism, budget);
+    let keyed = files.iter().map(|file| (file.location(directory), file.clone())).collect();
+    let (list, union_list) = (Vec::new(), Vec::new());
+    let restore = OperatorRestore { operator: of.info.id, taken: None, keyed, list, union_list, broadcast: None };
+    let state = OperatorState::open(&Default::default(), &restore, CheckpointId(1), of.home.groups).unwrap();
+    StateContext { restored: Restored::From(state), ..of }
+}
+
 /// What subtasks of this parallelism find in the files, all together.
 fn restored(files: &[StateFile], directory: &str, parallelism: u32) -> BTreeMap<u64, u64> {
-    let keyed = files.iter().map(|file| (file.location(directory), file.clone())).collect();
-    let restore = OperatorRestore {
-        operator: context().info.id,
-        taken: None,
-        keyed,
-        list: Vec::new(),
-        union_list: Vec::new(),
-        broadcast: None,
-    };
     let mut all = BTreeMap::new();
     for subtask in 0..parallelism {
-        let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
-        let groups = KeyGroupRange::of_subtask(subtask, max_parallelism, parallelism);
-        let state = OperatorState::open(&Default::default(), &restore, CheckpointId(1), groups).unwrap();
-        let mut of = StateContext { restored: Restored::From(state), ..context() };
-        for (key, value) in of.take_table::<u64, u64>("state").unwrap().into_entries() {
+        let mut of = restoring(files, directory, subtask, parallelism, u64::MAX);
+        for (key, value) in of.take_entries("state").unwrap() {
             assert!(all.insert(key, value).is_none());
         }
     }
@@ -94,70 +100,109 @@ fn restored(files: &[StateFile], directory: &str, parallelism: u32) -> BTreeMap<
 
 #[derive(Debug, Clone)]
 enum Op {
+    /// Writes so many keys from this one on.
     Write(u64, u64),
-    Remove(u64),
+    Remove(u64, u64),
     /// A checkpoint; whether it comes to be written.
     Checkpoint(bool),
     Savepoint,
+    /// A checkpoint from which the job goes on, with this parallelism and budget.
+    Restart(u32, u64),
+}
+
+/// None, one that some hundred keys fill, and one that all keys fit into.
+fn budgets() -> impl Strategy<Value = u64> {
+    prop_oneof![Just(0), Just(6_000), Just(u64::MAX)]
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(10))]
+    #![proptest_config(ProptestConfig::with_cases(20))]
 
-    /// Two subtasks take many checkpoints, some of which are lost and some are savepoints; each that was written gives back the
-    /// state at its barrier, to subtasks of another number.
+    /// Subtasks take many checkpoints, some of which are lost and some are savepoints; each that was written gives back the
+    /// state at its barrier, to subtasks of another number and with another budget.
     #[test]
     fn each_checkpoint_gives_back_its_state_at_any_parallelism(
         ops in prop::collection::vec(prop_oneof![
-            20 => (0u64..300, any::<u64>()).prop_map(|(key, value)| Op::Write(key, value)),
-            10 => (0u64..300).prop_map(Op::Remove),
-            4 => (0u8..5).prop_map(|n| Op::Checkpoint(n > 0)),
+            12 => (0u64..600, 1u64..40).prop_map(|(key, count)| Op::Write(key, count)),
+            6 => (0u64..600, 1u64..40).prop_map(|(key, count)| Op::Remove(key, count)),
+            5 => (0u8..5).prop_map(|n| Op::Checkpoint(n > 0)),
             1 => Just(Op::Savepoint),
-        ], 1..120),
+            2 => (1u32..4, budgets()).prop_map(|(parallelism, budget)| Op::Restart(parallelism, budget)),
+        ], 1..60),
         parallelism in 1u32..5,
+        budget in budgets(),
     ) {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("job");
-        let mut subtasks = [Subtask::new(0, 2), Subtask::new(1, 2)];
-        let of_key = |key: u64| usize::from(perennial_types::key_group(key as u32, MaxParallelism::new(MAX_PARALLELISM).unwrap()).0 >= 64);
-        for key in 0..300 {
-            subtasks[of_key(key)].write(key, 0);
+        let mut subtasks = Vec::from([0, 1].map(|subtask| Subtask::of(context(subtask, 2, budget), subtask, 2)));
+        fn owner(subtasks: &mut [Subtask], key: u64) -> &mut Subtask {
+            let group = perennial_types::key_group(key as u32, MaxParallelism::new(MAX_PARALLELISM).unwrap());
+            subtasks.iter_mut().find(|subtask| subtask.state.home.groups.contains(group)).unwrap()
         }
+        (0..600).for_each(|key| owner(&mut subtasks, key).write(key, 0));
         for (number, op) in (1..).zip(ops) {
             let (kind, is_written) = match op {
-                Op::Write(key, value) => {
-                    subtasks[of_key(key)].write(key, value);
+                Op::Write(first, count) => {
+                    (first..first + count).for_each(|key| owner(&mut subtasks, key).write(key, number));
                     continue;
                 }
-                Op::Remove(key) => {
-                    subtasks[of_key(key)].remove(key);
+                Op::Remove(first, count) => {
+                    (first..first + count).for_each(|key| owner(&mut subtasks, key).remove(key));
                     continue;
                 }
                 Op::Checkpoint(is_written) => (SnapshotKind::Checkpoint, is_written),
+                Op::Restart(..) => (SnapshotKind::Checkpoint, true),
                 Op::Savepoint => (SnapshotKind::Savepoint, true),
             };
             let chk = directory.join(format!("chk-{number}"));
+            let chk = chk.to_str().unwrap();
             let (mut files, mut expected, mut whole) = (Vec::new(), BTreeMap::new(), true);
             for subtask in &mut subtasks {
                 let taken = subtask.take(number, kind);
                 expected.append(&mut subtask.model.clone());
-                subtask.write(subtask.model.keys().next().copied().unwrap_or(0), number);
+                let keys: Vec<u64> = subtask.model.keys().copied().take(number as usize % 30).collect();
+                keys.into_iter().for_each(|key| subtask.write(key, number));
                 subtask.sweep();
-                // The first of the two is lost.
-                if is_written || subtask.of.attempt.subtask == 1 {
-                    let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
+                // That of the first subtask is lost.
+                if is_written || subtask.of.attempt.subtask > 0 {
+                    let snapshot = upload(&Default::default(), taken, chk).unwrap();
                     let keyed = snapshot.operators[0].keyed.clone();
-                    prop_assert!(keyed.len() == 1 || !kind.is_savepoint());
+                    prop_assert!(keyed.iter().filter(|file| !Run::is(file)).count() == 1 || !kind.is_savepoint());
                     files.extend(keyed);
                 } else {
                     whole = false;
                 }
             }
             if whole {
-                prop_assert_eq!(restored(&files, chk.to_str().unwrap(), parallelism), expected);
+                prop_assert_eq!(&restored(&files, chk, parallelism), &expected);
+            }
+            if let Op::Restart(all, budget) = op {
+                let restart = |subtask| Subtask::of(restoring(&files, chk, subtask, all, budget), subtask, all);
+                subtasks = (0..all).map(restart).collect();
+                expected.into_iter().for_each(|(key, value)| _ = owner(&mut subtasks, key).model.insert(key, value));
             }
         }
     }
+}
+
+/// A run is stored once, and again when somebody has removed it.
+#[test]
+fn runs_are_stored_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let chk = directory.path().join("chk-1").display().to_string();
+    let mut subtask = Subtask::of(context(0, 1, 20_000), 0, 1);
+    (0..4_000).for_each(|key| subtask.write(key, key));
+    let mut take = |checkpoint| {
+        subtask.write(7, checkpoint);
+        let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
+        subtask.sweep();
+        upload(&Default::default(), taken, &chk).unwrap()
+    };
+    let [first, second] = [take(1), take(2)];
+    assert!(first.bytes > 50_000 && second.bytes < first.bytes / 10, "{} and {} bytes", first.bytes, second.bytes);
+    let run = second.operators[0].keyed.iter().find(|file| Run::is(file)).unwrap();
+    std::fs::remove_file(run.location(&chk)).unwrap();
+    assert_eq!(restored(&take(3).operators[0].keyed, &chk, 1).len(), 4_000);
 }
 
 /// Somebody removes the first file. The checkpoint that builds on it is declined for that reason, and so is one that was taken before the
@@ -191,7 +236,7 @@ fn bytes_follow_the_change() {
     let directory = tempfile::tempdir().unwrap();
     let chk = directory.path().join("chk-1");
     let mut subtask = Subtask::new(0, 1);
-    subtask.table.reserve(100_000);
+    subtask.table.expect(100_000, 0);
     (0..50_000).for_each(|key| subtask.write(key, key));
     let mut bytes = Vec::new();
     for checkpoint in 1..=40u64 {

@@ -1,8 +1,6 @@
 //! Pairs of records whose times are close to each other.
 
-use std::collections::BTreeMap;
-
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::layout::{Shape, StateLayout, Types, kept};
 use perennial_types::{DecodeError, Key, Record};
 
@@ -43,7 +41,7 @@ pub struct JoinContext {
 struct Waiting<A, B> {
     left: Vec<(i64, A)>,
     right: Vec<(i64, B)>,
-    /// When the operator looks at this key next. Follows from the records, and is no part of a snapshot.
+    /// When the operator looks at this key next. Follows from the records, and is not encoded: a key that comes from a file does not know.
     look: i64,
 }
 
@@ -85,9 +83,9 @@ pub struct IntervalJoin<A, B, Sel: KeySelector<Sided<A, B>>, F, U> {
     setup: IntervalJoinSetup<A, B>,
     selector: Sel,
     function: F,
-    table: KeyedTable<Sel::Key, Waiting<A, B>>,
+    table: KeyedStore<Sel::Key, Waiting<A, B>>,
     /// Keys by the watermark at which a record of them can be dropped. Some have been put off since.
-    looks: BTreeMap<i64, Vec<Sel::Key>>,
+    looks: TimeQueue<Sel::Key>,
     watermark: i64,
     results: Results<U>,
 }
@@ -109,12 +107,12 @@ where
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
         let watermark = progress::restore(&mut setup.of)?;
-        let restored: KeyedTable<Sel::Key, Waiting<A, B>> = setup.of.take_table(RECORDS)?;
-        let (mut table, mut looks) = (KeyedTable::new(), BTreeMap::new());
-        for (key, mut waiting) in restored.into_entries() {
-            waiting.look_again(&key, (setup.lower, setup.upper), &mut looks);
-            table.insert(key, waiting);
-        }
+        let table: KeyedStore<Sel::Key, Waiting<A, B>> = setup.of.take_store(RECORDS)?;
+        let mut looks = TimeQueue::new(&setup.of.home);
+        table.scan(|key, waiting| {
+            waiting.next_look((setup.lower, setup.upper)).inspect(|next| looks.push(*next, key));
+            looks.tidy()
+        })?;
         let results = Results::new(&setup.of, sides, next);
         Ok(Self { setup, selector, function, table, looks, watermark, results })
     }
@@ -154,38 +152,43 @@ where
     }
 
     /// Drops records for which none can come any more.
-    fn advance(&mut self, watermark: i64) {
+    fn advance(&mut self, watermark: i64) -> Result<(), TaskError> {
         self.watermark = watermark;
         let (lower, upper) = (self.setup.lower, self.setup.upper);
-        while let Some(entry) = self.looks.first_entry().filter(|entry| *entry.key() <= watermark) {
-            let (time, keys) = entry.remove_entry();
-            for key in keys {
-                let Some(waiting) = self.table.get_mut(&key).filter(|waiting| waiting.look == time) else { continue };
-                waiting.look = i64::MAX;
-                let left = waiting.left.partition_point(|(time, _)| time.saturating_add(upper) <= watermark);
-                waiting.left.drain(..left);
-                let right = waiting.right.partition_point(|(time, _)| time.saturating_sub(lower) <= watermark);
-                waiting.right.drain(..right);
-                if waiting.left.is_empty() && waiting.right.is_empty() {
-                    self.table.remove(&key);
-                } else {
-                    waiting.look_again(&key, (lower, upper), &mut self.looks);
-                }
+        while let Some((time, key)) = self.looks.pop(watermark)? {
+            self.looks.tidy()?;
+            self.table.load(&key)?;
+            // A look too many does no harm.
+            let is_due = |waiting: &&mut Waiting<A, B>| [time, i64::MAX].contains(&waiting.look);
+            let Some(waiting) = self.table.get_mut(&key).filter(is_due) else { continue };
+            waiting.look = i64::MAX;
+            let left = waiting.left.partition_point(|(time, _)| time.saturating_add(upper) <= watermark);
+            waiting.left.drain(..left);
+            let right = waiting.right.partition_point(|(time, _)| time.saturating_sub(lower) <= watermark);
+            waiting.right.drain(..right);
+            if waiting.left.is_empty() && waiting.right.is_empty() {
+                self.table.remove(&key);
+            } else {
+                waiting.look_again(&key, (lower, upper), &mut self.looks);
             }
         }
+        Ok(())
     }
 }
 
 impl<A, B> Waiting<A, B> {
-    /// Sees to it that the key is looked at when its first record can be dropped.
-    fn look_again<K: Clone>(&mut self, key: &K, (lower, upper): (i64, i64), looks: &mut BTreeMap<i64, Vec<K>>) {
+    /// When its first record can be dropped, if ever.
+    fn next_look(&self, (lower, upper): (i64, i64)) -> Option<i64> {
         let left = self.left.first().map(|(time, _)| time.saturating_add(upper));
         let right = self.right.first().map(|(time, _)| time.saturating_sub(lower));
-        if let Some(next) = [left, right].into_iter().flatten().min()
-            && next < self.look
-        {
+        [left, right].into_iter().flatten().min().filter(|next| *next < i64::MAX)
+    }
+
+    /// Sees to it that the key is looked at then.
+    fn look_again<K: Key>(&mut self, key: &K, bounds: (i64, i64), looks: &mut TimeQueue<K>) {
+        if let Some(next) = self.next_look(bounds).filter(|next| *next < self.look) {
             self.look = next;
-            looks.entry(next).or_default().push(key.clone());
+            looks.push(next, key);
         }
     }
 }
@@ -212,14 +215,16 @@ where
     F: FnMut(&A, &B, &JoinContext, &mut Collector<'_, U>) -> Result<(), UserError> + Send,
 {
     fn push(&mut self, batch: &mut Vec<Sided<A, B>>) -> Result<(), TaskError> {
+        self.looks.tidy()?;
+        self.table.begin(batch, &self.selector)?;
         batch.drain(..).try_for_each(|record| self.take(record))?;
         self.results.flush()
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.setup.of, RECORDS, &mut self.table);
+        event.keyed(&self.setup.of, RECORDS, &mut self.table)?;
         match event {
-            ChainEvent::Watermark(time) if *time > self.watermark => self.advance(*time),
+            ChainEvent::Watermark(time) if *time > self.watermark => self.advance(*time)?,
             ChainEvent::Snapshot(writer) => progress::save(writer, &self.setup.of, self.watermark),
             _ => {}
         }

@@ -1,10 +1,9 @@
 //! Windows of any kind: sessions, global windows, and whatever has a trigger of its own.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::layout::{Shape, StateLayout, Types, kept};
 use perennial_types::{DecodeError, Key, Record};
 
@@ -53,7 +52,7 @@ struct Open<A, S> {
 struct KeyWindows<A, S> {
     open: Vec<Open<A, S>>,
     /// When the operator looks at this key next, in event and in processing time; `i64::MAX` when it does not. Follows from the
-    /// windows, and is no part of a snapshot.
+    /// windows, and is not encoded: a key that comes from a file does not know.
     looks: Both<i64>,
 }
 
@@ -103,9 +102,6 @@ impl<A: Record, S: Record> Record for KeyWindows<A, S> {
     }
 }
 
-/// Keys by the time they are looked at.
-type Looks<K> = BTreeMap<i64, Vec<K>>;
-
 /// Keeps the open windows of each key, and fires them when their trigger says so.
 ///
 /// Nothing looks at all keys when time goes on: for each key it is known when to look at it next, and a window that only grows, as
@@ -113,9 +109,9 @@ type Looks<K> = BTreeMap<i64, Vec<K>>;
 pub struct WindowOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, Tr: Trigger<T>, E, U> {
     windows: Windows<T>,
     selector: Sel,
-    table: KeyedTable<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>,
+    table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>,
     /// Keys by the times when they are looked at, in event and in processing time. Some have been put off since.
-    looks: Both<Looks<Sel::Key>>,
+    looks: Both<TimeQueue<Sel::Key>>,
     times: Vec<i64>,
     core: Core<T, A, Tr, E, U>,
 }
@@ -153,13 +149,13 @@ where
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let (now_ms, results) = (setup.clock.now_ms(), Results::new(&setup.of, sides, next));
         let mut core = Core { setup, aggregate, trigger, emit, watermark, now_ms, results };
-        let restored: KeyedTable<Sel::Key, KeyWindows<A::Accumulator, Tr::State>> =
-            core.setup.of.take_table(WINDOWS)?;
-        let (mut table, mut looks) = (KeyedTable::new(), Both::default());
-        for (key, mut of_key) in restored.into_entries() {
-            core.look_again(&key, &mut of_key, &mut looks);
-            table.insert(key, of_key);
-        }
+        let table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>> = core.setup.of.take_store(WINDOWS)?;
+        let home = &core.setup.of.home;
+        let mut looks = Both { event: TimeQueue::new(home), processing: TimeQueue::new(home) };
+        table.scan(|key, of_key| {
+            core.look_again(key, &of_key.open, &mut { NEVER }, &mut looks);
+            tidy(&mut looks)
+        })?;
         let operator = Self { windows, selector, table, looks, times: Vec::new(), core };
         operator.schedule();
         Ok(operator)
@@ -189,7 +185,7 @@ where
                 }
             }
         };
-        core.look_again(key, of_key, looks);
+        core.look_again(key, &of_key.open, &mut of_key.looks, looks);
         if of_key.open.is_empty() {
             let key = key.clone();
             table.remove(&key);
@@ -200,18 +196,19 @@ where
     /// Time has come to `until`: asks the triggers of all timers up to there, and drops the windows that are over.
     fn advance(&mut self, domain: Domain, until: i64) -> Result<(), TaskError> {
         let Self { table, looks, core, .. } = self;
-        while let Some((time, keys)) = first_until(looks.of(domain), until) {
-            for key in keys {
-                let Some(of_key) = table.get_mut(&key) else { continue };
-                if *of_key.looks.of(domain) != time {
-                    continue;
-                }
-                *of_key.looks.of(domain) = i64::MAX;
-                core.fire_timers(&key, of_key, domain, time)?;
-                core.look_again(&key, of_key, looks);
-                if of_key.open.is_empty() {
-                    table.remove(&key);
-                }
+        while let Some((time, key)) = looks.of(domain).pop(until)? {
+            tidy(looks)?;
+            table.load(&key)?;
+            let Some(of_key) = table.get_mut(&key) else { continue };
+            // A look too many does no harm.
+            if ![time, i64::MAX].contains(of_key.looks.of(domain)) {
+                continue;
+            }
+            *of_key.looks.of(domain) = i64::MAX;
+            core.fire_timers(&key, of_key, domain, time)?;
+            core.look_again(&key, &of_key.open, &mut of_key.looks, looks);
+            if of_key.open.is_empty() {
+                table.remove(&key);
             }
         }
         Ok(())
@@ -220,18 +217,18 @@ where
     /// Says when it has to look at a key next.
     fn schedule(&self) {
         // Windows without an end are over at the end of the input.
-        let event = self.looks.event.first_key_value().map(|(time, _)| *time);
+        let event = self.looks.event.first();
         self.core.results.waits_for(event.filter(|time| *time != i64::MAX));
-        if let Some((time, _)) = self.looks.processing.first_key_value() {
-            self.core.setup.clock.wake_at(*time);
+        if let Some(time) = self.looks.processing.first() {
+            self.core.setup.clock.wake_at(time);
         }
     }
 }
 
-/// Takes the first entry if it is not after `until`. What is at `i64::MAX` is at the end of the input.
-fn first_until<K>(looks: &mut BTreeMap<i64, Vec<K>>, until: i64) -> Option<(i64, Vec<K>)> {
-    let entry = looks.first_entry()?;
-    (*entry.key() <= until).then(|| entry.remove_entry())
+/// Has both queues keep to the budget.
+fn tidy<K: Key>(looks: &mut Both<TimeQueue<K>>) -> Result<(), TaskError> {
+    looks.event.tidy()?;
+    Ok(looks.processing.tidy()?)
 }
 
 impl<T, A, Tr, E, U> Core<T, A, Tr, E, U>
@@ -388,14 +385,15 @@ where
     }
 
     /// Sees to it that a key is looked at when its next timer is due or its next window is over.
-    fn look_again<K: Clone>(
+    fn look_again<K: Key>(
         &self,
         key: &K,
-        of_key: &mut KeyWindows<A::Accumulator, Tr::State>,
-        looks: &mut Both<Looks<K>>,
+        open: &[Open<A::Accumulator, Tr::State>],
+        of_key: &mut Both<i64>,
+        looks: &mut Both<TimeQueue<K>>,
     ) {
         let mut next = NEVER;
-        for Open { window, timers, .. } in &of_key.open {
+        for Open { window, timers, .. } in open {
             let Both { event, processing } = &mut next;
             *event = timers.event.first().copied().unwrap_or(i64::MAX).min(*event);
             *processing = timers.processing.first().copied().unwrap_or(i64::MAX).min(*processing);
@@ -403,10 +401,10 @@ where
             *end = self.end_of(window).min(*end);
         }
         for domain in [Domain::Event, Domain::Processing] {
-            let (next, look) = (*next.of(domain), of_key.looks.of(domain));
+            let (next, look) = (*next.of(domain), of_key.of(domain));
             if next < *look {
                 *look = next;
-                looks.of(domain).entry(next).or_default().push(key.clone());
+                looks.of(domain).push(next, key);
             }
         }
     }
@@ -423,6 +421,8 @@ where
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
         self.core.now_ms = self.core.now_ms.max(self.core.setup.clock.now_ms());
+        tidy(&mut self.looks)?;
+        self.table.begin(batch, &self.selector)?;
         let mut times = mem::take(&mut self.times);
         self.core.setup.times(batch, self.core.now_ms.saturating_sub(1), &mut times);
         for (record, time) in batch.drain(..).zip(times.iter()) {
@@ -434,7 +434,7 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.core.setup.of, WINDOWS, &mut self.table);
+        event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
         match event {
             ChainEvent::Watermark(time) if *time > self.core.watermark => {
                 self.core.watermark = *time;

@@ -1,8 +1,9 @@
 //! Tumbling and sliding windows that fire when time has passed them.
 
 use std::mem;
+use std::vec::Drain;
 
-use perennial_state::{KeySelector, KeyedTable};
+use perennial_state::{KeySelector, KeyedStore, StateHome};
 use perennial_types::layout::{Shape, StateLayout, kept};
 use perennial_types::{Key, Record};
 
@@ -24,7 +25,7 @@ pub fn panes_state<K: Key, A: Record>() -> StateLayout {
 }
 
 /// A pane and the accumulators of its keys.
-type Open<K, A> = (Pane, KeyedTable<K, A>);
+type Open<K, A> = (Pane, KeyedStore<K, A>);
 
 /// Aggregates the records of each key by panes, and emits the windows made of them once they are complete.
 ///
@@ -39,9 +40,9 @@ pub struct PaneOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, E, U> {
     /// Those with records in them, in the order of time.
     panes: Vec<Open<Sel::Key, A::Accumulator>>,
     /// Of panes that are over since a snapshot, and not encoded for it yet.
-    leaving: Vec<KeyedTable<Sel::Key, A::Accumulator>>,
+    leaving: Vec<KeyedStore<Sel::Key, A::Accumulator>>,
     /// Empty.
-    spare: Vec<KeyedTable<Sel::Key, A::Accumulator>>,
+    spare: Vec<KeyedStore<Sel::Key, A::Accumulator>>,
     /// Every window up to here has fired.
     progress: i64,
     watermark: i64,
@@ -89,39 +90,43 @@ where
     }
 
     fn restore(&mut self) -> Result<(), TaskError> {
-        let Self { setup, windows, aggregate, panes, spare, .. } = self;
-        setup.of.take_entries(PANES, |key: Sel::Key, (start, accumulator): (i64, A::Accumulator)| {
-            // Entries of windows of another size, from before the job was changed, may meet in one pane.
-            let table = open(panes, spare, windows.pane(start));
-            let merged = table.get_or_insert_with(&key, || aggregate.create_accumulator());
-            aggregate.merge(merged, &accumulator);
-        })
+        let Self { setup, windows, aggregate, panes, .. } = self;
+        for (start, store) in setup.of.take_parts::<Sel::Key, A::Accumulator>(PANES)? {
+            let pane = windows.pane(start);
+            // Panes of windows of another size, from before the job was changed, may meet in one pane.
+            match panes.last_mut().filter(|(last, _)| *last == pane) {
+                Some((_, merged)) => merge::<T, _, _>(aggregate, merged, &store)?,
+                None => panes.push((pane, store)),
+            }
+        }
+        Ok(())
     }
 
     /// Does its part in an event of the chain: the panes are in the snapshot, each key of each as an entry of its own.
-    fn keep(&mut self, event: &mut ChainEvent<'_>) {
+    fn keep(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         let Self { setup, panes, leaving, spare, .. } = self;
         if let ChainEvent::Sweep(sweeping) = event {
             sweeping.sweep(leaving.iter_mut());
             leaving.extract_if(.., |table| !table.is_swept()).for_each(|table| recycle(table, spare));
         }
-        event.keyed_parts(&setup.of, PANES, panes.iter_mut().map(|(pane, table)| (pane.start, table)));
+        event.keyed_parts(&setup.of, PANES, panes.iter_mut().map(|(pane, table)| (pane.start, table)))
     }
 
-    /// Takes in records that all lie in one pane.
+    /// Takes in so many records, which all lie in one pane.
     #[inline(always)]
-    fn take(&mut self, pane: Pane, records: impl Iterator<Item = T>) -> Result<(), TaskError> {
+    fn take(&mut self, pane: Pane, rest: &mut Drain<'_, T>, count: usize) -> Result<(), TaskError> {
         let last = self.windows.last_of_windows(pane.start);
         if last.saturating_add(self.setup.allowed_lateness) <= self.progress {
-            self.results.late(self.setup.late.as_ref(), records);
+            self.results.late(self.setup.late.as_ref(), rest.take(count));
             return Ok(());
         }
         if self.windows.windows(pane.start).next().is_some_and(|first| first.max_timestamp() <= self.progress) {
-            return records.into_iter().try_for_each(|record| self.take_late(pane, record));
+            return rest.take(count).try_for_each(|record| self.take_late(pane, record));
         }
-        let Self { panes, spare, selector, aggregate, .. } = self;
-        let table = open(panes, spare, pane);
-        records.for_each(|record| {
+        let Self { setup, panes, spare, selector, aggregate, .. } = self;
+        let table = open(panes, spare, pane, &setup.of.home)?;
+        table.begin(rest.as_slice().get(..count).unwrap_or_default(), selector)?;
+        rest.take(count).for_each(|record| {
             let (_, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
             aggregate.add(accumulator, record);
         });
@@ -132,16 +137,18 @@ where
     #[cold]
     fn take_late(&mut self, pane: Pane, record: T) -> Result<(), TaskError> {
         let Self { setup, windows, selector, aggregate, emit, panes, spare, progress, watermark, results, .. } = self;
-        let (key, accumulator, _) =
-            open(panes, spare, pane).entry(&record, selector, |_| aggregate.create_accumulator());
+        let table = open(panes, spare, pane, &setup.of.home)?;
+        table.begin(std::slice::from_ref(&record), selector)?;
+        let (key, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
         aggregate.add(accumulator, record);
         let key = key.clone();
         let over = progress.saturating_sub(setup.allowed_lateness);
         let fired = windows.windows_after(pane.start, over).take_while(|window| window.max_timestamp() <= *progress);
         for window in fired {
             let mut whole = aggregate.create_accumulator();
-            for part in within(panes, &window).iter().filter_map(|(_, table)| table.get(&key)) {
-                aggregate.merge(&mut whole, part);
+            for (_, table) in within(panes, &window) {
+                table.load(&key)?;
+                table.get(&key).inspect(|part| aggregate.merge(&mut whole, part));
             }
             let context = WindowContext { window, watermark: *watermark };
             results.emit(|out| emit(&key, &context, &whole, out))?;
@@ -182,21 +189,16 @@ where
     }
 
     fn fire(&mut self, window: TimeWindow) -> Result<(), TaskError> {
-        let Self { aggregate, emit, panes, spare, watermark, results, .. } = self;
+        let Self { setup, aggregate, emit, panes, spare, watermark, results, .. } = self;
         let context = WindowContext { window, watermark: *watermark };
         let parts = within(panes, &window);
         if let [(_, table)] = parts {
-            return table.iter().try_for_each(|(key, whole)| results.emit(|out| emit(key, &context, whole, out)));
+            return table.scan(|key, whole| results.emit(|out| emit(key, &context, whole, out)));
         }
-        let mut merged = spare.pop().unwrap_or_default();
-        for (_, table) in parts {
-            for (key, part) in table.iter() {
-                aggregate.merge(merged.get_or_insert_with(key, || aggregate.create_accumulator()), part);
-            }
-        }
-        merged.iter().try_for_each(|(key, whole)| results.emit(|out| emit(key, &context, whole, out)))?;
-        merged.clear();
-        spare.push(merged);
+        let mut merged = spare.pop().unwrap_or_else(|| KeyedStore::new(&setup.of.home));
+        parts.iter().try_for_each(|(_, part)| merge::<T, _, _>(aggregate, &mut merged, part))?;
+        merged.scan(|key, whole| results.emit(|out| emit(key, &context, whole, out)))?;
+        recycle(merged, spare);
         Ok(())
     }
 
@@ -212,34 +214,52 @@ where
     }
 }
 
-/// The table of a pane, made when there is none.
+/// The store of a pane, made when there is none.
 fn open<'a, K: Key, V: Record>(
     panes: &'a mut Vec<Open<K, V>>,
-    spare: &mut Vec<KeyedTable<K, V>>,
+    spare: &mut Vec<KeyedStore<K, V>>,
     pane: Pane,
-) -> &'a mut KeyedTable<K, V> {
+    home: &StateHome,
+) -> Result<&'a mut KeyedStore<K, V>, TaskError> {
     let at = panes.partition_point(|(other, _)| other.start < pane.start);
     if panes.get(at).is_none_or(|(other, _)| *other != pane) {
-        panes.insert(at, (pane, spare.pop().unwrap_or_default()));
+        panes.insert(at, (pane, spare.pop().unwrap_or_else(|| KeyedStore::new(home))));
+        // Earlier panes get no more records, and would keep their memory.
+        if home.budget.used() > home.budget.limit() / 2 {
+            panes.iter_mut().try_for_each(|(_, store)| store.tidy())?;
+        }
     }
     #[expect(clippy::indexing_slicing, reason = "found or inserted at this index")]
-    &mut panes[at].1
+    Ok(&mut panes[at].1)
 }
 
-/// Keeps the room of a table for a pane to come.
-fn recycle<K: Key, V: Record>(mut table: KeyedTable<K, V>, spare: &mut Vec<KeyedTable<K, V>>) {
-    // One that has much more room than it needed would be walked and kept for nothing.
-    if spare.len() < SPARE_TABLES && table.capacity() / 8 <= table.len() {
-        table.clear();
-        spare.push(table);
+/// Adds the accumulators of a pane to those of the same keys.
+fn merge<T, K: Key, A: AggregateFunction<T>>(
+    aggregate: &A,
+    merged: &mut KeyedStore<K, A::Accumulator>,
+    pane: &KeyedStore<K, A::Accumulator>,
+) -> Result<(), TaskError> {
+    pane.scan(|key, part| {
+        merged.load(key)?;
+        aggregate.merge(merged.get_or_insert_with(key, || aggregate.create_accumulator()), part);
+        Ok(())
+    })
+}
+
+/// Keeps the room of a store for a pane to come.
+fn recycle<K: Key, V: Record>(mut store: KeyedStore<K, V>, spare: &mut Vec<KeyedStore<K, V>>) {
+    if spare.len() >= SPARE_TABLES {
+        store.retire();
+    } else if store.recycle() {
+        spare.push(store);
     }
 }
 
 /// The panes of a window that have records in them.
-fn within<'a, X>(panes: &'a [(Pane, X)], window: &TimeWindow) -> &'a [(Pane, X)] {
+fn within<'a, X>(panes: &'a mut [(Pane, X)], window: &TimeWindow) -> &'a mut [(Pane, X)] {
     let from = panes.partition_point(|(pane, _)| pane.start < window.start);
     let to = panes.partition_point(|(pane, _)| pane.start <= window.max_timestamp());
-    panes.get(from..to).unwrap_or_default()
+    panes.get_mut(from..to).unwrap_or_default()
 }
 
 impl<T, Sel, A, E, U> Output<T> for PaneOperator<T, Sel, A, E, U>
@@ -265,7 +285,7 @@ where
                 // Between two windows.
                 records.by_ref().take(run).for_each(drop);
             } else {
-                self.take(pane, records.by_ref().take(run))?;
+                self.take(pane, &mut records, run)?;
             }
         }
         drop(records);
@@ -285,7 +305,7 @@ where
             self.results.flush()?;
             self.schedule();
         }
-        self.keep(event);
+        self.keep(event)?;
         if let ChainEvent::Snapshot(writer) = event {
             progress::save(writer, &self.setup.of, self.progress);
         }

@@ -315,7 +315,7 @@ proptest! {
             bytes: 0,
             rows_at,
             rows,
-            removed_rows: 0,
+            removed_rows: 0, runs: Vec::new(),
         }];
         let json = serde_json::to_vec(&strange).unwrap();
         let mut bytes = [&MAGIC[..], &1u32.to_le_bytes(), &(json.len() as u32).to_le_bytes(), &json].concat();

@@ -6,7 +6,9 @@ use std::io;
 use perennial_types::layout::Layout;
 use perennial_types::{DecodeError, KeyGroup, OperatorId};
 
-use super::{ANY_GROUP, END_MAGIC, GROUPED_VERSION, MAGIC, Row, STATE_FILE_VERSION, StateFileHeader, StateHeader};
+use super::{
+    ANY_GROUP, END_MAGIC, GROUPED_VERSION, MAGIC, PACKED_VERSION, Row, STATE_FILE_VERSION, StateFileHeader, StateHeader,
+};
 use crate::entries::Entries;
 use crate::{Frozen, Storage};
 
@@ -42,7 +44,7 @@ impl EntryOrder {
     fn version(self) -> u32 {
         match self {
             Self::ByKeyGroup => GROUPED_VERSION,
-            Self::AsSwept => STATE_FILE_VERSION,
+            Self::AsSwept => PACKED_VERSION,
         }
     }
 }
@@ -72,7 +74,11 @@ pub fn write_state_file(
         EntryOrder::AsSwept => Blocks::as_swept(entries, uid),
     };
     let mut blocks = VecDeque::new();
-    for KeyedState { operator, uid, name, version, layout, frozen: Frozen { base, entries, removed } } in states {
+    for KeyedState { operator, uid, name, version, layout, frozen } in states {
+        let Frozen { base, entries, removed, runs: unnamed, named: runs } = frozen;
+        if !unnamed.is_empty() {
+            return Err(io::Error::other(format!("the runs of operator {uid} are not in the checkpoint")));
+        }
         let types = entries.layout();
         let entries = blocks_of(entries, &header, &uid)?;
         let removed = removed.map(|removed| blocks_of(removed, &header, &uid)).transpose()?.unwrap_or_default();
@@ -92,11 +98,13 @@ pub fn write_state_file(
             rows_at,
             rows: u32::try_from(entries.blocks.len()).map_err(io::Error::other)?,
             removed_rows: u32::try_from(removed.blocks.len()).map_err(io::Error::other)?,
+            runs,
         });
         blocks.extend(entries.blocks);
         blocks.extend(removed.blocks);
     }
-    let version = order.version();
+    let has_runs = header.states.iter().any(|state| !state.runs.is_empty());
+    let version = if has_runs { STATE_FILE_VERSION } else { order.version() };
     let seam = encode_header(&header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
     let (mut payload, mut ended) = (None, false);

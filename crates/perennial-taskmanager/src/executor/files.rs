@@ -70,6 +70,11 @@ impl ExecutorFiles {
         self.dir.join("stdout")
     }
 
+    /// Where state goes that does not fit into memory.
+    pub(crate) fn state(&self) -> PathBuf {
+        self.dir.join("state")
+    }
+
     /// Where the executor listens: in its directory, or for a directory with too long a path, in the system's
     /// temporary directory under a name made from that path.
     pub(crate) fn socket(&self) -> PathBuf {

@@ -142,6 +142,11 @@ options! {
     // --- data plane
     BUFFER_TIMEOUT: Duration = "execution.buffer-timeout.interval", "5 ms",
         "Longest time that a record waits in a batch that is not full. 0 sends every batch at once.";
+    MANAGED_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.managed.size", "",
+        "Memory for keyed state, in equal parts for the slots. State beyond it goes to the local disk. Unset or 0, \
+         the fraction counts.";
+    MANAGED_MEMORY_FRACTION: f64 = "taskmanager.memory.managed.fraction", "0.8",
+        "Memory for keyed state as a part of the memory of the container or machine. 0 means the default.";
     NETWORK_SEGMENT_SIZE: ByteSize = "taskmanager.memory.segment-size", "64 kb",
         "Largest size of a batch between tasks.";
     NETWORK_BUFFERS_PER_CHANNEL: NonZeroU32 = "taskmanager.network.memory.buffers-per-channel", "8",

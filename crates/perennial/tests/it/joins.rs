@@ -21,8 +21,8 @@ fn payments() -> Vec<Payment> {
 }
 
 fn streams(parallelism: u32) -> (StreamExecutionEnvironment, DataStream<Order>, DataStream<Payment>) {
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(parallelism).set_auto_watermark_interval(Duration::from_millis(1));
+    let env = crate::local_env(parallelism);
+    env.set_auto_watermark_interval(Duration::from_millis(1));
     let bound = Duration::from_millis(100);
     let of_orders = WatermarkStrategy::for_bounded_out_of_orderness(bound).with_timestamp_assigner(|o: &Order| o.1);
     let of_payments = WatermarkStrategy::for_bounded_out_of_orderness(bound).with_timestamp_assigner(|p: &Payment| p.1);

@@ -12,9 +12,7 @@ use perennial::prelude::*;
 const PARALLELISMS: [u32; 4] = [1, 2, 3, 4];
 
 fn env(parallelism: u32) -> StreamExecutionEnvironment {
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(parallelism);
-    env
+    crate::local_env(parallelism)
 }
 
 fn sorted<T: Ord>(mut records: Vec<T>) -> Vec<T> {

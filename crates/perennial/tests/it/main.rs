@@ -2,6 +2,8 @@
 
 use std::alloc::System;
 
+use perennial::StreamExecutionEnvironment;
+
 mod async_wait;
 mod broadcast;
 mod derive;
@@ -16,3 +18,13 @@ mod windows;
 /// A program may name an allocator of its own, though the library brings one.
 #[global_allocator]
 static ALLOCATOR: System = System;
+
+/// Most tests run at several parallelisms. At parallelism 2 their state has no room in memory, and the results have to be the same.
+fn local_env(parallelism: u32) -> StreamExecutionEnvironment {
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(parallelism);
+    if parallelism == 2 {
+        env.set_option("taskmanager.memory.managed.size", "1");
+    }
+    env
+}

@@ -9,8 +9,8 @@ use perennial::prelude::*;
 const PARALLELISMS: [u32; 3] = [1, 2, 3];
 
 fn env(parallelism: u32) -> StreamExecutionEnvironment {
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(parallelism).set_auto_watermark_interval(Duration::from_millis(1));
+    let env = crate::local_env(parallelism);
+    env.set_auto_watermark_interval(Duration::from_millis(1));
     env
 }
 

@@ -19,9 +19,9 @@ fn readings() -> Vec<Reading> {
 }
 
 fn env(parallelism: u32) -> StreamExecutionEnvironment {
-    let env = StreamExecutionEnvironment::local();
+    let env = crate::local_env(parallelism);
     // Watermarks come often, so that windows fire while records come.
-    env.set_parallelism(parallelism).set_auto_watermark_interval(Duration::from_millis(1));
+    env.set_auto_watermark_interval(Duration::from_millis(1));
     env
 }
 

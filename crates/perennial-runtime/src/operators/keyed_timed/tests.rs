@@ -11,10 +11,9 @@ use perennial_types::{
 
 use super::*;
 use crate::operators::UpdateType;
-use crate::snapshot::OperatorState;
 use crate::timers::TimeDomain;
 use crate::upload::{SnapshotOf, Taken, upload};
-use crate::{Restored, SnapshotWriter, Sweeping};
+use crate::{OperatorState, Restored, SnapshotWriter, Sweeping};
 
 const MAX_PARALLELISM: u32 = 128;
 
@@ -191,8 +190,7 @@ fn timers_and_state_go_on_at_another_parallelism() {
         let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
         let groups = KeyGroupRange::of_subtask(subtask, max_parallelism, 3);
         let mut of = restored(&restore, groups);
-        let mut entries = Vec::new();
-        of.take_entries("state", |key: u64, fired: u64| entries.push((key, fired))).unwrap();
+        let entries = Vec::from_iter(of.take_entries::<u64, u64>("state").unwrap());
         assert!(entries.iter().all(|(key, fired)| *key < 500 && *fired == 1));
         assert!(entries.len() > 50, "each has some");
         let clock = TaskClock::standing(5000);
@@ -234,10 +232,9 @@ fn state_that_is_not_used_expires_and_is_in_no_snapshot() {
         operator.push(&mut vec![(2, WRITE, 8)]).unwrap();
         clock.set(1150);
         assert_eq!((looks(&mut operator, &kept, 1), looks(&mut operator, &kept, 2)), (seen_at_150, 8));
-        let (restore, mut entries) = (checkpoint(&mut operator, directory), Vec::new());
+        let restore = checkpoint(&mut operator, directory);
         let groups = KeyGroupRange { first: 0, last: 127 };
-        restored(&restore, groups).take_entries("state", |key: u64, value: u64| entries.push((key, value))).unwrap();
-        entries.sort_unstable();
+        let entries = Vec::from_iter(restored(&restore, groups).take_entries::<u64, u64>("state").unwrap());
         let expect: &[_] = if seen_at_150 == 7 { &[(1, 7), (2, 8)] } else { &[(2, 8)] };
         assert_eq!(entries, expect, "{update:?}");
         // The age of state is not forgotten by a restore.

@@ -88,7 +88,7 @@ proptest! {
         prop_assert_eq!(told, late);
         let mut kept = 0;
         type Kept = (Vec<(i64, Event)>, Vec<(i64, Event)>);
-        restored(&mut join, |mut of| kept += of.take_table::<u8, Kept>("records").unwrap().len());
+        restored(&mut join, |mut of| kept += of.take_entries::<u8, Kept>("records").unwrap().len());
         prop_assert_eq!(kept, 0);
     }
 }

@@ -14,10 +14,12 @@ use perennial_types::{
 };
 
 use crate::lineage::Lineage;
-use crate::snapshot::OperatorState;
 use crate::upload::{SnapshotOf, Taken, upload};
 use crate::windows::WindowSetup;
-use crate::{ChainEvent, Output, Restored, SnapshotWriter, StateContext, Sweeping, TaskClock, TaskError, Timestamps};
+use crate::{
+    ChainEvent, OperatorState, Output, Restored, SnapshotWriter, StateContext, Sweeping, TaskClock, TaskError,
+    Timestamps,
+};
 
 /// A record: its key, its time, and a number of its own.
 type Event = (u8, i64, u32);

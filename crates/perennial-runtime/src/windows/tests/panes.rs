@@ -187,8 +187,8 @@ proptest! {
         }
         let mut left = 0;
         restored(&mut *windows, |mut of| {
-            of.take_entries("panes", |_: u8, _: (i64, Vec<Event>)| left += 1).unwrap();
-            left += of.take_table::<u8, Rest>("windows").unwrap().len();
+            left += of.take_parts::<u8, Vec<Event>>("panes").unwrap().len();
+            left += of.take_entries::<u8, Rest>("windows").unwrap().len();
         });
         prop_assert_eq!(left, 0, "windows that are over are forgotten");
     }

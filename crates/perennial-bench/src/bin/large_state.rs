@@ -1,0 +1,146 @@
+//! A keyed count whose state is larger than its memory, beside the same job with all state in memory.
+//!
+//! Each measurement is a process of its own with one slot, so that its memory can be seen. It first gives each key a count. Prints a table and
+//! ends with exit code 1 when a bar is missed.
+
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use clap::Parser;
+use perennial::prelude::*;
+use perennial_tests::Report;
+
+/// Percent of the records that go to the hot keys, and the part of the speed in memory that has to be left.
+const BARS: [(u64, f64); 3] = [(99, 0.5), (90, 0.12), (0, 0.015)];
+
+/// Memory of a key and its count in a table that is full.
+const KEY_BYTES: u64 = 20;
+
+/// Records between two looks at the clock.
+const LOOK_EVERY: u64 = 1024;
+
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
+/// State larger than memory. Exit code 1 when a bar is missed.
+#[derive(Parser, Clone, Copy)]
+struct Cli {
+    /// Memory for state, in MiB.
+    #[arg(long, default_value_t = 64)]
+    budget: u64,
+    /// How many times the state would fill that memory.
+    #[arg(long, default_value_t = 10)]
+    times: u64,
+    /// Percent of the keys that are hot.
+    #[arg(long, default_value_t = 2)]
+    hot_keys: u64,
+    /// Seconds of each measurement.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// Measures in this process, with so many percent of the records for the hot keys.
+    #[arg(long, hide = true)]
+    hot_records: Option<u64>,
+    /// Gives that job all the memory it wants.
+    #[arg(long, hide = true)]
+    in_memory: bool,
+}
+
+fn main() -> Result<ExitCode> {
+    let cli = Cli::parse();
+    if let Some(hot_records) = cli.hot_records {
+        return count(cli, hot_records);
+    }
+    let mut report = Report::default();
+    for (hot_records, bar) in BARS {
+        let ([whole, whole_pause, _], [rate, pause, memory]) =
+            (measure(hot_records, true)?, measure(hot_records, false)?);
+        let what = match hot_records {
+            0 => "all keys alike".to_owned(),
+            _ => format!("{hot_records} % of the records to {} % of the keys", cli.hot_keys),
+        };
+        let seen = format!("{:.1} % ({:.2} of {:.1} M records/s)", 100.0 * rate / whole, rate / 1e6, whole / 1e6);
+        report.row(format!("{what}: speed"), format!("≥ {} %", bar * 100.0), seen, rate / whole >= bar);
+        let (memory, most) = (memory / f64::from(1 << 20), cli.budget as f64 * 1.1);
+        report.row(
+            format!("{what}: most memory"),
+            format!("≤ {most:.0} MiB"),
+            format!("{memory:.0} MiB"),
+            memory <= most,
+        );
+        for (how, pause) in [("", pause), (" in memory", whole_pause)] {
+            report.timed(format!("{what}: longest pause{how}"), PAUSE_MAX, Duration::from_secs_f64(pause));
+        }
+    }
+    Ok(report.finish())
+}
+
+/// Records a second, the longest pause in seconds, and the most bytes that the process had.
+fn measure(hot_records: u64, in_memory: bool) -> Result<[f64; 3]> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(std::env::args_os().skip(1)).arg(format!("--hot-records={hot_records}"));
+    let done = command.args(in_memory.then_some("--in-memory")).stderr(Stdio::inherit()).output()?;
+    let printed = String::from_utf8_lossy(&done.stdout);
+    let figures: Vec<f64> = printed.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();
+    figures.try_into().ok().with_context(|| format!("the job has failed: {printed}"))
+}
+
+/// What the source has seen of the time.
+struct Watch {
+    last: Option<Instant>,
+    pause: Duration,
+    /// When every key had been counted once, and the number of the record then.
+    filled: Option<(Instant, u64)>,
+    rate: Option<f64>,
+}
+
+static WATCH: Mutex<Watch> = Mutex::new(Watch { last: None, pause: Duration::ZERO, filled: None, rate: None });
+
+fn count(cli: Cli, hot_records: u64) -> Result<ExitCode> {
+    let keys = (cli.budget << 20) * cli.times / KEY_BYTES;
+    let (env, dir) = (StreamExecutionEnvironment::local(), tempfile::tempdir()?);
+    env.set_parallelism(1).set_option("io.tmp.dirs", &dir.path().display().to_string());
+    if !cli.in_memory {
+        env.set_option("taskmanager.memory.managed.size", &format!("{} mb", cli.budget));
+    }
+    let records = env.generate(move |index| {
+        if index.is_multiple_of(LOOK_EVERY) {
+            look(index, keys, Duration::from_secs(cli.seconds));
+        }
+        let random = perennial_examples::running_sums::number_of(index);
+        let among = if random % 100 < hot_records { keys * cli.hot_keys / 100 } else { keys };
+        if index < keys { index } else { ((u128::from(random) * u128::from(among)) >> 64) as u64 }
+    });
+    records.key_by(|key| *key).count().discard();
+    let job = perennial::testing::TestJob::start(&env)?;
+    let mut memory = 0;
+    loop {
+        std::thread::sleep(Duration::from_millis(20));
+        memory = resident_bytes().context("the memory of this process is not known")?.max(memory);
+        let Ok(watch) = WATCH.lock() else { break };
+        if let Some(rate) = watch.rate {
+            println!("{rate} {} {memory}", watch.pause.as_secs_f64());
+            break;
+        }
+    }
+    job.cancel()?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cold]
+fn look(index: u64, keys: u64, window: Duration) {
+    let (Ok(mut watch), now) = (WATCH.lock(), Instant::now()) else { return };
+    watch.pause = watch.last.replace(now).map_or(Duration::ZERO, |last| now - last).max(watch.pause);
+    if index >= keys {
+        let (since, first) = *watch.filled.get_or_insert((now, index));
+        watch.rate =
+            watch.rate.or((now - since >= window).then(|| (index - first) as f64 / (now - since).as_secs_f64()));
+    }
+}
+
+/// Memory of this process without its program.
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kilobytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next())?;
+    Some(kilobytes.parse::<u64>().ok()? << 10)
+}

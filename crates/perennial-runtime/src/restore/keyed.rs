@@ -1,0 +1,195 @@
+//! Keyed state out of a checkpoint. Of each subtask that wrote it come the runs, then the newest file that has all the rest, then the changes since.
+
+use std::collections::BTreeMap;
+
+use perennial_state::{KeyedStore, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs};
+use perennial_types::layout::{Conversion, type_name};
+use perennial_types::{Key, KeyGroupRange, Record};
+
+use super::{OperatorState, Restored, StateContext};
+use crate::TaskError;
+
+/// A file, what it says of one state, and how that is read.
+struct StateOfFile<'a> {
+    file: &'a StateFileReader,
+    header: &'a StateHeader,
+    conversion: Option<Conversion>,
+}
+
+/// Where restored entries go. Their values are `V` in the files.
+trait Target<K, V> {
+    fn expect(&mut self, entries: u64, bytes: u64);
+
+    /// Takes runs as they are, or gives them back to be read.
+    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>>;
+
+    fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError>;
+}
+
+impl<K: Key, V: Record> Target<K, V> for KeyedStore<K, V> {
+    fn expect(&mut self, entries: u64, bytes: u64) {
+        self.expect(entries, bytes);
+    }
+
+    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>> {
+        if part.is_some() || !self.would_adopt(bytes) {
+            return Some(runs);
+        }
+        runs.into_iter().for_each(|run| KeyedStore::adopt(self, run));
+        None
+    }
+
+    fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError> {
+        self.set(key, value)
+    }
+}
+
+/// A state that lies in several stores.
+struct Parts<'a, K, V> {
+    stores: BTreeMap<i64, KeyedStore<K, V>>,
+    home: &'a StateHome,
+}
+
+impl<K: Key, V: Record> Parts<'_, K, V> {
+    fn store(&mut self, part: i64) -> &mut KeyedStore<K, V> {
+        self.stores.entry(part).or_insert_with(|| KeyedStore::new(self.home))
+    }
+}
+
+impl<K: Key, V: Record> Target<K, (i64, V)> for Parts<'_, K, V> {
+    fn expect(&mut self, _entries: u64, _bytes: u64) {}
+
+    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>> {
+        match part {
+            Some(part) => Target::adopt(self.store(part), None, runs, bytes),
+            None => Some(runs),
+        }
+    }
+
+    /// Nothing is ever removed from a part.
+    fn set(&mut self, key: K, value: Option<(i64, V)>) -> Result<(), StateFileError> {
+        value.map_or(Ok(()), |(part, value)| self.store(part).set(key, Some(value)))
+    }
+}
+
+impl StateContext {
+    /// Its keyed state of this name: what the checkpoint has of it, else an empty store.
+    pub fn take_store<K: Key, V: Record>(&mut self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
+        let mut store = KeyedStore::new(&self.home);
+        self.restore(name, &mut store)?;
+        Ok(store)
+    }
+
+    /// The same for a state that lies in several stores, and is added by [`SnapshotWriter::keyed_parts`](crate::SnapshotWriter::keyed_parts).
+    pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<BTreeMap<i64, KeyedStore<K, V>>, TaskError> {
+        let mut parts = Parts { stores: BTreeMap::new(), home: &self.home };
+        self.restore::<K, (i64, V)>(name, &mut parts)?;
+        Ok(parts.stores)
+    }
+
+    /// All entries of its keyed state of this name.
+    #[cfg(test)]
+    pub(crate) fn take_entries<K: Key + Ord, V: Record>(&mut self, name: &str) -> Result<BTreeMap<K, V>, TaskError> {
+        let mut all = BTreeMap::new();
+        self.take_store::<K, V>(name)?.scan(|key, value| {
+            assert!(all.insert(key.clone(), value.clone()).is_none(), "each key comes once");
+            Ok::<_, TaskError>(())
+        })?;
+        Ok(all)
+    }
+
+    fn restore<K: Key, V: Record>(&self, name: &str, target: &mut impl Target<K, V>) -> Result<(), TaskError> {
+        debug_assert!(self.declares(name, || (type_name::<K>(), type_name::<V>())), "{}: {name}", self.name);
+        self.meters.has_keyed_state(&self.home.meter);
+        let Restored::From(state) = &self.restored else { return Ok(()) };
+        for files in self.files_of(state, name)? {
+            self.restore_subtask(state, &files, target).map_err(|error| self.error(error))?;
+        }
+        Ok(())
+    }
+
+    fn restore_subtask<K: Key, V: Record>(
+        &self,
+        state: &OperatorState,
+        files: &[StateOfFile<'_>],
+        target: &mut impl Target<K, V>,
+    ) -> Result<(), StateFileError> {
+        let Some(StateOfFile { header, conversion, .. }) = files.last() else { return Ok(()) };
+        for named in header.runs.chunk_by(|one, next| one.part == next.part) {
+            let (part, bytes) = (named.first().and_then(|run| run.part), named.iter().map(|run| run.bytes).sum());
+            let runs = self.restore_runs(state, named)?;
+            let unread = if conversion.is_some() { Some(runs) } else { target.adopt(part, runs, bytes) };
+            let mut set = |key, value| target.set(key, Some(value));
+            read_runs(unread.unwrap_or_default(), part, conversion.as_ref(), &mut set)?;
+        }
+        for StateOfFile { file, header, conversion } in files {
+            let mut result = Ok(());
+            let mut set = |target: &mut dyn Target<K, V>, key, value| {
+                if result.is_ok() {
+                    result = target.set(key, value);
+                }
+            };
+            for block in file.removed(header, state.groups) {
+                block?.read(None, |key, (): ()| set(target, key, None))?;
+            }
+            target.expect(file.entries(header, state.groups), header.bytes);
+            for block in file.blocks(header, state.groups) {
+                block?.read(conversion.as_ref(), |key, value| set(target, key, Some(value)))?;
+            }
+            result?;
+        }
+        Ok(())
+    }
+
+    /// Brings runs to the local disk, as far as they have key groups of this subtask.
+    fn restore_runs(&self, state: &OperatorState, named: &[RunHeader]) -> Result<Vec<Run>, StateFileError> {
+        let mut runs = Vec::new();
+        for RunHeader { name, key_groups, .. } in named {
+            let groups = KeyGroupRange {
+                first: key_groups.first.max(state.groups.first),
+                last: key_groups.last.min(state.groups.last),
+            };
+            if groups.first > groups.last {
+                continue;
+            }
+            let Some((address, file)) = state.runs.iter().find(|(_, file)| file.name == *name) else {
+                let problem = "the checkpoint does not have this run".to_owned();
+                return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
+            };
+            runs.push(Run::restore(&state.places, file, address, &self.home.directory, groups)?);
+        }
+        Ok(runs)
+    }
+
+    /// Whether a state is of the types that the operator declares, if it declares any.
+    fn declares(&self, name: &str, types: impl FnOnce() -> (String, String)) -> bool {
+        self.info.states.iter().find(|state| state.name == name).is_none_or(|state| state.types == types())
+    }
+
+    /// The files of a state, those of each subtask that wrote it by themselves: the newest that has all of it, and those after it.
+    fn files_of<'a>(&self, state: &'a OperatorState, name: &str) -> Result<Vec<Vec<StateOfFile<'a>>>, TaskError> {
+        let mut all = Vec::new();
+        for subtask in state.files.chunk_by(|one, next| one.header().subtask == next.header().subtask) {
+            let of_file = |file| Some((file, StateFileReader::header(file).state(state.taken.id, name)?));
+            let mut files: Vec<(&StateFileReader, &StateHeader)> = subtask.iter().filter_map(of_file).collect();
+            match files.iter().rposition(|(_, header)| header.base) {
+                Some(base) => drop(files.drain(..base)),
+                None if files.is_empty() => continue,
+                None => return Err(self.error(NoBase { name: name.to_owned() })),
+            }
+            let read = |(file, header)| {
+                let conversion = self.info.reads(&StateHeader::written(header)).map_err(|error| self.error(error))?;
+                Ok(StateOfFile { file, header, conversion })
+            };
+            all.push(files.into_iter().map(read).collect::<Result<_, TaskError>>()?);
+        }
+        Ok(all)
+    }
+}
+
+/// The files with what has changed of a state are there, the one they are built on is not.
+#[derive(Debug, thiserror::Error)]
+#[error("the checkpoint has changes of state `{name}`, and no file that has all of it")]
+struct NoBase {
+    name: String,
+}

@@ -1,0 +1,98 @@
+//! The memory that the state of an executor's slots may take, and the directory for the rest.
+//!
+//! Stores only estimate what texts and lists take. So the executor compares its resident memory with its part of the machine, and lowers the
+//! budgets before the kernel would end the process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use perennial_rpc::executor::StateSpec;
+use perennial_state::{Budget, SpillDirectory};
+use perennial_types::config::options;
+use perennial_types::{ByteSize, Configuration, SlotIndex};
+
+/// Time that stores have to come down to a lower budget.
+const SETTLING: Duration = Duration::from_secs(10);
+
+/// State that is less than this part of the resident memory is not to blame.
+const BLAMED_PART: u64 = 8;
+
+pub(crate) struct StateMemory {
+    spec: StateSpec,
+    directory: Arc<SpillDirectory>,
+    budgets: BTreeMap<SlotIndex, Arc<Budget>>,
+    lowered: Option<Instant>,
+}
+
+impl StateMemory {
+    /// As a TaskManager says. A released one says nothing, and then all state stays in memory.
+    pub(crate) fn new(spec: Option<StateSpec>) -> Self {
+        let unlimited = || StateSpec { dir: std::env::temp_dir(), managed_bytes: u64::MAX, resident_bytes: u64::MAX };
+        let spec = spec.unwrap_or_else(unlimited);
+        Self { directory: SpillDirectory::below(&spec.dir), spec, budgets: BTreeMap::new(), lowered: None }
+    }
+
+    /// For a job that runs in its own process, on so many slots.
+    pub(crate) fn local(config: &Configuration, slots: u32) -> Self {
+        let size = config.get(&options::MANAGED_MEMORY_SIZE).filter(|size| size.0 > 0);
+        Self::new(size.map(|size| StateSpec {
+            dir: config.get(&options::IO_TMP_DIRS).into(),
+            managed_bytes: size.0 / u64::from(slots.max(1)),
+            resident_bytes: u64::MAX,
+        }))
+    }
+
+    /// The budget of a slot, and where its stores spill.
+    pub(crate) fn of(&mut self, slot: SlotIndex) -> (Arc<Budget>, Arc<SpillDirectory>) {
+        let budget = self.budgets.entry(slot).or_insert_with(|| Budget::new(self.spec.managed_bytes));
+        (Arc::clone(budget), Arc::clone(&self.directory))
+    }
+
+    /// Looks at the resident memory of this process.
+    pub(crate) fn watch(&mut self) {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let kilobytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
+        self.keep_below_limit(kilobytes.and_then(|number| number.parse().ok()).unwrap_or(0) << 10, Instant::now());
+    }
+
+    fn keep_below_limit(&mut self, resident: u64, now: Instant) {
+        let limit = self.spec.resident_bytes.saturating_mul(self.budgets.len() as u64);
+        let state: u64 = self.budgets.values().map(|budget| budget.used()).sum();
+        let is_settling = self.lowered.is_some_and(|lowered| now < lowered + SETTLING);
+        if resident <= limit / 10 * 9 || state < resident / BLAMED_PART || is_settling {
+            return;
+        }
+        self.lowered = Some(now);
+        let budget: u64 = self.budgets.values().map(|budget| budget.halve()).sum();
+        let [resident, limit, budget] = [resident, limit, budget].map(ByteSize);
+        tracing::warn!(
+            "the job has {resident} of memory, and its slots have {limit}: from now on {budget} of its state stay in memory, and the \
+             rest goes to disk"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_state::{KeyedStore, StateHome};
+
+    use super::*;
+
+    #[test]
+    fn the_budget_falls_when_the_process_is_nearly_too_large_for_its_state() {
+        let spec = StateSpec { dir: std::env::temp_dir(), managed_bytes: 800_000, resident_bytes: 1_000_000 };
+        let (mut memory, now) = (StateMemory::new(Some(spec)), Instant::now());
+        let (budget, directory) = memory.of(SlotIndex(0));
+        let mut store = KeyedStore::new(&StateHome { budget: Arc::clone(&budget), directory, ..StateHome::alone(0) });
+        let mut limit_after = |resident, seconds| {
+            memory.keep_below_limit(resident, now + Duration::from_secs(seconds));
+            budget.limit()
+        };
+        assert_eq!(limit_after(950_000, 0), 800_000, "there is no state to blame");
+        (0..20_000u64).try_for_each(|key| store.set(key, Some(key))).unwrap();
+        let used = budget.used();
+        let limits = [(890_000, 0), (950_000, 1), (950_000, 5), (950_000, 12)];
+        assert_eq!(limits.map(|(resident, at)| limit_after(resident, at)), [800_000, used / 2, used / 2, used / 4]);
+    }
+}

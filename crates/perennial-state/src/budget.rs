@@ -1,0 +1,168 @@
+//! The memory that the state of one slot may take, and how its stores divide it.
+//!
+//! A store that fits takes what it needs, as long as the slot has it. Each store has a right to an equal part in any case. Stores that have
+//! spilled divide among them what the others leave.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use perennial_types::{KeyGroupRange, MaxParallelism};
+
+use crate::SpillDirectory;
+
+/// The memory for the state of one slot.
+#[derive(Debug, Default)]
+pub struct Budget {
+    limit: AtomicU64,
+    accounts: AtomicU64,
+    spilled_accounts: AtomicU64,
+    bytes: AtomicU64,
+    spilled_bytes: AtomicU64,
+}
+
+impl Budget {
+    /// A budget of so many bytes.
+    pub fn new(limit: u64) -> Arc<Self> {
+        Arc::new(Self { limit: limit.into(), ..Self::default() })
+    }
+
+    /// Bytes that the stores may take together.
+    pub fn limit(&self) -> u64 {
+        self.limit.load(Relaxed)
+    }
+
+    /// Has the stores come down to half of what they take now. Returns the new limit.
+    pub fn halve(&self) -> u64 {
+        let limit = self.limit().min(self.used()) / 2;
+        self.limit.store(limit, Relaxed);
+        limit
+    }
+
+    /// Bytes that the stores take, by their own estimates.
+    pub fn used(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+}
+
+/// What is measured of the state of one operator.
+#[derive(Debug, Default)]
+pub struct StateMeter {
+    /// Estimated bytes in memory.
+    pub memory_bytes: AtomicU64,
+    /// Bytes of its files on the local disk.
+    pub disk_bytes: AtomicU64,
+    /// Blocks that were read from these files to find a key.
+    pub disk_reads: AtomicU64,
+}
+
+/// Where the state of one operator of one subtask lives.
+#[derive(Debug, Clone)]
+pub struct StateHome {
+    /// Its memory.
+    pub budget: Arc<Budget>,
+    /// Where the rest goes.
+    pub directory: Arc<SpillDirectory>,
+    /// Key groups of the subtask.
+    pub groups: KeyGroupRange,
+    /// Key groups of its vertex.
+    pub max_parallelism: MaxParallelism,
+    /// What is measured of it.
+    pub meter: Arc<StateMeter>,
+}
+
+impl StateHome {
+    /// For a subtask that has all keys, with so many bytes of its own.
+    pub fn alone(limit: u64) -> Self {
+        let max_parallelism = MaxParallelism::default_for(1);
+        Self {
+            budget: Budget::new(limit),
+            directory: SpillDirectory::below(std::env::temp_dir()),
+            groups: KeyGroupRange::of_subtask(0, max_parallelism, 1),
+            max_parallelism,
+            meter: Arc::default(),
+        }
+    }
+}
+
+/// What one store or queue takes of its budget.
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(crate) home: StateHome,
+    bytes: u64,
+    disk_bytes: u64,
+    has_spilled: bool,
+}
+
+impl Account {
+    pub(crate) fn open(home: &StateHome) -> Self {
+        home.budget.accounts.fetch_add(1, Relaxed);
+        Self { home: home.clone(), bytes: 0, disk_bytes: 0, has_spilled: false }
+    }
+
+    /// Says what it takes now, in memory and on disk.
+    pub(crate) fn set(&mut self, bytes: u64, disk_bytes: u64) {
+        let StateHome { budget, meter, .. } = &self.home;
+        // Sums wrap around, so a step down is added like a step up.
+        let more = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        budget.bytes.fetch_add(more, Relaxed);
+        budget.spilled_bytes.fetch_add(if self.has_spilled { more } else { 0 }, Relaxed);
+        meter.memory_bytes.fetch_add(more, Relaxed);
+        meter
+            .disk_bytes
+            .fetch_add(disk_bytes.wrapping_sub(std::mem::replace(&mut self.disk_bytes, disk_bytes)), Relaxed);
+    }
+
+    /// From now on it keeps to its share.
+    pub(crate) fn spill(&mut self) {
+        if !std::mem::replace(&mut self.has_spilled, true) {
+            self.home.budget.spilled_accounts.fetch_add(1, Relaxed);
+            self.home.budget.spilled_bytes.fetch_add(self.bytes, Relaxed);
+        }
+    }
+
+    /// Bytes that it may take.
+    pub(crate) fn share(&self) -> u64 {
+        let Budget { limit, accounts, spilled_accounts, bytes, spilled_bytes } = &*self.home.budget;
+        let (limit, all) = (limit.load(Relaxed), bytes.load(Relaxed));
+        let left = match self.has_spilled {
+            true => {
+                limit.saturating_sub(all.saturating_sub(spilled_bytes.load(Relaxed)))
+                    / spilled_accounts.load(Relaxed).max(1)
+            }
+            false => limit.saturating_sub(all.saturating_sub(self.bytes)),
+        };
+        left.max(limit / accounts.load(Relaxed).max(1))
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.set(0, 0);
+        self.home.budget.accounts.fetch_sub(1, Relaxed);
+        self.home.budget.spilled_accounts.fetch_sub(self.has_spilled.into(), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stores_borrow_what_others_leave_and_keep_their_part() {
+        let home = StateHome::alone(900);
+        let [mut first, mut second, mut third] = [(); 3].map(|()| Account::open(&home));
+        assert_eq!(first.share(), 900);
+        first.set(800, 0);
+        assert_eq!((first.share(), second.share()), (900, 300));
+        second.set(300, 0);
+        assert_eq!(first.share(), 600);
+        first.spill();
+        second.spill();
+        third.set(100, 7);
+        assert_eq!((first.share(), second.share()), (400, 400));
+        drop((first, third));
+        assert_eq!((second.share(), home.budget.used(), home.meter.disk_bytes.load(Relaxed)), (900, 300, 0));
+        assert_eq!(home.budget.halve(), 150);
+    }
+}

@@ -1,0 +1,288 @@
+//! A run: a sorted file of entries that never changes. What a store evicts, what a checkpoint has of that, and what a restore opens
+//! are the same bytes.
+//!
+//! ```text
+//! magic "PRNR", u32 version
+//! blocks   entries of one key group, u32 crc of these
+//! index    for each block: u64 rank of its first entry, u64 offset
+//! filter   u64 words; none if the filter would be too large for memory
+//! footer   u64 offset of the index, u64 blocks, u64 entries, u32 crc from the index up to here, magic "RNRP"
+//!
+//! entry    length of the key, length of the value plus 1 (0: the key is removed), key, value
+//! ```
+//! Numbers are little endian, lengths LEB128, checksums CRC-32. Entries are sorted by [`Rank`], then by the bytes of their keys. Entries
+//! of one rank are in one block. A run says nothing of whose it is and of which types: the state file that names it does.
+
+mod checkpoint;
+mod cursor;
+mod filter;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
+
+use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::StateFileError;
+use crate::spill_directory::SpillFile;
+pub use checkpoint::read_runs;
+pub(crate) use cursor::{Cursor, Merged};
+use filter::Filter;
+pub(crate) use write::{RunShape, RunWriter};
+
+/// The version that is written and read.
+const RUN_VERSION: u32 = 1;
+
+const MAGIC: [u8; 4] = *b"PRNR";
+const END_MAGIC: [u8; 4] = *b"RNRP";
+const HEAD_BYTES: u64 = 8;
+const FOOTER_BYTES: u64 = 32;
+
+/// Where a key stands in a run: its key group, then the upper 48 bits of XXH3-64 of its bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank(pub(crate) u64);
+
+impl Rank {
+    #[inline]
+    pub(crate) fn of(group: KeyGroup, key: &[u8]) -> Self {
+        Self(u64::from(group.0) << 48 | xxh3_64(key) >> 16)
+    }
+
+    pub(crate) fn group(self) -> KeyGroup {
+        KeyGroup((self.0 >> 48) as u16)
+    }
+}
+
+/// An encoded key with its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Entry<'a> {
+    pub(crate) rank: Rank,
+    pub(crate) key: &'a [u8],
+    /// None says that the key is removed, whatever older runs have of it.
+    pub(crate) value: Option<&'a [u8]>,
+}
+
+/// A run on the local disk, with its index and filter in memory. The file goes with it.
+#[derive(Debug)]
+pub struct Run {
+    place: SpillFile,
+    /// Open from the first look-up on.
+    file: OnceLock<File>,
+    /// Entries of other key groups are out of date: another subtask has had these keys since.
+    groups: KeyGroupRange,
+    ranks: Vec<Rank>,
+    /// Where each block begins, and where the last one ends.
+    offsets: Vec<u64>,
+    filter: Filter,
+    entries: u64,
+    bytes: u64,
+    crc: u32,
+}
+
+impl Run {
+    /// No other run of the process has this number.
+    pub fn number(&self) -> u64 {
+        self.place.number
+    }
+
+    pub(crate) fn entries(&self) -> u64 {
+        self.entries
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Bytes of index and filter.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        16 * self.ranks.len() as u64 + self.filter.bytes()
+    }
+
+    pub(crate) fn groups(&self) -> KeyGroupRange {
+        self.groups
+    }
+
+    /// Opens a run that a checkpoint has brought here. Only the entries of these key groups count.
+    fn open(place: SpillFile, file: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
+        let opened = File::open(&place.path).map_err(|error| StateFileError::Read(place.cannot_read(error)))?;
+        let read = |range: Range<u64>| {
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            opened.read_exact_at(&mut bytes, range.start).map_err(|error| place.cannot_read(error))?;
+            Ok(bytes)
+        };
+        let Tail { ranks, offsets, filter, entries } = Tail::read(&file.name, file.bytes, &read)?;
+        let (bytes, crc) = (file.bytes, file.crc);
+        Ok(Self { place, file: opened.into(), groups, ranks, offsets, filter, entries, bytes, crc })
+    }
+
+    fn file(&self) -> io::Result<&File> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        let opened = File::open(&self.place.path).map_err(|error| self.place.cannot_read(error))?;
+        Ok(self.file.get_or_init(|| opened))
+    }
+
+    /// The block in which a key would be; none if the key is not here.
+    #[inline]
+    pub(crate) fn block_of(&self, rank: Rank) -> Option<usize> {
+        if !self.groups.contains(rank.group()) || !self.filter.may_have(rank) {
+            return None;
+        }
+        let block = self.ranks.partition_point(|first| *first <= rank).checked_sub(1)?;
+        self.ranks.get(block).is_some_and(|first| first.group() == rank.group()).then_some(block)
+    }
+
+    /// Reads a block into `buffer` and looks for a key. Returns where its value lies there; an inner none says that the key is removed.
+    pub(crate) fn find(
+        &self,
+        block: usize,
+        key: &[u8],
+        buffer: &mut Vec<u8>,
+    ) -> Result<Option<Option<Range<usize>>>, StateFileError> {
+        let extent = self.extent(block..block + 1);
+        self.read(self.file().map_err(StateFileError::Read)?, &extent, buffer)?;
+        let payload = self.checked(buffer, extent.start)?;
+        let mut at = 0;
+        while at < payload.len() {
+            let found = Located::at(payload, at).ok_or_else(|| self.damaged(extent.start, "an entry is cut off"))?;
+            if payload.get(found.key).is_some_and(|other| is_same(other, key)) {
+                return Ok(Some(found.value));
+            }
+            at = found.end;
+        }
+        Ok(None)
+    }
+
+    /// Where some blocks lie in the file.
+    fn extent(&self, blocks: Range<usize>) -> Range<u64> {
+        let offset = |block: usize| self.offsets.get(block).copied().unwrap_or_default();
+        offset(blocks.start)..offset(blocks.end)
+    }
+
+    fn read(&self, file: &File, extent: &Range<u64>, buffer: &mut Vec<u8>) -> Result<(), StateFileError> {
+        buffer.resize(extent.end.saturating_sub(extent.start) as usize, 0);
+        file.read_exact_at(buffer, extent.start).map_err(|error| StateFileError::Read(self.place.cannot_read(error)))
+    }
+
+    /// The entries of a block, if they are as they were written.
+    fn checked<'b>(&self, block: &'b [u8], offset: u64) -> Result<&'b [u8], StateFileError> {
+        match block.split_last_chunk() {
+            Some((payload, crc)) if crc32fast::hash(payload) == u32::from_le_bytes(*crc) => Ok(payload),
+            _ => Err(self.damaged(offset, "the checksum of the block is wrong")),
+        }
+    }
+
+    fn damaged(&self, offset: u64, problem: &str) -> StateFileError {
+        damaged(&self.place.path.display().to_string(), offset, problem)
+    }
+}
+
+/// Most keys of a block differ in their first or last byte, and then no call compares the rest.
+#[inline(always)]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    one.first() == other.first() && one.last() == other.last() && one == other
+}
+
+fn damaged(path: &str, offset: u64, problem: &str) -> StateFileError {
+    StateFileError::Damaged { path: path.to_owned(), offset, problem: problem.to_owned() }
+}
+
+/// Where the parts of an entry lie.
+#[derive(Debug, Clone, Default)]
+struct Located {
+    key: Range<usize>,
+    value: Option<Range<usize>>,
+    end: usize,
+}
+
+impl Located {
+    #[inline(always)]
+    fn at(bytes: &[u8], mut at: usize) -> Option<Self> {
+        let (key_bytes, value_bytes) = (length(bytes, &mut at)?, length(bytes, &mut at)?.checked_sub(1));
+        let key = at..at.checked_add(key_bytes)?;
+        let end = key.end.checked_add(value_bytes.unwrap_or(0)).filter(|end| *end <= bytes.len())?;
+        Some(Self { value: value_bytes.map(|_| key.end..end), key, end })
+    }
+}
+
+#[inline(always)]
+fn length(bytes: &[u8], at: &mut usize) -> Option<usize> {
+    let (mut length, mut shift) = (0, 0);
+    loop {
+        let byte = *bytes.get(*at)?;
+        *at += 1;
+        length |= usize::from(byte & 0x7f).checked_shl(shift)?;
+        if byte < 0x80 {
+            return Some(length);
+        }
+        shift += 7;
+    }
+}
+
+/// Gives the bytes of a range of a file.
+type Read<'a> = &'a dyn Fn(Range<u64>) -> io::Result<Vec<u8>>;
+
+struct Footer {
+    index_at: u64,
+    blocks: u64,
+    entries: u64,
+    crc: u32,
+}
+
+impl Footer {
+    fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
+        if bytes < HEAD_BYTES + FOOTER_BYTES {
+            return Err(damaged(path, 0, "it is too short for a run"));
+        }
+        let footer_at = bytes - FOOTER_BYTES;
+        match read(0..HEAD_BYTES).map_err(StateFileError::Read)?.as_chunks().0 {
+            [MAGIC, version] if u32::from_le_bytes(*version) == RUN_VERSION => {}
+            _ => return Err(damaged(path, 0, &format!("it does not begin as a run of version {RUN_VERSION} does"))),
+        }
+        let footer = read(footer_at..bytes).map_err(StateFileError::Read)?;
+        let end = || damaged(path, footer_at, "it does not end as a run does");
+        let (numbers, rest) = footer.split_at_checked(24).ok_or_else(end)?;
+        let (&[index_at, blocks, entries], &[crc, END_MAGIC]) = (numbers.as_chunks().0, rest.as_chunks().0) else {
+            return Err(end());
+        };
+        let [index_at, blocks, entries] = [index_at, blocks, entries].map(u64::from_le_bytes);
+        if index_at < HEAD_BYTES || index_at.saturating_add(blocks.saturating_mul(16)) > footer_at {
+            return Err(end());
+        }
+        Ok(Self { index_at, blocks, entries, crc: u32::from_le_bytes(crc) })
+    }
+}
+
+/// What stands behind the blocks.
+struct Tail {
+    ranks: Vec<Rank>,
+    offsets: Vec<u64>,
+    filter: Filter,
+    entries: u64,
+}
+
+impl Tail {
+    fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
+        let Footer { index_at, blocks, entries, crc } = Footer::read(path, bytes, read)?;
+        let tail = read(index_at..bytes - 8).map_err(StateFileError::Read)?;
+        if crc32fast::hash(&tail) != crc {
+            return Err(damaged(path, index_at, "the checksum of the index is wrong"));
+        }
+        let words = tail.as_chunks().0;
+        let mut words = words.iter().take(words.len().saturating_sub(3)).map(|word| u64::from_le_bytes(*word));
+        let rows = (0..blocks).map_while(|_| Some((Rank(words.next()?), words.next()?)));
+        let (ranks, mut offsets): (Vec<Rank>, Vec<u64>) = rows.unzip();
+        offsets.push(index_at);
+        if !offsets.is_sorted() {
+            return Err(damaged(path, index_at, "the blocks do not follow each other"));
+        }
+        Ok(Self { ranks, offsets, filter: Filter(words.collect()), entries })
+    }
+}

@@ -1,0 +1,79 @@
+//! Runs on their way into a checkpoint and back. Within one file system no byte is copied: the file gets a second name.
+
+use std::io;
+use std::sync::Arc;
+
+use perennial_types::layout::{Conversion, decoded};
+use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
+
+use super::{Entry, Footer, Merged, Run};
+use crate::copy::copy_file;
+use crate::{LocalDirectory, Places, SpillDirectory, StateFileError, Storage};
+
+/// What sets the name of a run apart from that of a state file in a checkpoint.
+const NAME_PART: &str = "-run";
+
+impl Run {
+    /// Whether a file of a checkpoint is a run.
+    pub fn is(file: &StateFile) -> bool {
+        file.name.contains(NAME_PART)
+    }
+
+    /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
+    pub fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
+        let name = format!("{owner}{NAME_PART}{}-{checkpoint}.state", self.number());
+        let Self { bytes, crc, groups, .. } = *self;
+        StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None }
+    }
+
+    /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
+    pub fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
+        self.file()?.sync_data().map_err(|error| self.place.cannot_write(error))?;
+        let address = std::path::absolute(&self.place.path)?;
+        copy_file(&Places::default(), file, &address.to_string_lossy(), to, &|| true)
+    }
+
+    /// Brings the run at an address here. Only the entries of these key groups count. Blocks.
+    pub fn restore(
+        places: &Places,
+        file: &StateFile,
+        address: &str,
+        directory: &Arc<SpillDirectory>,
+        groups: KeyGroupRange,
+    ) -> Result<Self, StateFileError> {
+        let place = directory.new_file().map_err(StateFileError::Write)?;
+        let here = StateFile { name: place.number.to_string(), ..file.clone() };
+        let directory = LocalDirectory::of_copies(directory.path());
+        copy_file(places, &here, address, &directory, &|| true).map_err(StateFileError::Read)?;
+        Self::open(place, file, groups)
+    }
+
+    /// Makes sure that a run in a storage has its beginning and its end.
+    pub(crate) fn check(storage: &dyn Storage, path: &str, bytes: u64) -> Result<(), StateFileError> {
+        Footer::read(path, bytes, &|range| storage.get(path, Some(range))).map(drop)
+    }
+}
+
+/// Hands out what these runs have together, oldest run first in the list. `part` stands before each value, and both are converted when they were
+/// written in another layout.
+pub fn read_runs<K: Key, V: Record>(
+    runs: Vec<Run>,
+    part: Option<i64>,
+    conversion: Option<&Conversion>,
+    each: &mut dyn FnMut(K, V) -> Result<(), StateFileError>,
+) -> Result<(), StateFileError> {
+    let (mut merged, mut whole) = (Merged::new(&runs.into_iter().map(Arc::new).collect::<Vec<_>>()), Vec::new());
+    while let Some(Entry { key, value, .. }) = merged.next()? {
+        let Some(value) = value else { continue };
+        whole.clear();
+        part.inspect(|part| part.encode(&mut whole));
+        whole.extend_from_slice(value);
+        let value = match conversion {
+            None => decoded(&whole),
+            Some(conversion) => conversion.convert_all(&whole).and_then(|converted| decoded(&converted)),
+        };
+        let (key, value) = decoded(key).and_then(|key| Ok((key, value?))).map_err(StateFileError::in_run::<K, V>)?;
+        each(key, value)?;
+    }
+    Ok(())
+}

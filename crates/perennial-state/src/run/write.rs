@@ -1,0 +1,154 @@
+//! Writes a run.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::OnceLock;
+
+use perennial_types::KeyGroupRange;
+
+use super::{END_MAGIC, Entry, Filter, MAGIC, RUN_VERSION, Rank, Run};
+use crate::StateHome;
+use crate::spill_directory::SpillFile;
+
+/// Smallest block. A look-up reads, checks and searches one block, so blocks are as small as the memory for their index allows.
+const BLOCK_BYTES_MIN: u64 = 1 << 10;
+
+/// Bytes of one write.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The disk gets no more at once. A JobManager's log may be on it, and a sync of the log waits for all that the disk was given before.
+const UNSYNCED_BYTES: u64 = 8 << 20;
+
+/// How much memory the index and the filter of a run take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RunShape {
+    pub(crate) block_bytes: u64,
+    pub(crate) filter_bytes_max: u64,
+}
+
+impl RunShape {
+    /// For a store with this share of memory, whose runs have so many bytes together.
+    pub(crate) fn within(share: u64, disk_bytes: u64) -> Self {
+        let blocks_max = (share / 12 / 16).max(1 << 12);
+        Self {
+            block_bytes: (disk_bytes / blocks_max).max(BLOCK_BYTES_MIN),
+            filter_bytes_max: (share / 10).max(1 << 12),
+        }
+    }
+}
+
+/// Takes entries in their order.
+pub(crate) struct RunWriter {
+    place: SpillFile,
+    file: File,
+    groups: KeyGroupRange,
+    block_bytes: usize,
+    ranks: Vec<Rank>,
+    offsets: Vec<u64>,
+    filter: Filter,
+    entries: u64,
+    last: Rank,
+    /// What is not written yet, and where the open block begins in it.
+    buffer: Vec<u8>,
+    block_at: Option<usize>,
+    written: u64,
+    synced: u64,
+    crc: crc32fast::Hasher,
+}
+
+impl RunWriter {
+    /// A run for at most so many entries.
+    pub(crate) fn new(home: &StateHome, entries_max: u64, shape: RunShape) -> io::Result<Self> {
+        let place = home.directory.new_file()?;
+        let file = File::create_new(&place.path).map_err(|error| place.cannot_write(error))?;
+        Ok(Self {
+            place,
+            file,
+            groups: home.groups,
+            block_bytes: usize::try_from(shape.block_bytes).unwrap_or(usize::MAX),
+            ranks: Vec::new(),
+            offsets: Vec::new(),
+            filter: Filter::new(entries_max, shape.filter_bytes_max),
+            entries: 0,
+            last: Rank(0),
+            buffer: [MAGIC, RUN_VERSION.to_le_bytes()].concat(),
+            block_at: None,
+            written: 0,
+            synced: 0,
+            crc: crc32fast::Hasher::new(),
+        })
+    }
+
+    pub(crate) fn push(&mut self, Entry { rank, key, value }: Entry<'_>) -> io::Result<()> {
+        debug_assert!(self.last <= rank, "entries come in their order");
+        let is_full = self.block_at.is_some_and(|at| self.buffer.len() - at >= self.block_bytes);
+        if (is_full && rank != self.last) || rank.group() != self.last.group() {
+            self.end_block()?;
+        }
+        if self.block_at.is_none() {
+            self.block_at = Some(self.buffer.len());
+            self.ranks.push(rank);
+            self.offsets.push(self.written + self.buffer.len() as u64);
+        }
+        put_length(key.len(), &mut self.buffer);
+        put_length(value.map_or(0, |value| value.len() + 1), &mut self.buffer);
+        self.buffer.extend_from_slice(key);
+        self.buffer.extend_from_slice(value.unwrap_or_default());
+        self.filter.add(rank);
+        (self.entries, self.last) = (self.entries + 1, rank);
+        Ok(())
+    }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        if let Some(at) = self.block_at.take() {
+            let crc = crc32fast::hash(self.buffer.get(at..).unwrap_or_default());
+            self.buffer.extend_from_slice(&crc.to_le_bytes());
+        }
+        if self.buffer.len() >= WRITE_BYTES { self.write() } else { Ok(()) }
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        self.file.write_all(&self.buffer).map_err(|error| self.place.cannot_write(error))?;
+        self.crc.update(&self.buffer);
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
+        if self.written - self.synced >= UNSYNCED_BYTES {
+            self.file.sync_data().map_err(|error| self.place.cannot_write(error))?;
+            self.synced = self.written;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<Run> {
+        self.end_block()?;
+        self.write()?;
+        let (mut ranks, mut offsets) = (std::mem::take(&mut self.ranks), std::mem::take(&mut self.offsets));
+        let (filter, index_at) = (std::mem::take(&mut self.filter), self.written);
+        let rows = ranks.iter().zip(&offsets).flat_map(|(rank, offset)| [rank.0, *offset]);
+        let mut crc = crc32fast::Hasher::new();
+        for word in rows.chain(filter.0.iter().copied()).chain([index_at, ranks.len() as u64, self.entries]) {
+            self.buffer.extend_from_slice(&word.to_le_bytes());
+            if self.buffer.len() >= WRITE_BYTES {
+                crc.update(&self.buffer);
+                self.write()?;
+            }
+        }
+        crc.update(&self.buffer);
+        self.buffer.extend([crc.finalize().to_le_bytes(), END_MAGIC].concat());
+        self.write()?;
+        offsets.push(index_at);
+        ranks.shrink_to_fit();
+        offsets.shrink_to_fit();
+        let Self { place, groups, entries, written: bytes, crc, .. } = self;
+        Ok(Run { place, file: OnceLock::new(), groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+    }
+}
+
+#[inline]
+fn put_length(mut length: usize, out: &mut Vec<u8>) {
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+}

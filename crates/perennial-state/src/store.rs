@@ -1,0 +1,385 @@
+//! One keyed state of one operator in one subtask, of any size.
+//!
+//! Records always meet a single [`KeyedTable`]. Before a batch, [`KeyedStore::begin`] brings its keys there from wherever else they are:
+//!
+//! ```text
+//! whole     [ table ]                            nothing to bring
+//! growing   [ table ] ◄── [ smaller table ]      the rest moves over in pieces, so that no record waits for all of it
+//! spilled   [ table ] ◄── [ old ] ◄── runs       once the budget does not let the table grow: spilled.rs
+//! ```
+
+mod runs;
+mod sizes;
+mod spilled;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Borrow;
+use std::time::Instant;
+
+use perennial_types::{Key, Record};
+
+use crate::background::{Background, Patience, drop_aside};
+use crate::budget::Account;
+use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
+pub(crate) use runs::FrozenRuns;
+use sizes::Sizes;
+pub(crate) use spilled::decode;
+use spilled::{Means, Spilled};
+
+/// A smaller table grows at once, within a millisecond or two.
+const PIECES_MIN: usize = 1 << 15;
+
+/// A table begins to grow when no more than this part of it is free. Records go on while the memory of the next table is made ready.
+const LAST_PART: usize = 32;
+
+/// Buckets of the smaller table that move with each record.
+const MOVED_PER_RECORD: usize = 8;
+
+/// Records after which a store looks at its budget, and at the work beside it.
+const LOOK_EVERY: usize = 1024;
+
+/// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
+/// such call. Only these calls read files, and fail.
+pub struct KeyedStore<K, V> {
+    table: KeyedTable<K, V>,
+    behind: Behind<K, V>,
+    /// Keys that may come before the next look.
+    credit: usize,
+    sizes: Sizes,
+    account: Account,
+}
+
+/// What a store has beside its table.
+enum Behind<K, V> {
+    Nothing,
+    /// Nothing, and the next table is being made.
+    Larger(Background<KeyedTable<K, V>>),
+    /// The table before. Its buckets from this number on are still to move.
+    Smaller(Box<KeyedTable<K, V>>, usize),
+    Spilled(Box<Spilled<K, V>>),
+}
+
+impl<K: Key, V: Record> KeyedStore<K, V> {
+    /// An empty store.
+    pub fn new(home: &StateHome) -> Self {
+        let (table, account) = (KeyedTable::new(), Account::open(home));
+        Self { table, behind: Behind::Nothing, credit: 0, sizes: Sizes::default(), account }
+    }
+
+    /// Has the keys of these records at hand.
+    #[inline]
+    pub fn begin<T, S: KeySelector<T, Key = K>>(&mut self, batch: &[T], selector: &S) -> Result<(), StateFileError> {
+        self.make_room(batch.len())?;
+        if self.is_table() {
+            return Ok(());
+        }
+        batch.iter().try_for_each(|record| self.bring(selector.key(record).borrow()))
+    }
+
+    /// Has one key at hand.
+    #[inline]
+    pub fn load(&mut self, key: &K) -> Result<(), StateFileError> {
+        self.make_room(1)?;
+        if self.is_table() { Ok(()) } else { self.bring(key) }
+    }
+
+    /// The entry of a record's key, made with `init` when there is none: key, value, and whether it was made.
+    #[inline(always)]
+    pub fn entry<T, S: KeySelector<T, Key = K>>(
+        &mut self,
+        record: &T,
+        selector: &S,
+        init: impl FnOnce(&T) -> V,
+    ) -> (&K, &mut V, bool) {
+        self.table.entry(record, selector, init)
+    }
+
+    /// The value of a key.
+    pub fn get(&self, key: &K) -> Option<&V> {
+        self.table.get(key)
+    }
+
+    /// The value of a key, to be changed in place.
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.table.get_mut(key)
+    }
+
+    /// The value of a key, made with `init` when there is none.
+    pub fn get_or_insert_with(&mut self, key: &K, init: impl FnOnce() -> V) -> &mut V {
+        self.table.get_or_insert_with(key, init)
+    }
+
+    /// Removes a key and gives its value.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let (key, value) = self.table.remove_entry(key)?;
+        if let Behind::Spilled(spilled) = &mut self.behind {
+            spilled.gone.insert(key, ());
+        }
+        Some(value)
+    }
+
+    /// Takes back an entry that was made just now. No file has to hear of it.
+    pub fn unmake(&mut self, key: &K) {
+        self.table.remove(key);
+    }
+
+    /// Sets the value of a key, or removes the key, without reading what it had. The key need not be at hand.
+    pub fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError> {
+        self.make_room(1)?;
+        match &mut self.behind {
+            Behind::Smaller(smaller, _) => drop(smaller.remove(&key)),
+            Behind::Spilled(spilled) => {
+                spilled.supersede(&key);
+                if value.is_none() {
+                    spilled.gone.insert(key.clone(), ());
+                }
+            }
+            Behind::Nothing | Behind::Larger(_) => {}
+        }
+        match value {
+            Some(value) => self.table.insert(key, value),
+            None => drop(self.table.remove(&key)),
+        }
+        Ok(())
+    }
+
+    /// So many entries with so many encoded bytes are about to be set. The table grows once, if they fit.
+    pub fn expect(&mut self, entries: u64, bytes: u64) {
+        let all = entries.saturating_add(self.table.len() as u64);
+        let table = all.saturating_mul(3 * KeyedTable::<K, V>::BUCKET_BYTES as u64);
+        if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) <= self.account.share() {
+            // The last part stays free, or the first record would have it grow again.
+            self.table.reserve((entries + all / (LAST_PART as u64 / 2)) as usize);
+            self.credit = 0;
+        }
+    }
+
+    /// Takes a run of a checkpoint as it is. Runs come oldest first, and before all entries that are newer than they.
+    pub fn adopt(&mut self, run: Run) {
+        if let Some(spilled) = self.spill() {
+            spilled.runs.push(run);
+        }
+    }
+
+    /// Whether runs of so many bytes are worth keeping as they are. The entries of smaller ones are better off in memory.
+    pub fn would_adopt(&self, bytes: u64) -> bool {
+        bytes.saturating_mul(8) >= self.account.share()
+    }
+
+    /// Hands out all entries, in no order.
+    pub fn scan<E: From<StateFileError>>(&self, mut each: impl FnMut(&K, &V) -> Result<(), E>) -> Result<(), E> {
+        self.in_memory().try_for_each(|(key, value)| each(key, value))?;
+        match &self.behind {
+            Behind::Spilled(spilled) => spilled.scan(&self.table, &mut each),
+            _ => Ok(()),
+        }
+    }
+
+    /// All entries, in no order, unless some may be on disk.
+    pub fn unspilled(&self) -> Option<impl Iterator<Item = (&K, &V)>> {
+        (!matches!(self.behind, Behind::Spilled(_))).then(|| self.in_memory())
+    }
+
+    fn in_memory(&self) -> impl Iterator<Item = (&K, &V)> {
+        let smaller = if let Behind::Smaller(smaller, _) = &self.behind { Some(smaller) } else { None };
+        self.table.iter().chain(smaller.into_iter().flat_map(|smaller| smaller.iter()))
+    }
+
+    /// Removes all entries. Returns whether the store is worth keeping for as many again: it has the room for them, and not much more.
+    pub fn recycle(&mut self) -> bool {
+        let is_worth = matches!(self.behind, Behind::Nothing) && self.table.capacity() / 8 <= self.table.len();
+        if is_worth {
+            self.table.clear()
+        } else {
+            self.retire()
+        }
+        self.account.set(self.table.bytes(0), 0);
+        is_worth
+    }
+
+    /// Gives up all entries. Nobody has to wait until their memory and their files are freed.
+    pub fn retire(&mut self) {
+        self.table.retire();
+        match std::mem::replace(&mut self.behind, Behind::Nothing) {
+            Behind::Smaller(mut smaller, _) => smaller.retire(),
+            Behind::Spilled(spilled) => spilled.retire(),
+            Behind::Nothing | Behind::Larger(_) => {}
+        }
+        self.credit = 0;
+    }
+
+    /// Freezes what the store holds now, or what has changed: see [`KeyedTable::freeze`].
+    pub fn freeze(&mut self, how: Freeze) -> Frozen {
+        match &mut self.behind {
+            Behind::Nothing | Behind::Larger(_) => self.table.freeze(how),
+            // An entry that moves over looks like a new one, and its removal would go unnoticed. So nothing builds on this snapshot.
+            Behind::Smaller(smaller, _) => {
+                let mut frozen = self.table.freeze(Freeze::Whole);
+                frozen.append(smaller.freeze(Freeze::Whole));
+                frozen
+            }
+            Behind::Spilled(spilled) => spilled.freeze(&mut self.table, how),
+        }
+    }
+
+    /// Freezes a store from which nothing is ever removed as one part of a state. Its entries come out with `part` before each value.
+    pub fn freeze_as_part(&mut self, part: i64) -> Frozen {
+        let mut frozen = self.table.freeze_with(&part);
+        let other = match &mut self.behind {
+            Behind::Nothing | Behind::Larger(_) => None,
+            Behind::Smaller(smaller, _) => Some(&mut **smaller),
+            Behind::Spilled(spilled) => {
+                frozen.runs.push((Some(part), spilled.runs.freeze()));
+                spilled.kept()
+            }
+        };
+        other.into_iter().for_each(|other| frozen.append(other.freeze_with(&part)));
+        frozen
+    }
+
+    /// Whether something is left of what was frozen last.
+    pub fn is_swept(&self) -> bool {
+        self.table.is_swept()
+            || match &self.behind {
+                Behind::Nothing | Behind::Larger(_) => false,
+                Behind::Smaller(smaller, _) => smaller.is_swept(),
+                Behind::Spilled(spilled) => spilled.is_swept(),
+            }
+    }
+
+    /// Goes on with what was frozen until there is nothing left, or this time has come. Returns whether there is something left.
+    pub fn sweep(&mut self, until: Instant) -> bool {
+        self.table.sweep(until)
+            || match &mut self.behind {
+                Behind::Nothing | Behind::Larger(_) => false,
+                Behind::Smaller(smaller, _) => smaller.sweep(until),
+                Behind::Spilled(spilled) => spilled.sweep(until),
+            }
+    }
+
+    /// Keeps to the budget and takes the results of work beside the task, also while no records come. No key stays at hand.
+    pub fn tidy(&mut self) -> Result<(), StateFileError> {
+        self.look(0)
+    }
+
+    /// Whether the table has all entries.
+    #[inline(always)]
+    fn is_table(&self) -> bool {
+        matches!(self.behind, Behind::Nothing | Behind::Larger(_))
+    }
+
+    #[inline(always)]
+    fn bring(&mut self, key: &K) -> Result<(), StateFileError> {
+        if self.table.get(key).is_some() { Ok(()) } else { self.fetch(key) }
+    }
+
+    #[inline(never)]
+    fn fetch(&mut self, key: &K) -> Result<(), StateFileError> {
+        let found = match &mut self.behind {
+            Behind::Nothing | Behind::Larger(_) => None,
+            Behind::Smaller(smaller, _) => smaller.remove_entry(key),
+            Behind::Spilled(spilled) => spilled.fetch(key, &self.account.home)?,
+        };
+        found.into_iter().for_each(|(key, value)| self.table.insert(key, value));
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn make_room(&mut self, keys: usize) -> Result<(), StateFileError> {
+        if self.credit < keys {
+            self.look(keys)?;
+        }
+        self.credit -= keys;
+        Ok(())
+    }
+
+    /// Makes room for so many keys at least, within the budget.
+    #[inline(never)]
+    fn look(&mut self, wanted: usize) -> Result<(), StateFileError> {
+        let share = self.account.share();
+        let step = self.sizes.records_within(share).min(LOOK_EVERY).max(wanted);
+        self.sizes.follow(&self.table, if wanted > 0 { step } else { 0 });
+        let owned_bytes = self.sizes.owned_bytes;
+        let room = match &mut self.behind {
+            Behind::Spilled(spilled) => {
+                spilled.make_room(&mut self.table, wanted, Means { home: &self.account.home, share, owned_bytes })?
+            }
+            _ => match self.grow(wanted, share)? {
+                Some(room) => room,
+                None => {
+                    self.spill();
+                    return self.look(wanted);
+                }
+            },
+        };
+        self.credit = room.min(step).max(wanted);
+        let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.disk_bytes() } else { 0 };
+        self.account.set(self.memory_bytes(), disk_bytes);
+        Ok(())
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        let owned_bytes = self.sizes.owned_bytes;
+        self.table.bytes(owned_bytes)
+            + match &self.behind {
+                Behind::Nothing => 0,
+                Behind::Larger(_) => 2 * self.table.bytes(0),
+                Behind::Smaller(smaller, _) => smaller.bytes(owned_bytes),
+                Behind::Spilled(spilled) => spilled.memory_bytes(&self.table, owned_bytes),
+            }
+    }
+
+    /// Makes room in memory for so many keys, and returns for how many there is room. None says that the share does not allow it.
+    fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
+        let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
+        match &mut self.behind {
+            Behind::Nothing if len > 0 && bytes > share => return Ok(None),
+            // A small table grows by itself when its keys come. Most records have keys that it knows.
+            Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
+            Behind::Nothing if wanted > 0 && room < wanted + len / LAST_PART => {
+                let entries = (len + wanted) / 2 * 3;
+                if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
+                    return Ok(None);
+                }
+                let larger = Background::start(len, self.table.successor(entries));
+                self.behind = Behind::Larger(larger.map_err(StateFileError::Write)?);
+                return self.grow(wanted, share);
+            }
+            Behind::Larger(larger) => {
+                let patience = match wanted {
+                    0 => Patience::None,
+                    _ if room < wanted => Patience::Endless,
+                    _ => Patience::Moment,
+                };
+                if let Some(larger) = larger.take(patience) {
+                    self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);
+                }
+            }
+            Behind::Smaller(smaller, next) => {
+                let buckets = MOVED_PER_RECORD * wanted.max(LOOK_EVERY);
+                if !smaller.move_to(&mut self.table, next, buckets) && !smaller.is_swept() {
+                    drop_aside(len, std::mem::replace(&mut self.behind, Behind::Nothing));
+                }
+            }
+            Behind::Nothing | Behind::Spilled(_) => {}
+        }
+        Ok(Some(self.table.room()))
+    }
+
+    /// From now on the store keeps to its share of the budget.
+    fn spill(&mut self) -> Option<&mut Spilled<K, V>> {
+        if !matches!(self.behind, Behind::Spilled(_)) {
+            if let Behind::Smaller(smaller, next) = &mut self.behind {
+                smaller.forget_buckets();
+                smaller.move_to(&mut self.table, next, usize::MAX);
+            }
+            self.account.spill();
+            let (home, share) = (&self.account.home, self.account.share());
+            let young = Spilled::first_table(Means { home, share, owned_bytes: self.sizes.owned_bytes });
+            self.behind = Behind::Spilled(Box::new(Spilled::new(std::mem::replace(&mut self.table, young))));
+            self.credit = 0;
+        }
+        if let Behind::Spilled(spilled) = &mut self.behind { Some(spilled) } else { None }
+    }
+}

@@ -1,0 +1,78 @@
+//! How much memory the entries of a table own beside it, such as texts and lists. Only their encoding tells, so some are encoded.
+
+use std::collections::VecDeque;
+
+use perennial_types::{Key, Record};
+
+use crate::KeyedTable;
+
+/// Entries that are encoded at a time, and how many are remembered.
+const SAMPLES: usize = 16;
+const REMEMBERED: usize = 256;
+
+/// Records between two samples: few in a new store, more as it is better known.
+const PAUSE_MIN: u64 = 64;
+const PAUSE_MAX: u64 = 1 << 14;
+
+/// Memory for each encoded byte. Collections have room to spare, and a snapshot holds the encoding as well.
+const FACTOR: u64 = 2;
+
+#[derive(Default)]
+pub(super) struct Sizes {
+    samples: VecDeque<u64>,
+    records: u64,
+    due: u64,
+    bucket: usize,
+    /// Estimated bytes that an entry owns.
+    pub(super) owned_bytes: u64,
+}
+
+impl Sizes {
+    /// Records that add no more than a small part of this share. Little is known of the first ones.
+    pub(super) fn records_within(&self, share: u64) -> usize {
+        usize::try_from((share / 32 / self.owned_bytes.max(1)).min(self.records / 4).max(PAUSE_MIN))
+            .unwrap_or(usize::MAX)
+    }
+
+    /// So many records were worked on.
+    pub(super) fn follow<K: Key, V: Record>(&mut self, table: &KeyedTable<K, V>, records: usize) {
+        self.records += records as u64;
+        if !std::mem::needs_drop::<(K, V)>() || self.records < self.due || table.is_empty() {
+            return;
+        }
+        let mut encoded = Vec::new();
+        let sizes = table.some_entries(&mut self.bucket).take(SAMPLES).map(|(key, value)| {
+            encoded.clear();
+            key.encode(&mut encoded);
+            value.encode(&mut encoded);
+            encoded.len() as u64
+        });
+        let sizes = sizes.collect();
+        self.note(sizes, table.len());
+    }
+
+    fn note(&mut self, sizes: Vec<u64>, entries: usize) {
+        // Large values are encoded less often, so sampling costs a record a few bytes.
+        self.due = self.records + (self.records / 4).clamp(PAUSE_MIN, PAUSE_MAX).max(sizes.iter().sum::<u64>() / 4);
+        self.samples.extend(sizes);
+        self.samples.drain(..self.samples.len().saturating_sub(REMEMBERED));
+        // The largest stands for itself alone: one giant among a million entries must not make giants of all.
+        let (sum, largest) = (self.samples.iter().sum::<u64>(), self.samples.iter().copied().max().unwrap_or_default());
+        let usual = (sum - largest) / (self.samples.len() as u64).saturating_sub(1).max(1);
+        self.owned_bytes = FACTOR * (usual + (largest - usual.min(largest)) / entries.max(1) as u64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_follows_the_entries_and_not_a_single_giant() {
+        let mut sizes = Sizes::default();
+        sizes.note(vec![50; 15].into_iter().chain([10_000_050]).collect(), 1_000_000);
+        assert_eq!(sizes.owned_bytes, FACTOR * 60);
+        (0..REMEMBERED / SAMPLES).for_each(|_| sizes.note(vec![1000; SAMPLES], 1_000_000));
+        assert_eq!(sizes.owned_bytes, FACTOR * 1000);
+    }
+}

@@ -1,0 +1,324 @@
+//! What lies behind the young table of a store that does not fit into memory.
+//!
+//! ```text
+//! [ young ] ◄── used again ── [ old ] ◄── the young table, when it is full
+//!     ▲                          └── what is left when the young table is two thirds full ──► run
+//!     └───────── fetched ◄───────────────────── runs, newest first ◄───────────────────────────┘
+//! ```
+//! No table ever grows, and no record marks its entry as used: an entry that is still in the old table was not used for a long time. The
+//! old table is written and emptied beside the task, and is the next young one.
+
+use std::io;
+use std::sync::Arc;
+
+use perennial_types::{Key, Record, key_group};
+
+use super::runs::Runs;
+use crate::background::{Background, Patience, drop_aside};
+use crate::run::{Entry, Rank, RunShape, RunWriter};
+use crate::{Freeze, Frozen, KeyedTable, Run, StateFileError, StateHome};
+
+/// Fewest entries of a generation, however small the budget is.
+const GENERATION_MIN: usize = 16;
+
+/// Bytes for each entry while a generation is sorted.
+const SORT_BYTES: u64 = 16;
+
+/// What a store may take, and what its entries do.
+#[derive(Clone, Copy)]
+pub(super) struct Means<'a> {
+    pub(super) home: &'a StateHome,
+    pub(super) share: u64,
+    pub(super) owned_bytes: u64,
+}
+
+impl Means<'_> {
+    /// Entries of a generation, in a table whose buckets have this size. A quarter of the share is left to indexes and filters.
+    fn generation(self, bucket_bytes: usize) -> usize {
+        let (tables, each) = (self.share / 4 * 3, SORT_BYTES + 2 * self.owned_bytes);
+        let entries = |buckets: u64| {
+            let left = tables.saturating_sub(buckets.saturating_mul(2 * bucket_bytes as u64));
+            (buckets / 8 * 7).min(left / each)
+        };
+        // Tables have a power of two of buckets: the one above the ideal number, or the one below.
+        let above = (tables / (2 * bucket_bytes as u64 + each / 8 * 7)).next_power_of_two();
+        usize::try_from(entries(above).max(entries(above / 2))).unwrap_or(usize::MAX).max(GENERATION_MIN)
+    }
+}
+
+/// The entries and the removed keys of some time. A key that is in both was removed first.
+struct Generation<K, V> {
+    table: KeyedTable<K, V>,
+    gone: KeyedTable<K, ()>,
+}
+
+enum Old<K, V> {
+    /// Its entries move to the young table when they are used.
+    Kept(Generation<K, V>),
+    /// It is being written, and is only read meanwhile.
+    Evicted(Arc<Generation<K, V>>),
+    /// It is in the runs. This is the next young table.
+    Spare(Background<KeyedTable<K, V>>),
+}
+
+pub(super) struct Spilled<K, V> {
+    /// Keys that were removed while the young table was young. Runs may still have them.
+    pub(super) gone: KeyedTable<K, ()>,
+    old: Old<K, V>,
+    pub(super) runs: Runs,
+    /// Entries have left memory since the last snapshot, so the next one cannot build on it.
+    has_evicted: bool,
+}
+
+impl<K: Key, V: Record> Spilled<K, V> {
+    /// What a store has had in memory is its old generation.
+    pub(super) fn new(table: KeyedTable<K, V>) -> Self {
+        let old = Old::Kept(Generation { table, gone: KeyedTable::new() });
+        Self { gone: KeyedTable::new(), old, runs: Runs::default(), has_evicted: true }
+    }
+
+    fn old(&self) -> Option<&Generation<K, V>> {
+        match &self.old {
+            Old::Kept(old) => Some(old),
+            Old::Evicted(old) => Some(old),
+            Old::Spare(_) => None,
+        }
+    }
+
+    /// Bytes in memory beside the young table. A spare table is as large as the young one.
+    pub(super) fn memory_bytes(&self, young: &KeyedTable<K, V>, owned_bytes: u64) -> u64 {
+        let old = self.old().map_or(young.bytes(0), |old| old.table.bytes(owned_bytes) + old.gone.bytes(0));
+        old + self.gone.bytes(0) + self.runs.memory_bytes()
+    }
+
+    /// Makes room for so many entries in the young table, and returns for how many there is room.
+    pub(super) fn make_room(
+        &mut self,
+        young: &mut KeyedTable<K, V>,
+        wanted: usize,
+        means: Means<'_>,
+    ) -> Result<usize, StateFileError> {
+        let most = means.generation(KeyedTable::<K, V>::BUCKET_BYTES);
+        let mut has_turned = false;
+        loop {
+            let used = young.len() + self.gone.len();
+            let room = most.saturating_sub(used).min(young.room());
+            let is_full = !has_turned && used > 0 && (room < wanted || used > most);
+            let part_left = |part: usize| room <= most.min(young.capacity()) / part;
+            match &mut self.old {
+                Old::Kept(old) => {
+                    let is_due = part_left(3) || old.table.len() + old.gone.len() > most + most / 4;
+                    // A snapshot that is under way is finished at once only when there is no other way.
+                    let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
+                    if can_wait && !is_full {
+                        break;
+                    }
+                    self.evict(means)?;
+                }
+                Old::Evicted(_) => {
+                    let patience = match is_full {
+                        true => Patience::Endless,
+                        false if part_left(8) && wanted > 0 => Patience::Moment,
+                        false => Patience::None,
+                    };
+                    if !self.runs.has_evicted(patience)? {
+                        break;
+                    }
+                    self.recycle(most)?;
+                }
+                Old::Spare(spare) => {
+                    if !is_full {
+                        break;
+                    }
+                    let table = std::mem::replace(young, spare.take(Patience::Endless).unwrap_or_default());
+                    self.old = Old::Kept(Generation { table, gone: std::mem::take(&mut self.gone) });
+                    has_turned = true;
+                }
+            }
+        }
+        self.runs.merge(means.home, means.share)?;
+        young.reserve(wanted);
+        Ok(most.saturating_sub(young.len() + self.gone.len()).min(young.room()).max(wanted))
+    }
+
+    /// The first young table. It is small, because the table before it may have most of the memory.
+    pub(super) fn first_table(means: Means<'_>) -> KeyedTable<K, V> {
+        KeyedTable::with_capacity(means.generation(KeyedTable::<K, V>::BUCKET_BYTES) / 4)
+    }
+
+    fn evict(&mut self, means: Means<'_>) -> Result<(), StateFileError> {
+        let Old::Kept(old) = &mut self.old else { return Ok(()) };
+        old.table.forget_buckets();
+        old.gone.forget_buckets();
+        let old = Arc::new(Generation { table: std::mem::take(&mut old.table), gone: std::mem::take(&mut old.gone) });
+        (self.old, self.has_evicted) = (Old::Evicted(Arc::clone(&old)), true);
+        let (home, shape) = (means.home.clone(), RunShape::within(means.share, self.runs.disk_bytes()));
+        let at_once = usize::try_from(means.share / 4 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
+        self.runs.evict(old.table.len() + old.gone.len(), Box::new(move || old.write(&home, shape, at_once)))
+    }
+
+    /// Makes a table for so many entries, of the old one if that has the size.
+    fn recycle(&mut self, entries: usize) -> Result<(), StateFileError> {
+        let placeholder = Old::Kept(Generation { table: KeyedTable::new(), gone: KeyedTable::new() });
+        let Old::Evicted(old) = std::mem::replace(&mut self.old, placeholder) else { return Ok(()) };
+        let size = old.table.len().max(entries);
+        let work = move || match Arc::into_inner(old).map(|old| old.table).filter(|table| table.suits(entries)) {
+            Some(mut table) => {
+                table.clear();
+                table
+            }
+            None => KeyedTable::with_capacity(entries),
+        };
+        self.old = Old::Spare(Background::start(size, work).map_err(StateFileError::Write)?);
+        Ok(())
+    }
+
+    /// Takes a key that is not in the young table from wherever it is.
+    pub(super) fn fetch(&mut self, key: &K, home: &StateHome) -> Result<Option<(K, V)>, StateFileError> {
+        if self.gone.get(key).is_some() {
+            return Ok(None);
+        }
+        let found = match &mut self.old {
+            Old::Kept(old) => old.table.remove_entry(key),
+            Old::Evicted(old) => old.table.get(key).map(|value| (key.clone(), value.clone())),
+            Old::Spare(_) => None,
+        };
+        if found.is_some() || self.old().is_some_and(|old| old.gone.get(key).is_some()) {
+            return Ok(found);
+        }
+        self.runs.key.clear();
+        key.encode(&mut self.runs.key);
+        let found = self.runs.find(key_group(key.key_hash(), home.max_parallelism), home)?;
+        found.map(|value| Ok((key.clone(), decode::<K, V, V>(value)?))).transpose()
+    }
+
+    /// The young table is about to have the truth about a key.
+    pub(super) fn supersede(&mut self, key: &K) {
+        if let Old::Kept(old) = &mut self.old {
+            old.table.remove(key);
+        }
+    }
+
+    /// Hands out all entries that the young table does not have.
+    pub(super) fn scan<E: From<StateFileError>>(
+        &self,
+        young: &KeyedTable<K, V>,
+        each: &mut impl FnMut(&K, &V) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let is_young = |key: &K| young.get(key).is_some() || self.gone.get(key).is_some();
+        let is_old =
+            |key: &K| self.old().is_some_and(|old| old.table.get(key).is_some() || old.gone.get(key).is_some());
+        for (key, value) in self.old().iter().flat_map(|old| old.table.iter()).filter(|(key, _)| !is_young(key)) {
+            each(key, value)?;
+        }
+        let mut merged = self.runs.merged();
+        while let Some(Entry { key, value, .. }) = merged.next()? {
+            let Some(value) = value else { continue };
+            let key = decode::<K, V, K>(key)?;
+            if !is_young(&key) && !is_old(&key) {
+                each(&key, &decode::<K, V, V>(value)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Freezes the runs, and on top of them what is in memory.
+    pub(super) fn freeze(&mut self, young: &mut KeyedTable<K, V>, how: Freeze) -> Frozen {
+        let mut generations = vec![(young, &mut self.gone)];
+        if let Old::Kept(old) = &mut self.old {
+            generations.push((&mut old.table, &mut old.gone));
+        }
+        let knows_changes = generations.iter().all(|(table, gone)| table.knows_changes() && gone.knows_changes());
+        let is_delta = how == Freeze::Delta && knows_changes && !self.has_evicted;
+        let how = if how == Freeze::Delta && !is_delta { Freeze::Base } else { how };
+        self.has_evicted = false;
+        let mut frozen = Frozen::above_runs::<K, V>(!is_delta);
+        for (table, gone) in generations {
+            frozen.add(table.freeze(how), gone.freeze(how));
+        }
+        frozen.runs.push((None, self.runs.freeze()));
+        frozen
+    }
+
+    /// The old table, unless the runs stand for it.
+    pub(super) fn kept(&mut self) -> Option<&mut KeyedTable<K, V>> {
+        if let Old::Kept(old) = &mut self.old { Some(&mut old.table) } else { None }
+    }
+
+    pub(super) fn is_swept(&self) -> bool {
+        self.gone.is_swept() || self.old().is_some_and(|old| old.table.is_swept() || old.gone.is_swept())
+    }
+
+    pub(super) fn sweep(&mut self, until: std::time::Instant) -> bool {
+        let old = if let Old::Kept(old) = &mut self.old { Some(old) } else { None };
+        self.gone.sweep(until) || old.is_some_and(|old| old.table.sweep(until) || old.gone.sweep(until))
+    }
+
+    /// Frees memory and files beside the task.
+    pub(super) fn retire(self: Box<Self>) {
+        drop_aside(usize::MAX, self);
+    }
+}
+
+impl<K: Key, V: Record> Generation<K, V> {
+    /// Writes a run for each so many entries. They have no key in common.
+    fn write(&self, home: &StateHome, shape: RunShape, at_once: usize) -> io::Result<Vec<Run>> {
+        let removed = self.gone.buckets().filter(|(_, key, ())| self.table.get(key).is_none());
+        let removed = removed.map(|(bucket, key, ())| (bucket << 1 | 1, key));
+        let mut all = self.table.buckets().map(|(bucket, key, _)| (bucket << 1, key)).chain(removed).peekable();
+        let entry = |place: usize| match place & 1 {
+            0 => self.table.bucket(place >> 1).map(|(key, value)| (key, Some(value))),
+            _ => self.gone.bucket(place >> 1).map(|(key, ())| (key, None)),
+        };
+        let (mut runs, mut bytes) = (Vec::new(), Vec::new());
+        let mut order = Vec::with_capacity(at_once.min(self.table.len() + self.gone.len()));
+        while all.peek().is_some() {
+            order.clear();
+            order.extend(all.by_ref().take(at_once).map(|(place, key)| {
+                bytes.clear();
+                key.encode(&mut bytes);
+                (Rank::of(key_group(key.key_hash(), home.max_parallelism), &bytes), place)
+            }));
+            runs.push(write_sorted(home, shape, &mut order, &|place, out| {
+                let (key, value) = entry(place)?;
+                key.encode(out);
+                let key_bytes = out.len();
+                value.map(|value| value.encode(out)).map(|()| key_bytes)
+            })?);
+        }
+        Ok(runs)
+    }
+}
+
+/// Appends the key at a place and its value. Returns the length of the key, or none if the key is removed and has no value.
+type Encode<'a> = &'a dyn Fn(usize, &mut Vec<u8>) -> Option<usize>;
+
+fn write_sorted(home: &StateHome, shape: RunShape, order: &mut [(Rank, usize)], encode: Encode<'_>) -> io::Result<Run> {
+    order.sort_unstable_by_key(|(rank, _)| *rank);
+    let (mut writer, mut bytes) = (RunWriter::new(home, order.len() as u64, shape)?, Vec::new());
+    for of_rank in order.chunk_by_mut(|one, next| one.0 == next.0) {
+        if of_rank.len() > 1 {
+            of_rank.sort_by_cached_key(|(_, place)| {
+                let mut key = Vec::new();
+                let key_bytes = encode(*place, &mut key);
+                key.truncate(key_bytes.unwrap_or(usize::MAX));
+                key
+            });
+        }
+        for (rank, place) in of_rank {
+            if !home.groups.contains(rank.group()) {
+                return Err(io::Error::other("a key is not of this subtask: its selector gives another key each time"));
+            }
+            bytes.clear();
+            let parts = encode(*place, &mut bytes).and_then(|key_bytes| bytes.split_at_checked(key_bytes));
+            let (key, value) = parts.map_or((bytes.as_slice(), None), |(key, value)| (key, Some(value)));
+            writer.push(Entry { rank: *rank, key, value })?;
+        }
+    }
+    writer.finish()
+}
+
+/// The key or the value of an entry of a run.
+pub(crate) fn decode<K, V, T: Record>(bytes: &[u8]) -> Result<T, StateFileError> {
+    perennial_types::layout::decoded(bytes).map_err(StateFileError::in_run::<K, V>)
+}

@@ -1,0 +1,139 @@
+//! A store is a map, whatever part of it is in memory.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{ByOwned, ByRef};
+
+fn all<K: Key, V: Record>(store: &KeyedStore<K, V>) -> HashMap<K, V> {
+    let mut all = HashMap::new();
+    let each = |key: &K, value: &V| {
+        assert!(all.insert(key.clone(), value.clone()).is_none(), "each key comes once");
+        Ok::<_, StateFileError>(())
+    };
+    store.scan(each).unwrap();
+    all
+}
+
+/// What a snapshot has, once its sweep is over.
+fn thaw(frozen: Frozen) -> HashMap<u64, u64> {
+    let mut all = HashMap::new();
+    for (_, runs) in frozen.runs {
+        let mut merged = crate::run::Merged::new(&runs.wait().unwrap());
+        while let Some(entry) = merged.next().unwrap() {
+            let key = decode::<u64, u64, u64>(entry.key).unwrap();
+            all.extend(entry.value.map(|value| (key, decode::<u64, u64, u64>(value).unwrap())));
+        }
+    }
+    let remove = |mut key: &[u8]| {
+        all.remove(&u64::decode(&mut key).unwrap());
+        Ok(())
+    };
+    frozen.removed.map(|keys| keys.for_each(remove)).transpose().unwrap();
+    let set = |mut entry: &[u8]| {
+        all.insert(u64::decode(&mut entry).unwrap(), u64::decode(&mut entry).unwrap());
+        Ok(())
+    };
+    frozen.entries.for_each(set).unwrap();
+    all
+}
+
+#[derive(Debug, Clone)]
+enum Op {
+    /// Counts so many keys from this one on, in batches.
+    Count(u64, u64),
+    Remove(u64, u64),
+    Set(u64, Option<u64>),
+    Freeze,
+    Sweep,
+    HalveBudget,
+}
+
+fn ops() -> impl Strategy<Value = Vec<Op>> {
+    let key = 0u64..100_000;
+    let op = prop_oneof![
+        8 => (key.clone(), 1u64..40_000).prop_map(|(first, count)| Op::Count(first, count)),
+        3 => (key.clone(), 1u64..10_000).prop_map(|(first, count)| Op::Remove(first, count)),
+        3 => (key, any::<Option<u32>>()).prop_map(|(key, value)| Op::Set(key, value.map(u64::from))),
+        3 => Just(Op::Freeze),
+        2 => Just(Op::Sweep),
+        1 => Just(Op::HalveBudget),
+    ];
+    prop::collection::vec(op, 1..25)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+
+    /// Tables are large enough here to grow in pieces, and to be written and merged by other threads.
+    #[test]
+    fn growth_eviction_and_merges_change_no_entry_and_no_snapshot(
+        ops in ops(),
+        budget in prop_oneof![Just(500_000), Just(3_000_000), Just(u64::MAX)],
+    ) {
+        let home = StateHome::alone(budget);
+        let (mut store, mut model, mut frozen) = (KeyedStore::<u64, u64>::new(&home), HashMap::new(), Vec::new());
+        let selector = ByOwned::new(|key: &u64| *key);
+        for op in ops {
+            match op {
+                Op::Count(first, count) => for batch in Vec::from_iter(first..first + count).chunks(700) {
+                    store.begin(batch, &selector).unwrap();
+                    for key in batch {
+                        let (_, value, is_made) = store.entry(key, &selector, |_| 0);
+                        *value += 1;
+                        prop_assert_eq!(model.insert(*key, *value), (!is_made).then_some(*value - 1));
+                    }
+                },
+                Op::Remove(first, count) => for key in first..first + count {
+                    store.load(&key).unwrap();
+                    prop_assert_eq!(store.remove(&key), model.remove(&key));
+                },
+                Op::Set(key, value) => {
+                    store.set(key, value).unwrap();
+                    model.remove(&key);
+                    model.extend(value.map(|value| (key, value)));
+                }
+                Op::Freeze => frozen.push((store.freeze(Freeze::Base), model.clone())),
+                Op::Sweep => drop(store.sweep(Instant::now())),
+                Op::HalveBudget if home.budget.used() > 400_000 => {
+                    home.budget.halve();
+                    store.tidy().unwrap();
+                }
+                Op::HalveBudget => {}
+            }
+        }
+        prop_assert!(all(&store) == model);
+        prop_assert!(!store.sweep(Instant::now() + Duration::from_secs(3600)) && !store.is_swept());
+        for (frozen, expected) in frozen {
+            prop_assert!(thaw(frozen) == expected);
+        }
+    }
+}
+
+/// Most of this state lies beside the table.
+#[test]
+fn texts_count_against_the_budget() {
+    let (home, selector) = (StateHome::alone(2_000_000), ByRef::new(|word: &String| word));
+    let (mut store, mut most) = (KeyedStore::<String, Vec<u8>>::new(&home), 0);
+    let words: Vec<String> = (0..10_000).map(|number| format!("word {number}")).collect();
+    for batch in words.chunks(50) {
+        store.begin(batch, &selector).unwrap();
+        batch.iter().for_each(|word| store.entry(word, &selector, |_| Vec::new()).1.resize(1000, 7));
+        most = home.budget.used().max(most);
+    }
+    assert!((1_000_000..2_500_000).contains(&most), "{most}");
+    assert!(home.meter.disk_bytes.load(Ordering::Relaxed) > 5_000_000);
+    assert_eq!(all(&store).len(), words.len());
+}
+
+#[test]
+fn a_disk_that_takes_nothing_is_named_with_the_way_out() {
+    let home = StateHome { directory: crate::SpillDirectory::below("/proc/nowhere"), ..StateHome::alone(0) };
+    let mut store = KeyedStore::new(&home);
+    let error = (0..1000u64).try_for_each(|key| store.set(key, Some(key))).unwrap_err().to_string();
+    assert!(error.contains("/proc/nowhere") && error.contains("taskmanager.memory.managed.size"), "{error}");
+}
