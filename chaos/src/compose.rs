@@ -1,7 +1,7 @@
 //! The image and the compose files of `deploy/`, run as a user would run them. Needs a Docker engine, compose and Debian's packages.
 //!
-//! `ha.yml` comes up, a job is submitted from inside a container, and then the leader is killed, the next one is cut off, and all
-//! are restarted one after the other. Then files for Flink come up with only the image changed.
+//! `ha.yml` comes up, a job is submitted from inside a container, and then the leader is cut off, all are restarted one after
+//! the other, and containers are destroyed with their volumes. Then files for Flink come up with only the image changed.
 
 mod engine;
 mod flink;
@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use clap::Args;
 use perennial_tests::{Report, verify_exactly_once};
 use serde_json::Value;
 
@@ -30,12 +31,19 @@ const RECORDS: usize = 200_000;
 /// Size of the image.
 const IMAGE_BYTES_MAX: u64 = 75_000_000;
 
-pub(crate) fn run(binary: &Path) -> Result<Report> {
+#[derive(Args)]
+pub(crate) struct Options {
+    /// How many containers of `ha.yml` are destroyed with their volumes, one after the other.
+    #[arg(long, default_value_t = 20)]
+    losses: usize,
+}
+
+pub(crate) fn run(binary: &Path, options: &Options) -> Result<Report> {
     interrupt::listen()?;
     let scratch = std::env::temp_dir().join(format!("perennial-compose-{}", std::process::id()));
     fs::create_dir_all(&scratch)?;
     let mut report = Report::default();
-    let ran = run_in(binary, &scratch, &mut report);
+    let ran = run_in(binary, options, &scratch, &mut report);
     _ = fs::remove_dir_all(&scratch);
     if ran.is_err() {
         // What was measured until then.
@@ -44,7 +52,7 @@ pub(crate) fn run(binary: &Path) -> Result<Report> {
     ran.map(|()| report)
 }
 
-fn run_in(binary: &Path, scratch: &Path, report: &mut Report) -> Result<()> {
+fn run_in(binary: &Path, options: &Options, scratch: &Path, report: &mut Report) -> Result<()> {
     let start = Instant::now();
     let image = Image::build(binary, scratch)?;
     report.information("base and image built", ms(start.elapsed()));
@@ -54,7 +62,7 @@ fn run_in(binary: &Path, scratch: &Path, report: &mut Report) -> Result<()> {
     verbs(image.name(), report)?;
     read_only(image.name(), scratch, report)?;
     observability(image.name(), report)?;
-    ha::run(image.name(), scratch, report)?;
+    ha::run(image.name(), options.losses, scratch, report)?;
     // They wait most of the time, so they do it together.
     let mut beside = Report::default();
     let (flinks, applications) = std::thread::scope(|scope| {

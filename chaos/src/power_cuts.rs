@@ -1,5 +1,7 @@
 //! The power of members is cut while they are written to: what their disks had not made durable is gone.
 
+mod whole_cluster;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -35,6 +37,9 @@ pub(crate) struct Options {
     /// How many times the power of a real JobManager is cut while jobs are submitted.
     #[arg(long, default_value_t = 5)]
     jobmanager_cuts: u64,
+    /// How many times the power of all machines of a cluster is cut at once while a job counts.
+    #[arg(long, default_value_t = 5)]
+    cluster_cuts: u64,
     /// Writers.
     #[arg(long, default_value_t = 4)]
     writers: u64,
@@ -44,7 +49,7 @@ pub(crate) struct Options {
 }
 
 /// Runs and reports. `binary` gives the `perennial` under test.
-pub(crate) fn run(binary: impl FnOnce() -> Result<PathBuf>, options: &Options) -> Result<Report> {
+pub(crate) fn run(binary: impl Fn() -> Result<PathBuf>, options: &Options) -> Result<Report> {
     interrupt::listen()?;
     let seed = options.seed.unwrap_or_else(fresh_seed);
     println!("seed {seed}");
@@ -58,16 +63,12 @@ pub(crate) fn run(binary: impl FnOnce() -> Result<PathBuf>, options: &Options) -
     outcome
 }
 
-fn cut_on(
-    binary: impl FnOnce() -> Result<PathBuf>,
-    root: &Path,
-    options: &Options,
-    random: &mut Random,
-) -> Result<Report> {
+fn cut_on(binary: impl Fn() -> Result<PathBuf>, root: &Path, options: &Options, random: &mut Random) -> Result<Report> {
     let mut report = Report::default();
     if let Some(why) = Disk::unavailable(root) {
         report.unmeasured(format!("{} power cuts of members", options.cuts), MEMBERS_BAR, &why);
-        report.unmeasured(format!("{} power cuts of a JobManager", options.jobmanager_cuts), JOBS_BAR, why);
+        report.unmeasured(format!("{} power cuts of a JobManager", options.jobmanager_cuts), JOBS_BAR, &why);
+        report.unmeasured(format!("{} power cuts of a cluster", options.cluster_cuts), whole_cluster::BAR, why);
         return Ok(report);
     }
     if options.cuts > 0 {
@@ -75,6 +76,9 @@ fn cut_on(
     }
     if options.jobmanager_cuts > 0 {
         cut_jobmanager(&binary()?, root, options.jobmanager_cuts, random, &mut report)?;
+    }
+    if options.cluster_cuts > 0 {
+        whole_cluster::cut(&binary()?, root, options.cluster_cuts, random, &mut report)?;
     }
     Ok(report)
 }

@@ -19,6 +19,9 @@ use crate::scene::{ALL, LIMIT, Scene, ms};
 /// Records of the job: more than it counts at its rate until the upgrade is over. The rest is counted at full speed.
 const RECORDS: u64 = 3_000_000;
 
+/// The state of each subtask is too large to ride in the metadata.
+const KEYS: &str = "40000";
+
 /// Records per second until then.
 const RATE: u64 = 10_000;
 
@@ -51,7 +54,7 @@ pub(crate) fn run(binary: &Path, options: &Options) -> Result<Report> {
     judge(&mut scene.cluster, "one by one", done, options, &mut report);
     drop(scene);
     let mut cluster = ClusterBuilder::new(&released).jobmanagers(ALL.len()).taskmanagers(2, SLOTS).start()?;
-    let done = all_at_once(&mut cluster, binary, &mut report);
+    let done = all_at_once(&mut cluster, [&released, binary], &mut report);
     judge(&mut cluster, "all at once", done, options, &mut report);
     Ok(report)
 }
@@ -122,8 +125,8 @@ fn one_by_one(scene: &mut Scene, [released, today]: [&Path; 2], report: &mut Rep
     finish(&mut scene.cluster, &job, "one by one", report)
 }
 
-/// Every process dies, and today's start on the same directories.
-fn all_at_once(cluster: &mut Cluster, today: &Path, report: &mut Report) -> Result<()> {
+/// Every process dies, and today's start on the same directories. The third JobManager is forgotten at first: it comes back as it was, and leads.
+fn all_at_once(cluster: &mut Cluster, [released, today]: [&Path; 2], report: &mut Report) -> Result<()> {
     let job = count(cluster, 2, &["--rate", &RATE.to_string()], None)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more_checkpoints(cluster)?;
@@ -133,12 +136,26 @@ fn all_at_once(cluster: &mut Cluster, today: &Path, report: &mut Report) -> Resu
     (0..cluster.taskmanager_count()).try_for_each(|index| cluster.kill_whole_taskmanager(index))?;
     cluster.use_binary(today);
     let start = Instant::now();
-    ALL.into_iter().try_for_each(|member| cluster.start_jobmanager(member))?;
+    [0, 1].into_iter().try_for_each(|member| cluster.start_jobmanager(member))?;
     (0..cluster.taskmanager_count()).try_for_each(|index| cluster.start_taskmanager(index))?;
     cluster.wait_ready()?;
     more_checkpoints(cluster)?;
     report.information(format!("all at once: start to {CHECKPOINTS} more checkpoints"), ms(start.elapsed()));
     report.information("all at once: restarts of the job", cluster.restarts(&job)?.to_string());
+
+    let is_kept = is_kept_by_cluster(cluster, &job)?;
+    let seen = if is_kept { "in the cluster" } else { "where they were" };
+    report.row("an old member is silent: checkpoints are", "where they were", seen, !is_kept);
+    let restarts = cluster.restarts(&job)?;
+    cluster.use_binary(released);
+    cluster.start_jobmanager(2)?;
+    cluster.use_binary(today);
+    wait_for("the old member to lead", LIMIT, || cluster.run_cli(&["raft", "transfer-leader", "jm-3"]))?;
+    more_checkpoints(cluster)?;
+    let restarts = cluster.restarts(&job)? - restarts;
+    report.row("the old member comes back and leads: restarts", "0", restarts.to_string(), restarts == 0);
+    cluster.take_jobmanager(2)?.terminate(LIMIT)?;
+    cluster.start_jobmanager(2)?;
     finish(cluster, &job, "all at once", report)
 }
 
@@ -151,7 +168,7 @@ fn count(cluster: &Cluster, parallelism: u32, rate: &[&str], from: Option<&str>)
     let (out, records) = (out(cluster).display().to_string(), RECORDS.to_string());
     let mut flags = vec!["-D", "execution.checkpointing.interval=500ms"];
     flags.extend(from.iter().flat_map(|from| ["--fromSavepoint", *from]));
-    let args = [&["--keys", "1000", "--count", &records, "--out", &out], rate].concat();
+    let args = [&["--keys", KEYS, "--count", &records, "--out", &out], rate].concat();
     cluster.submit_with("exactly_once", parallelism, &flags, &args)
 }
 
@@ -162,6 +179,13 @@ fn more_checkpoints(cluster: &Cluster) -> Result<()> {
         ensure!(more >= CHECKPOINTS, "{more} are completed");
         Ok(())
     })
+}
+
+/// Whether the cluster itself keeps the newest checkpoint of a job.
+fn is_kept_by_cluster(cluster: &Cluster, job: &Submission) -> Result<bool> {
+    let all = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
+    let newest = all.pointer("/latest/completed/external_path").and_then(Value::as_str);
+    Ok(newest.context("no checkpoint is complete")?.starts_with("cluster:/"))
 }
 
 /// Starts a JobManager anew from today's binary.
@@ -209,6 +233,12 @@ fn work_together(scene: &mut Scene, binaries: [&Path; 2], who: &str, report: &mu
 
 /// Has today's command line do what there is to do with a job, and today's sample job count to the end.
 fn finish(cluster: &mut Cluster, job: &Submission, name: &str, report: &mut Report) -> Result<()> {
+    let moved = wait_for("the cluster to keep the checkpoints", LIMIT, || {
+        ensure!(is_kept_by_cluster(cluster, job)?, "they are in a directory");
+        Ok(())
+    });
+    let seen = moved.as_ref().map_or_else(|error| format!("{error:#}"), |()| "cluster:/".to_owned());
+    report.row(format!("{name}: checkpoints of the released job go to"), "cluster:/", seen, moved.is_ok());
     cluster.run_cli(&["checkpoint", &job.job])?;
     cluster.run_cli(&["rescale", &job.job, "-p", "4"])?;
     more_checkpoints(cluster)?;

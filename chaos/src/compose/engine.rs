@@ -54,6 +54,11 @@ impl Project {
         format!("{}_default", self.name)
     }
 
+    /// One of its volumes, as the engine calls it.
+    pub(crate) fn volume(&self, name: &str) -> String {
+        format!("{}_{name}", self.name)
+    }
+
     /// Carries out a command of compose.
     pub(crate) fn compose(&self, args: &[&str]) -> Result<String> {
         let (program, first) = self.program.split_first().context("compose is a program")?;

@@ -1,4 +1,7 @@
-//! `ha.yml`: JobManagers are killed, cut off and restarted, and the job does not notice; TaskManagers are restarted, and its output is exact.
+//! `ha.yml`: JobManagers are cut off and restarted, and the job does not notice; TaskManagers are restarted, containers are destroyed, and its
+//! output is exact.
+
+mod losses;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,8 +22,8 @@ const FIRST_RECORD_MAX: Duration = Duration::from_secs(10);
 /// Resident memory of all processes of an idle JobManager's container.
 const IDLE_KIB_MAX: u64 = 40 * 1024;
 
-/// Different keys of the job.
-const KEYS: u64 = 500;
+/// Different keys of the job: the state of each subtask is too large to ride in the metadata.
+const KEYS: u64 = 40_000;
 
 /// Lines of output after which the job is taken to go on.
 const MORE_LINES: u64 = 5_000;
@@ -34,13 +37,13 @@ const PARALLELISM: &str = "4";
 /// The cluster of `ha.yml` with its job.
 struct Cluster {
     project: Project,
-    /// Asks the others: it has no fault.
+    /// Asks the others: a TaskManager that has no fault meanwhile.
     observer: Container,
     job: String,
     before: Vec<Placed>,
 }
 
-pub(crate) fn run(image: &str, scratch: &Path, report: &mut Report) -> Result<()> {
+pub(crate) fn run(image: &str, losses: usize, scratch: &Path, report: &mut Report) -> Result<()> {
     let project = Project::new("perennial-ha", deploy().join("compose/ha.yml"), image);
     let start = Instant::now();
     project.compose(&["up", "-d"])?;
@@ -61,13 +64,6 @@ pub(crate) fn run(image: &str, scratch: &Path, report: &mut Report) -> Result<()
     report.information("ha.yml: `up` to all health checks passed", ms(start.elapsed()));
 
     let (leader, _) = cluster.leader(&JOBMANAGERS)?;
-    let fault = Instant::now();
-    cluster.project.container(leader)?.docker(&["kill"])?;
-    cluster.check_fault(report, "docker kill of the leader", leader, fault)?;
-    cluster.project.container(leader)?.docker(&["start"])?;
-    cluster.wait_whole()?;
-
-    let (leader, _) = cluster.leader(&JOBMANAGERS)?;
     let (container, network) = (cluster.project.container(leader)?, cluster.project.network());
     let fault = Instant::now();
     container.docker(&["network", "disconnect", &network])?;
@@ -85,6 +81,7 @@ pub(crate) fn run(image: &str, scratch: &Path, report: &mut Report) -> Result<()
     }
     let restarts = restarts_in(&cluster.job()?)?;
     report.information("rolling restart of all TaskManagers: restarts of the job", restarts.to_string());
+    cluster.lose(losses, scratch, report)?;
     cluster.judge(report, scratch)?;
     cluster.check_idle(report)
 }
