@@ -15,18 +15,20 @@ pub(crate) fn private() -> TokenStream {
 /// Implementation of `Record`.
 pub(crate) fn record(input: &DeriveInput) -> Result<TokenStream> {
     refuse_borrowing(&input.generics, "Record")?;
-    let body = match &input.data {
+    let (body, texts) = match &input.data {
         Data::Struct(data) => {
             let (encoding, timestamp) = (record_struct(&data.fields), shape::timestamp(&data.fields)?);
-            quote!(#encoding #timestamp)
+            (quote!(#encoding #timestamp), owned_texts(data.fields.iter()))
         }
-        Data::Enum(data) => record_enum(&input.ident, data)?,
+        Data::Enum(data) => {
+            (record_enum(&input.ident, data)?, owned_texts(data.variants.iter().flat_map(|variant| &variant.fields)))
+        }
         Data::Union(data) => {
             return Err(Error::new(data.union_token.span, "`Record` cannot be derived for unions; use an enum"));
         }
     };
     let shape = shape::of(input)?;
-    Ok(implement(input, &format_ident!("Record"), quote!(#body #shape)))
+    Ok(implement(input, &format_ident!("Record"), quote!(#body #texts #shape)))
 }
 
 /// Implementation of `Key`.
@@ -76,6 +78,21 @@ fn refuse_borrowing(generics: &Generics, what: &str) -> Result<()> {
             format!("`{what}` cannot be derived for a type that borrows: it outlives its task; own the data instead"),
         )),
         None => Ok(()),
+    }
+}
+
+/// The texts of all fields together.
+fn owned_texts<'a>(fields: impl Iterator<Item = &'a syn::Field>) -> TokenStream {
+    let private = private();
+    let sums = fields.map(|syn::Field { ty, .. }| {
+        quote_spanned! {ty.span()=> let texts = #private::add_fixed(texts, <#ty as #private::Record>::OWNED_TEXTS); }
+    });
+    quote! {
+        const OWNED_TEXTS: ::core::option::Option<usize> = {
+            let texts = ::core::option::Option::Some(0usize);
+            #(#sums)*
+            texts
+        };
     }
 }
 

@@ -157,6 +157,13 @@ fn text() {
     refused::<String>(&[(Text("{}"), "invalid type: map, expected a string")]);
 }
 
+#[test]
+fn compact_text() {
+    let text =
+        [Text(r#""\u00c5""#), Field("Å"), Binary("\"string\"", b"\x04\xc3\x85"), Column("binary", "(UTF8)", "\"Å\"")];
+    same(compact_str::CompactString::from("Å"), &text);
+}
+
 /// A column that may be null has an `Option`, also where the writer of a message did not know that yet.
 #[test]
 fn what_may_be_missing() {

@@ -52,6 +52,12 @@ pub trait Record: Clone + Send + Sync + 'static {
     /// Finds the event time of a value, in ms since 1970, if the type says where it lies: `#[record(timestamp)]` at a field does.
     const TIMESTAMP: Option<fn(&Self) -> i64> = None;
 
+    /// The number of texts in the type that have memory of their own, if it is made of such texts and plain data alone.
+    ///
+    /// Exchanges copy such records for another thread, and move all others.
+    #[doc(hidden)]
+    const OWNED_TEXTS: Option<usize> = if Self::FIXED_BYTES.is_some() { Some(0) } else { None };
+
     /// Appends the encoding.
     fn encode(&self, out: &mut Vec<u8>);
 
@@ -300,9 +306,6 @@ key_as! {
     bool, |x| if *x { 1231 } else { 1237 };
     char, |x| u32::from(*x);
     std::time::Duration, |x| fold(x.as_nanos() as u64);
-    String, |x| text_hash(x);
-    Arc<str>, |x| text_hash(x);
-    Box<str>, |x| text_hash(x);
 }
 
 /// A function of its own, so that jobs do not compile the algorithm again.
@@ -311,33 +314,46 @@ fn text_hash(text: &str) -> u32 {
 }
 
 /// Writes the `u32` count in front of text or a sequence. Longer ones than 4 GiB do not occur: a frame is far smaller.
+#[inline]
 fn encode_count(count: usize, out: &mut Vec<u8>) {
     u32::try_from(count).unwrap_or(u32::MAX).encode(out);
 }
 
 macro_rules! text {
-    ($($type:ty),*) => { $(
+    ($($type:ty, owned: $owned:expr;)*) => { $(
         impl Record for $type {
             const FIXED_BYTES: Option<usize> = None;
+            const OWNED_TEXTS: Option<usize> = $owned;
 
             fn shape(_: &mut Types) -> Shape {
                 Shape::Text
             }
 
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
                 encode_count(self.len(), out);
                 out.extend_from_slice(self.as_bytes());
             }
 
+            #[inline]
             fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
                 let count = u32::decode(input)? as usize;
                 let bytes = take(input, count)?;
                 std::str::from_utf8(bytes).map(Into::into).map_err(|_| DecodeError::Invalid("UTF-8 text"))
             }
         }
+        key_as! { $type, |x| text_hash(x); }
     )* };
 }
-text!(String, Arc<str>, Box<str>);
+text! {
+    String, owned: Some(1);
+    Box<str>, owned: Some(1);
+    // A copy would share its memory with no other record.
+    Arc<str>, owned: None;
+}
+// It is chosen for texts that lie in the record itself.
+#[cfg(feature = "compact_str")]
+text! { compact_str::CompactString, owned: Some(0); }
 
 /// Java's `31 * hash + next`, the way hashes of fields become the hash of the whole. For `#[derive(Key)]`.
 #[doc(hidden)]
@@ -346,7 +362,7 @@ pub const fn combine(hash: u32, next: u32) -> u32 {
     hash.wrapping_mul(31).wrapping_add(next)
 }
 
-/// Sum of two fixed sizes. For `#[derive(Record)]`.
+/// Sum of two fixed sizes, or of two numbers of texts. For `#[derive(Record)]`.
 #[doc(hidden)]
 pub const fn add_fixed(left: Option<usize>, right: Option<usize>) -> Option<usize> {
     match (left, right) {
@@ -376,6 +392,12 @@ macro_rules! tuple {
                 let size = Some(0);
                 $(let size = add_fixed(size, $name::FIXED_BYTES);)*
                 size
+            };
+
+            const OWNED_TEXTS: Option<usize> = {
+                let texts = Some(0);
+                $(let texts = add_fixed(texts, $name::OWNED_TEXTS);)*
+                texts
             };
 
             #[inline(always)]
@@ -456,6 +478,21 @@ mod tests {
         round_trip(vec![[1u16, 2, 3]]);
         round_trip(vec![((), 7usize)]);
         round_trip(vec![BTreeMap::from([(1u8, "a".to_owned())])]);
+    }
+
+    /// So state that was written with one type is read with the other, in the same key group.
+    #[cfg(feature = "compact_str")]
+    #[test]
+    fn compact_text_is_stored_as_a_string_is() {
+        use compact_str::CompactString;
+
+        use crate::layout::encoded;
+        assert_eq!(CompactString::shape(&mut Types::default()), Shape::Text);
+        for text in ["", "wörld", "a text of more than twenty-four bytes"].map(str::to_owned) {
+            let compact = CompactString::from(&text);
+            assert_eq!((encoded(&compact), compact.key_hash()), (encoded(&text), text.key_hash()));
+            round_trip(vec![compact]);
+        }
     }
 
     #[test]

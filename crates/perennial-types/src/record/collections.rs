@@ -42,6 +42,7 @@ impl<T: Key> Key for Vec<T> {
 
 impl<T: Record> Record for Option<T> {
     const FIXED_BYTES: Option<usize> = None;
+    const OWNED_TEXTS: Option<usize> = T::OWNED_TEXTS;
 
     fn shape(types: &mut Types) -> Shape {
         Shape::Option(Box::new(T::shape(types)))
@@ -70,6 +71,7 @@ macro_rules! pointer {
     ($($pointer:ident),*) => { $(
         impl<T: Record> Record for $pointer<T> {
             const FIXED_BYTES: Option<usize> = T::FIXED_BYTES;
+            const OWNED_TEXTS: Option<usize> = None;
 
             fn shape(types: &mut Types) -> Shape {
                 T::shape(types)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::spelling;
 
 /// A value in one field of a row: numbers, text, `bool`, addresses, and `Option` whose `None` is an empty field. With the features of the crate `perennial`
-/// for them also `Uuid`, `Decimal`, and the dates and times of `chrono` and `jiff`.
+/// for them also `CompactString`, `Uuid`, `Decimal`, and the dates and times of `chrono` and `jiff`.
 ///
 /// They are read in any common spelling, such as `TRUE` or `t`, `3.0` for an integer, `1,200.50`, and times with a space in front of the hour. `Some` of an empty
 /// text is read back as `None`.
@@ -64,6 +64,8 @@ macro_rules! text_fields {
     )* };
 }
 text_fields!(String, Arc<str>, Box<str>);
+#[cfg(feature = "compact_str")]
+text_fields!(compact_str::CompactString);
 
 impl<T: CsvField> CsvField for Option<T> {
     const HAS_FRACTION: bool = T::HAS_FRACTION;

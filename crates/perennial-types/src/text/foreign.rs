@@ -76,6 +76,16 @@ mod tests {
         check::<IpAddr>("10.0.0.1", &[" 10.0.0.1 "]);
     }
 
+    #[cfg(feature = "compact_str")]
+    #[test]
+    fn compact_text_is_a_field_and_a_line() {
+        let text = compact_str::CompactString::read_field(" é,").unwrap();
+        let mut written = Vec::new();
+        text.write_field(&mut written);
+        text.write_text(&mut written);
+        assert_eq!(written, " é, é,".as_bytes());
+    }
+
     #[cfg(feature = "uuid")]
     #[test]
     fn uuids_are_text() {

@@ -35,6 +35,8 @@ bytes! {
     Box<str>, as_bytes;
     Vec<u8>, as_slice;
 }
+#[cfg(feature = "compact_str")]
+bytes! { compact_str::CompactString, as_bytes; }
 
 macro_rules! displayed {
     ($($type:ty),*) => { $(

@@ -110,6 +110,24 @@ fn every_shape_round_trips() {
 }
 
 #[test]
+fn texts_are_counted_when_nothing_else_owns_memory() {
+    #[derive(Clone, Record)]
+    struct Visit(u64, String, Option<(Box<str>, Plain)>);
+    #[derive(Clone, Record)]
+    enum Seen {
+        Nobody,
+        Once(Visit),
+    }
+    #[derive(Clone, Record)]
+    enum Chain {
+        End(String),
+        Link(Option<Box<Chain>>),
+    }
+    assert_eq!([Fixed::OWNED_TEXTS, Visit::OWNED_TEXTS, Seen::OWNED_TEXTS], [Some(0), Some(2), Some(2)]);
+    assert_eq!([Chain::OWNED_TEXTS, <(String, std::sync::Arc<str>)>::OWNED_TEXTS], [None, None]);
+}
+
+#[test]
 fn sizes_are_fixed_when_all_parts_are() {
     assert_eq!(Fixed::FIXED_BYTES, Some(4 + 2 + 1 + 3));
     assert_eq!(Unit::FIXED_BYTES, Some(0));
