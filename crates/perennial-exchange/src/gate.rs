@@ -53,9 +53,9 @@ impl LocalChannel {
         &self.credit
     }
 
-    /// An emptied batch that came back.
-    pub fn spare(&self) -> Option<Box<dyn Any + Send>> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner).pop()
+    /// The memory of the last batch that came back, if it is of this type.
+    pub fn spare<M: Any>(&self) -> Option<Box<M>> {
+        self.spare.lock().unwrap_or_else(PoisonError::into_inner).pop()?.downcast().ok()
     }
 }
 
@@ -120,6 +120,11 @@ impl Gate {
     pub fn attach(&self, signal: Arc<Signal>) {
         let signal = self.signal.get_or_init(|| signal);
         signal.wake();
+    }
+
+    /// Whether a thread reads the gate that does not wait on this signal.
+    pub(crate) fn has_other_reader(&self, signal: &Arc<Signal>) -> bool {
+        self.signal.get().is_some_and(|reader| !Arc::ptr_eq(reader, signal))
     }
 
     /// Names who takes back the credit of a channel.

@@ -3,7 +3,8 @@
 //! A task reads from one [`Gate`], which holds a queue per channel. It writes through one [`Writer`] per exchange,
 //! which spreads records over its channels by a [`Route`]. Within a process a batch is a `Vec<T>` that is moved by
 //! pointer, and its memory comes back with its credit. Between processes the producing thread encodes a batch once,
-//! and the consuming thread decodes it once. A producer has only so many batches on their way in each channel
+//! and the consuming thread decodes it once. Small records with text go to another thread in the same way ([`Encoded`]).
+//! A producer has only so many batches on their way in each channel
 //! ([`Credit`]). A batch without credit waits in the writer, and its task is not polled until the batch has left.
 //! Nothing here blocks a slot thread.
 //!
@@ -38,6 +39,6 @@ pub use frame::ChannelKey;
 pub use gate::{CreditReturn, Element, Gate, LocalChannel};
 pub use network::{Network, Peer};
 pub use outbound::RemoteSender;
-pub use payload::{ChooseSubtask, KeyHash, Payload, Route};
+pub use payload::{ChooseSubtask, Encoded, KeyHash, Payload, Route};
 pub use signal::Signal;
 pub use writer::{CreditView, OutChannel, Writer, WriterControl, WriterSettings};

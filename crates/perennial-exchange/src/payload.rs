@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 /// A batch as it comes out of an exchange.
 pub enum Payload {
-    /// A `Vec<T>` of the same process, moved by pointer. Whoever reads it leaves it empty, so that its memory is used again.
+    /// A `Vec<T>` of the same process, moved by pointer, or its [`Encoded`] records. Whoever reads a vector leaves it empty, so that its memory is
+    /// used again.
     Local(Box<dyn Any + Send>),
     /// Encoded records of another process: `Record::decode_batch` of `count` values.
     Remote {
@@ -15,6 +16,18 @@ pub enum Payload {
         /// Number of records in it.
         count: usize,
     },
+}
+
+/// Records with text on their way to another thread of this process.
+///
+/// An allocator is slow when one thread frees what another one has taken: each text and the allocator's lists go from core to core and back.
+/// Encoded, the texts of a batch are one piece of memory, and each thread frees its own.
+#[derive(Default)]
+pub struct Encoded {
+    /// For `Record::decode_batch`.
+    pub bytes: Vec<u8>,
+    /// Number of records in the bytes.
+    pub count: usize,
 }
 
 /// The user's partitioner: the subtask for a record, given the number of subtasks.

@@ -8,8 +8,8 @@ use perennial_types::{MaxParallelism, Record};
 use crate::event_time::Control;
 use crate::partition::Partitioner;
 use crate::{
-    Barrier, Counters, Credit, Element, EventTime, ExchangeError, Gate, LocalChannel, Payload, RemoteSender, Route,
-    WriteError,
+    Barrier, Counters, Credit, Element, Encoded, EventTime, ExchangeError, Gate, LocalChannel, Payload, RemoteSender,
+    Route, WriteError,
 };
 
 /// Most records in a batch, whatever their size: 64 KiB of pairs of numbers. Measured with the running count of 1,000 keys
@@ -21,6 +21,9 @@ const GATHER_LANES_MAX: usize = 4;
 
 /// Most records that are gathered at once. A power of two.
 const GATHER_RECORDS: usize = 512;
+
+/// Most bytes for each text of a record that is [`Encoded`] for another thread. Longer texts take more time to copy than to free.
+const ENCODED_TEXT_BYTES_MAX: usize = 512;
 
 /// One channel, seen from its producer.
 pub enum OutChannel {
@@ -60,13 +63,22 @@ impl OutChannel {
 
     /// Sends a batch for which credit was taken and leaves it empty. Returns its bytes: within this process those of the records
     /// as they lie in memory, else those that leave it.
-    fn send<T: Record>(&self, batch: &mut Vec<T>) -> usize {
+    fn send<T: Record>(&self, batch: &mut Vec<T>, has_short_texts: bool) -> usize {
         match self {
+            Self::Local { gate, index, channel }
+                if has_short_texts && gate.has_other_reader(channel.credit().room().signal()) =>
+            {
+                let mut encoded: Box<Encoded> = channel.spare().unwrap_or_default();
+                encoded.bytes.clear();
+                encoded.count = batch.len();
+                T::encode_batch(batch, &mut encoded.bytes);
+                let bytes = size_of_val(batch.as_slice());
+                gate.put(*index, Element::Data(Payload::Local(encoded)));
+                batch.clear();
+                bytes
+            }
             Self::Local { gate, index, channel } => {
-                let mut boxed = match channel.spare().map(Box::<dyn std::any::Any + Send>::downcast::<Vec<T>>) {
-                    Some(Ok(spare)) => spare,
-                    _ => Box::new(Vec::with_capacity(batch.capacity())),
-                };
+                let mut boxed = channel.spare().unwrap_or_else(|| Box::new(Vec::with_capacity(batch.capacity())));
                 std::mem::swap(&mut *boxed, batch);
                 batch.clear();
                 let bytes = size_of_val(boxed.as_slice());
@@ -170,6 +182,8 @@ struct Lane<T> {
     waiting: VecDeque<Waiting<T>>,
     /// Records that make a batch.
     full: usize,
+    /// Whether records are to be [`Encoded`] for another thread.
+    has_short_texts: bool,
     /// Bytes sent and not counted yet.
     bytes: usize,
 }
@@ -178,7 +192,7 @@ impl<T: Record> Lane<T> {
     /// Sends the open batch, or puts it behind those that wait.
     fn ship(&mut self) {
         if self.waiting.is_empty() && self.channel.credit().take() {
-            self.bytes += self.channel.send(&mut self.open);
+            self.bytes += self.channel.send(&mut self.open, self.has_short_texts);
         } else {
             let capacity = self.open.capacity();
             let batch = std::mem::replace(&mut self.open, Vec::with_capacity(capacity));
@@ -193,7 +207,7 @@ impl<T: Record> Lane<T> {
                 return;
             }
             match self.waiting.pop_front() {
-                Some(Waiting::Batch(mut batch)) => self.bytes += self.channel.send(&mut batch),
+                Some(Waiting::Batch(mut batch)) => self.bytes += self.channel.send(&mut batch, self.has_short_texts),
                 Some(Waiting::Control(control)) => self.bytes += self.channel.send_control(control),
                 None => return,
             }
@@ -244,7 +258,14 @@ impl<T: Record> Writer<T> {
         counters: Arc<Counters>,
     ) -> Self {
         let partitioner = Partitioner::new(route, channels.len(), max_parallelism);
-        let lane = |channel| Lane { channel, open: Vec::new(), waiting: VecDeque::new(), full: 1, bytes: 0 };
+        let lane = |channel| Lane {
+            channel,
+            open: Vec::new(),
+            waiting: VecDeque::new(),
+            full: 1,
+            has_short_texts: false,
+            bytes: 0,
+        };
         let mut writer = Self {
             lanes: channels.into_iter().map(lane).collect(),
             partitioner,
@@ -264,6 +285,7 @@ impl<T: Record> Writer<T> {
         let fit = self.segment_bytes / bytes.max(1);
         for lane in &mut self.lanes {
             lane.full = fit.clamp(1, BATCH_RECORDS_MAX);
+            lane.has_short_texts = T::OWNED_TEXTS.is_some_and(|texts| bytes < texts * ENCODED_TEXT_BYTES_MAX);
         }
     }
 
@@ -478,7 +500,7 @@ impl<T: Record> WriterControl for Writer<T> {
                 continue;
             }
             if lane.waiting.is_empty() && lane.channel.credit().take() {
-                lane.bytes += lane.channel.send(&mut lane.open);
+                lane.bytes += lane.channel.send(&mut lane.open, lane.has_short_texts);
             } else {
                 empty = false;
             }

@@ -1,6 +1,6 @@
 //! The upper ends of chains.
 
-use perennial_exchange::Payload;
+use perennial_exchange::{Encoded, Payload};
 use perennial_types::{CheckpointId, Record, SnapshotKind};
 
 use crate::batch::batch_records;
@@ -28,17 +28,25 @@ fn records<'a, T: Record>(
     payload: &'a mut Payload,
     decoded: &'a mut Vec<T>,
 ) -> Result<(&'a mut Vec<T>, Delivered), TaskError> {
+    let mut decode = |bytes: &[u8], count| {
+        decoded.clear();
+        T::decode_batch(bytes, count, decoded).map_err(|source| TaskError::Decode { input, source })
+    };
     match payload {
         Payload::Local(batch) => {
-            let batch = batch.downcast_mut::<Vec<T>>().ok_or_else(|| TaskError::WrongJob {
-                reason: format!("input {input} carries records of another type than its reader's"),
-            })?;
+            let batch = if let Some(Encoded { bytes, count }) = batch.downcast_ref() {
+                decode(bytes, *count)?;
+                decoded
+            } else {
+                batch.downcast_mut::<Vec<T>>().ok_or_else(|| TaskError::WrongJob {
+                    reason: format!("input {input} carries records of another type than its reader's"),
+                })?
+            };
             let delivered = Delivered { records: batch.len(), bytes: size_of_val(batch.as_slice()) };
             Ok((batch, delivered))
         }
         Payload::Remote { bytes, count } => {
-            decoded.clear();
-            T::decode_batch(bytes, *count, decoded).map_err(|source| TaskError::Decode { input, source })?;
+            decode(bytes, *count)?;
             let delivered = Delivered { records: decoded.len(), bytes: bytes.len() };
             Ok((decoded, delivered))
         }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use perennial_exchange::Credit;
 use perennial_exchange::{
-    ChannelKey, Counters, CreditReturn, Element, Gate, KeyHash, LocalChannel, Network, OutChannel, Payload, Peer, Room,
-    Route, Signal, WriteError, Writer, WriterControl, WriterSettings,
+    ChannelKey, Counters, CreditReturn, Element, Encoded, Gate, KeyHash, LocalChannel, Network, OutChannel, Payload,
+    Peer, Room, Route, Signal, WriteError, Writer, WriterControl, WriterSettings,
 };
 use perennial_security::Members;
 use perennial_types::config::Origin;
@@ -190,6 +190,33 @@ fn plain_records_reach_the_subtask_of_their_key_in_order() {
         }
         assert_eq!(total, (0..20).map(|batch| batch * 97).sum::<u64>());
     }
+}
+
+/// Whether a record comes out of a channel encoded, when its gate is read by the writer's thread or by another one.
+fn is_encoded<T: Record + PartialEq>(record: T, is_same_thread: bool) -> bool {
+    let (signal, gate) = (Arc::new(Signal::new()), Arc::new(Gate::new(1)));
+    gate.attach(if is_same_thread { Arc::clone(&signal) } else { Arc::default() });
+    let channel = Arc::new(LocalChannel::new(Credit::new(1, Arc::new(Room::new(signal)))));
+    let channels = vec![OutChannel::Local { gate: Arc::clone(&gate), index: 0, channel }];
+    let mut writer = Writer::new(channels, Route::Forward, max(), settings(1), Arc::default());
+    writer.push(&mut vec![record.clone()]).unwrap();
+    writer.flush().unwrap();
+    let Some((_, Element::Data(Payload::Local(batch)))) = gate.take() else { panic!("no batch has come") };
+    let mut records = batch.downcast_ref::<Vec<T>>().cloned().unwrap_or_default();
+    if let Some(Encoded { bytes, count }) = batch.downcast_ref() {
+        T::decode_batch(bytes, *count, &mut records).unwrap();
+    }
+    assert!(records == [record]);
+    batch.is::<Encoded>()
+}
+
+#[test]
+fn only_short_texts_for_another_thread_are_encoded() {
+    assert!(is_encoded((7u64, "short".to_owned()), false));
+    assert!(!is_encoded((7u64, "short".to_owned()), true));
+    assert!(!is_encoded((7u64, "long".repeat(1000)), false));
+    assert!(!is_encoded((7u64, Arc::<str>::from("shared")), false));
+    assert!(!is_encoded((7u64, 8u64), false));
 }
 
 fn network(job: JobId, name: &str, credit: u32) -> (Network, Peer) {

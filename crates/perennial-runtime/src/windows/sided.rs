@@ -30,6 +30,7 @@ pub struct Sided<A, B> {
 
 impl<A: Record, B: Record> Record for Sided<A, B> {
     const FIXED_BYTES: Option<usize> = None;
+    const OWNED_TEXTS: Option<usize> = <(A, B)>::OWNED_TEXTS;
 
     fn encode(&self, out: &mut Vec<u8>) {
         self.time.encode(out);
