@@ -47,6 +47,15 @@ struct Open<A, S> {
     timers: Timers,
 }
 
+impl<A, S> Open<A, S> {
+    /// Gives a session other bounds. Its timers were set for the former ones.
+    fn reshape(&mut self, window: TimeWindow) {
+        self.window = window;
+        self.timers.event.clear();
+        self.timers.processing.clear();
+    }
+}
+
 /// The windows of one key.
 #[derive(Clone)]
 struct KeyWindows<A, S> {
@@ -273,9 +282,23 @@ where
             of_key.open.push(Open { window, contents, trigger, timers });
             of_key.open.len() - 1
         });
-        let Some(open) = of_key.open.get_mut(at) else { return Ok(()) };
+        of_key.open.get_mut(at).map_or(Ok(()), |open| self.add_to_open(key, open, record, time))
+    }
+
+    /// Adds a record to a window that the key has.
+    #[inline(always)]
+    fn add_to_open<K>(
+        &mut self,
+        key: &K,
+        open: &mut Open<A::Accumulator, Tr::State>,
+        record: T,
+        time: i64,
+    ) -> Result<(), TaskError>
+    where
+        E: FnMut(&K, &WindowContext, &A::Accumulator, &mut Collector<'_, U>) -> Result<(), UserError>,
+    {
         let mut context = TriggerContext { watermark: self.watermark, now_ms: self.now_ms, timers: &mut open.timers };
-        let result = self.trigger.on_element(&record, time, &window, &mut open.trigger, &mut context);
+        let result = self.trigger.on_element(&record, time, &open.window, &mut open.trigger, &mut context);
         self.aggregate.add(open.contents.get_or_insert_with(|| self.aggregate.create_accumulator()), record);
         self.obey(result, key, open)
     }
@@ -298,6 +321,16 @@ where
             self.late(record);
             return Ok(());
         }
+        // Most keys have one session, which the record lies in or makes longer.
+        if let [only] = of_key.open.as_mut_slice()
+            && only.window.intersects(&window)
+        {
+            if only.window != whole {
+                only.reshape(whole);
+                self.tell_merge(only, Tr::State::default());
+            }
+            return self.add_to_open(key, only, record, time);
+        }
         if !of_key.open.iter().any(|open| open.window == whole) {
             self.join_sessions(&mut of_key.open, whole);
         }
@@ -309,9 +342,7 @@ where
         let touches = |open: &Open<A::Accumulator, Tr::State>| open.window.intersects(&whole);
         let Some(at) = open.iter().position(touches) else { return };
         let mut joined = open.swap_remove(at);
-        joined.window = whole;
-        joined.timers.event.clear();
-        joined.timers.processing.clear();
+        joined.reshape(whole);
         loop {
             let part = open.iter().position(touches).map(|at| open.swap_remove(at));
             let is_last = part.is_none();
@@ -321,14 +352,18 @@ where
                 (into @ None, part) => *into = part,
                 (Some(_), None) => {}
             }
-            let mut context =
-                TriggerContext { watermark: self.watermark, now_ms: self.now_ms, timers: &mut joined.timers };
-            self.trigger.on_merge(&whole, &mut joined.trigger, trigger, &mut context);
+            self.tell_merge(&mut joined, trigger);
             if is_last {
                 open.push(joined);
                 return;
             }
         }
+    }
+
+    /// Tells the trigger that a session has grown, by a part whose trigger has this state.
+    fn tell_merge(&self, open: &mut Open<A::Accumulator, Tr::State>, part: Tr::State) {
+        let mut context = TriggerContext { watermark: self.watermark, now_ms: self.now_ms, timers: &mut open.timers };
+        self.trigger.on_merge(&open.window, &mut open.trigger, part, &mut context);
     }
 
     /// Does what a trigger said.
