@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};
 use serde_json::Deserializer;
+use serde_json::de::Read;
 
 use crate::text::text;
 use crate::value::Misfit;
@@ -38,6 +39,17 @@ impl<T> Json<T> {
     }
 }
 
+impl<T: DeserializeOwned> Json<T> {
+    /// Appends the records of all values, as far as serde reads them by itself.
+    fn read<'a>(&self, values: Deserializer<impl Read<'a>>, out: &mut Vec<T>) -> serde_json::Result<()> {
+        if self.has_lists {
+            values.into_iter::<Vec<T>>().try_for_each(|list| list.map(|list| out.extend(list)))
+        } else {
+            values.into_iter::<T>().try_for_each(|value| value.map(|value| out.push(value)))
+        }
+    }
+}
+
 impl<T> Default for Json<T> {
     fn default() -> Self {
         Self::new()
@@ -55,11 +67,10 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Json<T>
         #[cfg(feature = "debezium")]
         crate::debezium::look_for_unavailable::<T>(message);
         let (message, before) = (envelope::open::<T>(content(message)), out.len());
-        let values = Deserializer::from_slice(message);
-        let read = if self.has_lists {
-            values.into_iter::<Vec<T>>().try_for_each(|list| list.map(|list| out.extend(list)))
-        } else {
-            values.into_iter::<T>().try_for_each(|value| value.map(|value| out.push(value)))
+        // It is quicker to check the whole message than each of its texts. Fields that nobody reads need not be UTF-8.
+        let read = match str::from_utf8(message) {
+            Ok(message) => self.read(Deserializer::from_str(message), out),
+            Err(_) => self.read(Deserializer::from_slice(message), out),
         };
         let Err(error) = read else { return Ok(()) };
         out.truncate(before);
@@ -118,6 +129,7 @@ mod tests {
     fn a_message_has_no_record_or_some() {
         let json = Json::new;
         assert_eq!(read(json(), b" \r\n"), Ok(vec![]));
+        assert_eq!(read(json(), b"{\"id\":1,\"product\":\"\",\"other\":\"\xe9\"}"), Ok(vec![1]), "Latin-1, not read");
         assert_eq!(read(json(), b"\0\0\0\0\x07{\"id\":1,\"product\":\"\"}"), Ok(vec![1]), "with the id of a schema");
         assert_eq!(read(json(), "\u{feff}{\"id\":1,\"product\":\"é\",\"other\":[]}\r".as_bytes()), Ok(vec![1]));
         assert_eq!(read(json(), b"{\"id\":1,\"product\":\"\"}\n\n{\"id\":2,\"product\":\"\"}\n"), Ok(vec![1, 2]));
