@@ -9,7 +9,8 @@ use super::progress::Fate;
 pub(super) enum Origin {
     /// The job's own.
     Own,
-    /// It is the savepoint of a job that was stopped. That job has committed the transaction before it ended.
+    /// It is the savepoint of a job that was stopped. The job may have died before its last commit: once a stop has finished, its savepoint gives
+    /// sinks no transactions.
     Stopped,
     /// It is of a job that may have gone on.
     Other,
@@ -34,7 +35,6 @@ pub(super) fn judge(answer: &EndError, fate: Fate, origin: Origin) -> Verdict {
         (EndError::Unclear { .. } | EndError::Refused { .. }, ..) => Verdict::Open,
         (_, Fate::Committed, _) => Verdict::There,
         (_, Fate::Aborted, _) => Verdict::Lost,
-        (EndError::Forgotten { .. }, Fate::Unknown, Origin::Stopped) => Verdict::There,
         (EndError::Forgotten { .. }, Fate::Unknown, _) => Verdict::Doubtful,
         // That job may have committed the transaction and used its name again.
         (EndError::Lost { .. }, Fate::Unknown, Origin::Other) => Verdict::Doubtful,
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stop_or_a_note_says_that_records_are_there() {
+    fn only_a_note_says_that_records_are_there() {
         let source = || Error::GiveUp(Failure::NoBootstrap);
         let (transactional_id, producer_id) = ("t".to_owned(), 1);
         let transaction = PreparedTransaction { transactional_id, producer_id, producer_epoch: 0, end_txn_version: 5 };
@@ -67,7 +67,7 @@ mod tests {
         }
         let of =
             |answer| [Origin::Own, Origin::Stopped, Origin::Other].map(|origin| judge(answer, Fate::Unknown, origin));
-        assert_eq!(of(&forgotten), [Verdict::Doubtful, Verdict::There, Verdict::Doubtful]);
+        assert_eq!(of(&forgotten), [Verdict::Doubtful; 3]);
         assert_eq!(of(&lost), [Verdict::Lost, Verdict::Lost, Verdict::Doubtful]);
     }
 }

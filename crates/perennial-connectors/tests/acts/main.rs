@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use act::{Act, Random};
+use perennial::testing::stepped::Moment;
 use target::Target;
 use user::{Coverage, User};
 
@@ -136,6 +137,14 @@ fn postgres_has_each_row_once() {
 #[test]
 fn kafka_has_each_record_once() {
     check("Kafka", SEQUENCES, 4 * processors(), |_| Box::new(kafka::FakeKafka::new()));
+}
+
+/// The savepoint is whole, its cluster dies before the last commit, and Kafka forgets the transaction.
+#[test]
+fn a_stop_that_has_not_finished_loses_no_record_in_silence() {
+    let start = Act::Start { back: 0, parallelism: 2, changed: false };
+    let acts = [start, Act::Write(18), Act::DieInStop(Moment::Complete), Act::WaitLong];
+    play(&acts, &mut kafka::FakeKafka::new()).unwrap();
 }
 
 /// The real broker does what the one in this process does.
