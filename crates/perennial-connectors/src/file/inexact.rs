@@ -9,22 +9,33 @@ use crate::start::Start;
 use crate::turn::Written;
 
 impl Start {
-    /// A job has finished parts of which the restored checkpoint knows nothing. This job would write their records again.
-    pub(super) fn refuse_written(&self, directory: &Path, since: &Written, checkpoint: u64) -> Result<(), UserError> {
+    /// A job has finished parts of which the restored checkpoint knows nothing. This job would write their records again. `later` is the
+    /// number of parts that are named after later checkpoints: readers may have taken others away.
+    pub(super) fn refuse_written(
+        &self,
+        directory: &Path,
+        since: &Written,
+        later: usize,
+        checkpoint: u64,
+    ) -> Result<(), UserError> {
         let job = self.origin().and_then(|origin| origin.job);
         let of_job = job.map(|job| format!(" of job {job}")).unwrap_or_default();
         if since.is_end {
             return self.refuse(&format!(
                 "records between the checkpoints {} and {checkpoint}{of_job} may be missing in {}: another job has gone on from the first of the two, and \
-                 has dropped them. Write into another directory, or {}",
+                 has dropped them uncounted. Write into another directory, or {}",
                 since.checkpoint,
                 directory.display(),
                 self.where_to_start(),
             ));
         }
+        let count = match later {
+            0 => "the directory does not say how many".to_owned(),
+            _ => format!("it has {} of later checkpoints", parts(later)),
+        };
         self.refuse(&format!(
-            "{} has parts of job {} with records from after checkpoint {checkpoint}{of_job}, which this job would write again. Write into another \
-             directory, or {}",
+            "{} has parts of job {} with records from after checkpoint {checkpoint}{of_job}, which this job would write again; {count}. Write \
+             into another directory, or {}",
             directory.display(),
             since.turn.job(),
             self.where_to_start(),

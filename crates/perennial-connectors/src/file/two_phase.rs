@@ -380,7 +380,8 @@ impl Parts {
         if let Some(restored) = &restored {
             if is_start {
                 if let Some(since) = since {
-                    self.start.refuse_written(self.directory(), since, restored.checkpoint.0)?;
+                    let later = self.written_since(self.directory(), restored.checkpoint.0)?;
+                    self.start.refuse_written(self.directory(), since, later.len(), restored.checkpoint.0)?;
                 }
                 self.compare(restored)?;
             } else if self.start.accepts_all() {
@@ -466,6 +467,10 @@ impl<T> TwoPhaseParts<T> {
 impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
     type Transaction = FileTransaction;
 
+    fn former_transaction(bytes: &[u8]) -> Option<FileTransaction> {
+        first_release::transaction(bytes)
+    }
+
     fn set_runtime_context(&mut self, context: &RuntimeContext) {
         self.parts.start = Start::new(context);
         self.parts.hidden = attempt_of(self.parts.start.history().turn.name(), self.parts.attempt);
@@ -501,6 +506,7 @@ impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
     }
 }
 
+mod first_release;
 mod home;
 mod in_sight;
 mod restore;

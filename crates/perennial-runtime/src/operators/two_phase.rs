@@ -52,6 +52,13 @@ pub trait TwoPhaseSink<T>: Send {
     /// Names something that is to be made visible. It lives in checkpoints.
     type Transaction: Record;
 
+    /// Reads a transaction that is no [`Transaction`](Self::Transaction) of today. Checkpoints of the first release do not say which fields their
+    /// transactions have, so only the sink knows.
+    fn former_transaction(bytes: &[u8]) -> Option<Self::Transaction> {
+        let _ = bytes;
+        None
+    }
+
     /// Hands over what the sink may use of its surroundings. Called once, before `open`.
     fn set_runtime_context(&mut self, context: &RuntimeContext) {
         let _ = context;
@@ -148,7 +155,8 @@ impl<T, S: TwoPhaseSink<T>> TwoPhaseOperator<T, S> {
         sink.set_runtime_context(&context.clone().starting_from(origin));
         let mut restored = Vec::new();
         for bytes in state.take_list().unwrap_or_default() {
-            restored.push(state.decode(TRANSACTIONS, &bytes)?);
+            restored
+                .push(state.decode(TRANSACTIONS, &bytes).or_else(|error| S::former_transaction(&bytes).ok_or(error))?);
         }
         if is_committed {
             // What they name may be out of reach by now, with the output of another cluster.

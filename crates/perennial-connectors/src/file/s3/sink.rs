@@ -109,7 +109,7 @@ impl<T> Sink<T> {
         let since = self.start.begin(restored, &written);
         if let (0, Some(checkpoint)) = (self.attempt, restored) {
             if let Some(since) = since {
-                self.start.refuse_written(&self.place.directory, since, checkpoint)?;
+                self.start.refuse_written(&self.place.directory, since, later.len(), checkpoint)?;
             }
             self.start.refuse_doubled(&self.place.directory, &later, checkpoint)?;
         }

@@ -123,6 +123,10 @@ impl<T> PartInSight<T> {
 impl<T> TwoPhaseSink<T> for LineSink<T> {
     type Transaction = FileTransaction;
 
+    fn former_transaction(bytes: &[u8]) -> Option<FileTransaction> {
+        TwoPhaseParts::<T>::former_transaction(bytes)
+    }
+
     fn set_runtime_context(&mut self, context: &RuntimeContext) {
         let (Self::Hidden(parts) | Self::InSight(PartInSight { parts, .. })) = self;
         parts.set_runtime_context(context);

@@ -1,0 +1,74 @@
+//! Transactions as the first release wrote them. Its checkpoints have no layouts, so nobody else knows which fields have come since.
+
+use perennial::Record;
+use perennial_types::layout::decoded;
+
+use super::FileTransaction;
+use crate::file::part::{Part, PartNames};
+
+#[derive(Clone, Record)]
+struct FirstTransaction {
+    directory: String,
+    mark: String,
+    names: PartNames,
+    checkpoint: u64,
+    finished: Vec<FirstPart>,
+    going_on: Vec<(FirstPart, u64)>,
+}
+
+#[derive(Clone, Record)]
+struct FirstPart {
+    subtask: u32,
+    attempt: u32,
+    checkpoint: u64,
+    counter: u32,
+    bucket: String,
+}
+
+impl From<FirstPart> for Part {
+    fn from(FirstPart { subtask, attempt, checkpoint, counter, bucket }: FirstPart) -> Self {
+        Self { subtask, attempt, checkpoint, counter, bucket, newest: 0 }
+    }
+}
+
+/// The transaction in these bytes, if the first release wrote them.
+pub(super) fn transaction(bytes: &[u8]) -> Option<FileTransaction> {
+    let FirstTransaction { directory, mark, names, checkpoint, finished, going_on } = decoded(bytes).ok()?;
+    let finished = finished.into_iter().map(Part::from).collect();
+    let going_on = going_on.into_iter().map(|(part, bytes)| (part.into(), bytes)).collect();
+    Some(FileTransaction { directory, mark, names, checkpoint, finished, going_on })
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial::TwoPhaseSink;
+
+    use super::super::{LineSink, TwoPhaseParts};
+    use super::*;
+
+    /// From a savepoint of commit 0459bb9: two parts are finished, and one goes on.
+    const WRITTEN: &[u8] =
+        b"\x08\0\0\0/tmp/out\x20\0\0\0.perennial-sink-d5fe6f9b7be5e8df\x04\0\0\0part\0\0\0\0\x02\0\0\0\0\0\0\0\
+        \x02\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0bucket=0\
+        \0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0bucket=0\
+        \x01\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x08\0\0\0bucket=0\x1c\x02\0\0\0\0\0\0";
+
+    #[test]
+    fn both_sinks_read_a_transaction_of_the_first_release() {
+        assert!(decoded::<FileTransaction>(WRITTEN).is_err());
+        let part = |checkpoint, counter| Part {
+            subtask: 0,
+            attempt: 0,
+            checkpoint,
+            counter,
+            bucket: "bucket=0".to_owned(),
+            newest: 0,
+        };
+        for read in [TwoPhaseParts::<u64>::former_transaction, LineSink::<u64>::former_transaction] {
+            let FileTransaction { directory, finished, going_on, .. } = read(WRITTEN).unwrap();
+            assert_eq!(directory, "/tmp/out");
+            assert_eq!(finished, [part(1, 0), part(2, 0)]);
+            assert_eq!(going_on, [(part(2, 1), 540)]);
+        }
+    }
+}
