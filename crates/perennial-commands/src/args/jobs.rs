@@ -164,8 +164,8 @@ pub struct Cancel {
     /// Name or id of the job; the first digits of the id are enough
     #[arg(value_name = "JOB", required_unless_present = "with_savepoint")]
     pub job: Option<JobName>,
-    /// Take a savepoint first, below this directory or execution.checkpointing.savepoint-dir. Output since the last
-    /// checkpoint is lost; `stop` keeps it
+    /// Take a savepoint first, below this directory or execution.checkpointing.savepoint-dir. The job may write more
+    /// before it is cancelled; after `stop` it does not
     #[arg(short = 's', long = "withSavepoint", value_name = "DIR", num_args = 0..=1)]
     pub with_savepoint: Option<Option<String>>,
 }

@@ -31,9 +31,12 @@ impl Output<'_> {
             true => ("", String::new()),
             false => ("at least ", format!(", some of them of job {writer}")),
         };
-        let count = if records > 0 { format!("{least}{records} ") } else { String::new() };
+        let (count, uncounted) = match records {
+            0 => (String::new(), "; Kafka does not say how many"),
+            _ => (format!("{least}{records} "), ""),
+        };
         format!(
-            "the topic {} has {count}records from after {self}{others}, which this job would write again. Write to another topic, or {way_out}",
+            "the topic {} has {count}records from after {self}{others}, which this job would write again{uncounted}. Write to another topic, or {way_out}",
             self.topic
         )
     }
@@ -48,18 +51,26 @@ impl Output<'_> {
 
     /// Kafka has aborted a transaction of the checkpoint.
     pub(super) fn lost(&self, records: Option<u64>, answer: EndError) -> String {
-        let records = records.map(|records| format!("{records} ")).unwrap_or_default();
+        let (count, uncounted) = counted(records);
         let lost = KafkaError::Lost { topic: self.topic.to_owned(), source: Box::new(answer) };
-        format!("{records}{}. The records are of {self}", error_chain(&lost))
+        format!("{count}{}. The records are of {self}{uncounted}", error_chain(&lost))
     }
 
     /// Nobody knows whether a transaction of the checkpoint was committed.
     pub(super) fn maybe_lost(&self, records: Option<u64>, answer: &EndError) -> String {
-        let records = records.map(|records| format!("{records} ")).unwrap_or_default();
+        let (count, uncounted) = counted(records);
         format!(
-            "{records}records of {self} may be missing in the topic {}, and nobody can say whether they are there: {}",
+            "{count}records of {self}{uncounted} may be missing in the topic {}, and nobody can say whether they are there: {}",
             self.topic,
             error_chain(answer)
         )
+    }
+}
+
+/// What stands before the records of a transaction, and what behind their checkpoint. The first versions of this library count no records.
+fn counted(records: Option<u64>) -> (String, &'static str) {
+    match records {
+        Some(records) => (format!("{records} "), ""),
+        None => (String::new(), " (the checkpoint does not say how many)"),
     }
 }

@@ -164,7 +164,7 @@ impl<D, S> KafkaReader<D, S> {
             tracing::error!(
                 topic = &**topic,
                 lost = count,
-                "the Kafka topic was deleted and made anew, and some of its records were not read before; the new one is read from its beginning"
+                "the Kafka topic was deleted and made anew, and at least {count} of its records were not read before; the new one is read from its beginning"
             );
         } else if self.readings.len() < before {
             tracing::warn!(

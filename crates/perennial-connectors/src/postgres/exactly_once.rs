@@ -133,7 +133,7 @@ impl<T> ExactlyOnceSink<T> {
         let known = |writer| self.known.get(writer).copied().unwrap_or_default();
         let later = written.iter().filter(|share| self.start.is_since(checkpoint, &share.written));
         let rows: Option<i64> = later.map(|share| Some((share.rows? - known(&share.writer)).max(0))).sum();
-        let rows = rows.map(|rows| format!(" has {rows} of them")).unwrap_or_default();
+        let rows = rows.map_or_else(|| " does not say how many".to_owned(), |rows| format!(" has {rows} of them"));
         let (server, way_out) = (self.session.server(), self.start.where_to_start());
         self.start.refuse(&format!("{problem}: {table} in {server}{rows}. Write rows with a key, or {way_out}"))
     }

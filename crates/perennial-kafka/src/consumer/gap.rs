@@ -35,6 +35,21 @@ impl Gap {
         Self { partition, offset, log, cause }
     }
 
+    /// What becomes of the records that the log has when reading goes on all the same, for people.
+    pub(super) fn price(&self, reset: Reset) -> String {
+        let Range { start, end } = self.log;
+        match (reset, self.cause) {
+            (Reset::Latest, Cause::Rewritten(Some(common))) => {
+                format!("up to {} records of the log are left out", (end - common.offset.max(start)).max(0))
+            }
+            (Reset::Latest, _) => format!("up to {} records of the log are left out", end - start),
+            (_, Cause::Rewritten(None)) => {
+                format!("up to {} records are read a second time", self.offset.min(end) - start)
+            }
+            _ => "each record of the log is read once".to_owned(),
+        }
+    }
+
     /// Where reading goes on all the same, unless the consumer has to fail.
     pub(super) fn bridge(self, reset: Reset) -> Result<Start, Error> {
         match (reset, self.cause) {
@@ -95,6 +110,19 @@ mod tests {
             assert_eq!(gap.clone().bridge(Reset::Earliest).unwrap(), earliest, "{gap}");
             assert_eq!(gap.clone().bridge(Reset::Latest).unwrap(), Start::Latest, "{gap}");
             assert!(matches!(gap.bridge(Reset::Fail), Err(Error::GiveUp(Failure::Gap(_)))));
+        }
+    }
+
+    #[test]
+    fn records_that_are_left_out_or_read_twice_are_counted() {
+        for (offset, common, earliest, latest) in [
+            (10, None, "read once", "up to 70 records of the log are left out"),
+            (80, Some(Position::new(50)), "read once", "up to 40 records of the log are left out"),
+            (80, None, "up to 60 records are read a second time", "up to 70 records of the log are left out"),
+        ] {
+            let gap = Gap::new(TopicPartition { topic: "orders".into(), partition: 1 }, offset, common, 20..90);
+            assert!(gap.price(Reset::Earliest).contains(earliest), "{gap}");
+            assert_eq!(gap.price(Reset::Latest), latest, "{gap}");
         }
     }
 }

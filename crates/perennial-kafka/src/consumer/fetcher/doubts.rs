@@ -62,9 +62,9 @@ impl Fetcher {
             }
             let log = offsets::log(&mut self.cluster, &partition)?;
             let gap = Gap::new(partition.clone(), refusal.position.offset, refusal.common, log);
-            let warning = gap.to_string();
+            let (warning, price) = (gap.to_string(), gap.price(self.options.reset));
             let start = gap.bridge(self.options.reset)?;
-            tracing::warn!(%partition, "{warning}; reading goes on as `auto.offset.reset` says");
+            tracing::warn!(%partition, "{warning}; reading goes on as `auto.offset.reset` says: {price}");
             self.assignment.reset(&partition, start);
         }
         Ok(())
