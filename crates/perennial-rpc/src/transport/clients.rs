@@ -1,12 +1,15 @@
 //! How many connections clients may have, and which of them gives way to a new one.
 //!
 //! A process has a limited number of open files, and needs them for its log, its peers and its checkpoints. So clients get half
-//! of them. When these are in use, a new client gets the place of the connection that has been silent for longest: scripts
-//! that forget their connections, or say half a request, keep nobody out.
+//! of them, at all ports together. When these are in use, a new client gets the place of the connection that has been silent for
+//! longest: scripts that forget their connections, or say half a request, keep nobody out.
+//!
+//! Anybody may connect to the port of the members, too. A connection there is a stranger until its first request. Strangers get
+//! an eighth of the files, so clients never take the place of a member.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use rustix::process::{Resource, getrlimit};
@@ -18,7 +21,7 @@ use tonic::codegen::{Body, Bytes};
 /// More connections than people, tools and clients have, whatever the process may open: each takes some kilobytes.
 const CONNECTIONS_MAX: usize = 8192;
 
-/// The connections of a port.
+/// Connections that share a number of files.
 #[derive(Debug)]
 pub(super) struct Clients {
     most: usize,
@@ -42,13 +45,24 @@ struct Connection {
 }
 
 impl Clients {
-    /// As many as this process can have.
+    /// The clients of all ports of this process.
     pub(super) fn of_this_process() -> Arc<Self> {
-        let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
-        Self::at_most((files / 2).clamp(1, CONNECTIONS_MAX))
+        static ALL: LazyLock<Arc<Clients>> = LazyLock::new(|| Clients::with_share(2));
+        Arc::clone(&ALL)
     }
 
-    fn at_most(most: usize) -> Arc<Self> {
+    /// Connections to the port of the members that have made no request yet.
+    pub(super) fn strangers() -> Arc<Self> {
+        Self::with_share(8)
+    }
+
+    /// As many as one of so many parts of the files that this process may open.
+    fn with_share(parts: usize) -> Arc<Self> {
+        let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+        Self::at_most((files / parts).clamp(1, CONNECTIONS_MAX))
+    }
+
+    pub(super) fn at_most(most: usize) -> Arc<Self> {
         Arc::new(Self { most, open: Mutex::default() })
     }
 
@@ -103,6 +117,11 @@ impl Connected {
         Requested(Arc::clone(self))
     }
 
+    /// The connection is not counted any more, and never gives way.
+    pub(super) fn leave(&self) {
+        self.clients.open().connections.remove(&self.number);
+    }
+
     fn note(&self, change: impl Fn(usize) -> usize) {
         let mut open = self.clients.open();
         open.now += 1;
@@ -115,7 +134,7 @@ impl Connected {
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        self.clients.open().connections.remove(&self.number);
+        self.leave();
     }
 }
 

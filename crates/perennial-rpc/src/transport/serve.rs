@@ -1,7 +1,6 @@
 //! The server behind each port. It is compiled here once, for whatever is served, in the clear and with TLS.
 
 use std::convert::Infallible;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use perennial_base::{BoxFuture, boxed};
 use perennial_security::RestServer;
 use perennial_security::rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::codegen::http::Request;
@@ -27,10 +25,6 @@ use super::greet::greet;
 use super::stream::Connection;
 use super::{members, web};
 use crate::grpc::KEEP_ALIVE;
-
-/// Connections at a time that have not been greeted; others wait in the listener's queue. A handshake costs a millisecond of a
-/// core and some kilobytes.
-const GREETINGS_MAX: usize = 256;
 
 /// Pause after a failed accept, so that a process out of descriptors does not spin, and until there may be room for one more client.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -55,40 +49,7 @@ pub fn serve(
     routes: Routes,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Result<(), Infallible>> {
-    Box::pin(async move {
-        let server = Arc::new(Server::new(port, routes, stop.clone()));
-        let greetings = Arc::new(Semaphore::new(GREETINGS_MAX));
-        let mut connections = JoinSet::new();
-        loop {
-            let has_room = server.clients.as_ref().is_none_or(|clients| clients.make_room());
-            tokio::select! {
-                accepted = accept(&listener, &greetings), if has_room => match accepted {
-                    Ok((socket, peer, greeting)) => {
-                        connections.spawn(boxed(Arc::clone(&server).answer(socket, peer, greeting)));
-                    }
-                    Err(error) => {
-                        warn!(%error, "a connection could not be accepted");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                Some(_) = connections.join_next() => {}
-                () = tokio::time::sleep(ACCEPT_PAUSE), if !has_room => {}
-                () = stop.cancelled() => break,
-            }
-        }
-        drop(listener);
-        while connections.join_next().await.is_some() {}
-        Ok(())
-    })
-}
-
-async fn accept(
-    listener: &TcpListener,
-    greetings: &Arc<Semaphore>,
-) -> io::Result<(TcpStream, SocketAddr, OwnedSemaphorePermit)> {
-    let greeting = Arc::clone(greetings).acquire_owned().await.map_err(io::Error::other)?;
-    let (socket, peer) = listener.accept().await?;
-    Ok((socket, peer, greeting))
+    Box::pin(Arc::new(Server::new(port, routes, stop)).listen(listener))
 }
 
 /// What the connections of a port share.
@@ -97,15 +58,18 @@ struct Server {
     routes: Routes,
     /// What TLS needs, if the port speaks it. Asked for each connection: renewed certificates hold from the next one on.
     tls: Option<Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>>,
-    /// Of a port for clients.
-    clients: Option<Arc<Clients>>,
+    /// Connections that may have to give way.
+    clients: Arc<Clients>,
+    /// Whether the first request shows a connection to be of a member, which never gives way.
+    is_for_members: bool,
     stop: CancellationToken,
 }
 
 impl Server {
     fn new(port: Port, routes: Routes, stop: CancellationToken) -> Self {
         let mut http = auto::Builder::new(TokioExecutor::new());
-        let clients = matches!(port, Port::Clients(_)).then(Clients::of_this_process);
+        let is_for_members = matches!(port, Port::Members);
+        let clients = if is_for_members { Clients::strangers() } else { Clients::of_this_process() };
         let tls: Option<Box<dyn Fn() -> _ + Send + Sync>> = match port {
             Port::Clients(None) => None,
             Port::Clients(Some(tls)) => Some(Box::new(move || tls.server())),
@@ -119,10 +83,45 @@ impl Server {
                 members().map(|members| -> Box<dyn Fn() -> _ + Send + Sync> { Box::new(move || members.server()) })
             }
         };
-        Self { http, routes, tls, clients, stop }
+        Self { http, routes, tls, clients, is_for_members, stop }
     }
 
-    async fn answer(self: Arc<Self>, socket: TcpStream, peer: SocketAddr, greeting: OwnedSemaphorePermit) {
+    async fn listen(self: Arc<Self>, listener: TcpListener) -> Result<(), Infallible> {
+        let mut connections = JoinSet::new();
+        loop {
+            let has_room = self.clients.make_room();
+            tokio::select! {
+                accepted = listener.accept(), if has_room => match accepted {
+                    Ok((socket, peer)) => {
+                        connections.spawn(boxed(Arc::clone(&self).attend(socket, peer, self.clients.connected())));
+                        // A connection that gives way closes its file only when its task runs.
+                        tokio::task::yield_now().await;
+                    }
+                    Err(error) => {
+                        warn!(%error, "a connection could not be accepted");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+                Some(_) = connections.join_next() => {}
+                () = tokio::time::sleep(ACCEPT_PAUSE), if !has_room => {}
+                () = self.stop.cancelled() => break,
+            }
+        }
+        drop(listener);
+        while connections.join_next().await.is_some() {}
+        Ok(())
+    }
+
+    /// Answers a connection until it ends or gives way, which may be before its handshake.
+    async fn attend(self: Arc<Self>, socket: TcpStream, peer: SocketAddr, client: Connected) {
+        let client = Arc::new(client);
+        tokio::select! {
+            () = self.answer(socket, peer, Arc::clone(&client)) => {}
+            () = client.gives_way() => debug!(%peer, "a silent connection gives way to another"),
+        }
+    }
+
+    async fn answer(&self, socket: TcpStream, peer: SocketAddr, client: Arc<Connected>) {
         // Answers are small and somebody waits for them. A connection that is gone by now fails by itself.
         _ = socket.set_nodelay(true);
         let local_addr = socket.local_addr().ok();
@@ -133,13 +132,14 @@ impl Server {
                 None => return,
             },
         };
-        drop(greeting);
-        let client = self.clients.as_ref().map(|clients| Arc::new(clients.connected()));
         let info = TcpConnectInfo { local_addr, remote_addr: Some(peer) };
-        let (routes, of) = (self.routes.clone(), client.clone());
+        let (routes, is_member) = (self.routes.clone(), self.is_for_members);
         let routes = tower::service_fn(move |mut request: Request<_>| {
             request.extensions_mut().insert(info.clone());
-            let requested = of.as_ref().map(Connected::request);
+            if is_member {
+                client.leave();
+            }
+            let requested = (!is_member).then(|| client.request());
             let answer = web::answer(routes.clone(), request);
             async move {
                 let answer = answer.await?;
@@ -153,7 +153,6 @@ impl Server {
         let mut served = pin!(served);
         let ended = tokio::select! {
             ended = served.as_mut() => ended,
-            () = gives_way(client.as_deref()) => return debug!(%peer, "a silent connection gives way to another"),
             () = self.stop.cancelled() => {
                 served.as_mut().graceful_shutdown();
                 served.await
@@ -165,10 +164,47 @@ impl Server {
     }
 }
 
-/// Resolves when the connection of a client has to give way; never for another process of the cluster.
-async fn gives_way(client: Option<&Connected>) {
-    match client {
-        Some(client) => client.gives_way().await,
-        None => std::future::pending().await,
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// How HTTP/2 begins: the preface, no settings, and `GET /`.
+    const REQUEST: &[u8] =
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x86\x84";
+
+    /// Reads frames of HTTP/2 up to the first one of a type.
+    async fn read_to(socket: &mut TcpStream, kind: u8) {
+        let mut head = [0; 9];
+        loop {
+            socket.read_exact(&mut head).await.unwrap();
+            socket.read_exact(&mut vec![0; u16::from_be_bytes([head[1], head[2]]).into()]).await.unwrap();
+            if head[3] == kind {
+                return;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn at_the_port_of_members_silent_strangers_give_way_and_members_stay() {
+        const HEADERS: u8 = 1;
+        const PING: u8 = 6;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = Server::new(Port::Members, Routes::default(), CancellationToken::new());
+        perennial_base::spawn(Arc::new(Server { clients: Clients::at_most(3), ..server }).listen(listener));
+        let mut member = TcpStream::connect(address).await.unwrap();
+        member.write_all(REQUEST).await.unwrap();
+        read_to(&mut member, HEADERS).await;
+        let mut strangers = Vec::new();
+        for _ in 0..5 {
+            strangers.push(TcpStream::connect(address).await.unwrap());
+        }
+        let mut said = Vec::new();
+        let closed = tokio::time::timeout(Duration::from_secs(60), strangers[0].read_to_end(&mut said)).await;
+        assert!(closed.is_ok(), "the first stranger keeps its connection");
+        member.write_all(b"\0\0\x08\x06\0\0\0\0\0a member").await.unwrap();
+        read_to(&mut member, PING).await;
     }
 }
