@@ -1,7 +1,7 @@
 //! What a TaskManager is told by its configuration.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Settings {
         let jobmanagers = jobmanagers(config);
         let host = match config.get(&options::TASKMANAGER_HOST) {
             Some(host) => host,
-            None => host_facing(&jobmanagers).await,
+            None => host_facing(&jobmanagers, &rustix::system::uname().nodename().to_string_lossy()).await,
         };
         let data_port_told = config.get(&options::TASKMANAGER_DATA_PORT);
         let ours = |key: &str| EXECUTOR_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_about_security(key);
@@ -159,16 +159,29 @@ fn jobmanagers(config: &Configuration) -> Vec<String> {
     distinct
 }
 
-/// The address of this machine on the way to the first JobManager that resolves, else the machine's name.
-async fn host_facing(jobmanagers: &[String]) -> String {
+/// The address of this machine on the way to the first JobManager that resolves, else the address of the machine's name, else the name.
+///
+/// In Kubernetes a JobManager has a name only once it is ready, and the name of a pod is known to the pod alone.
+async fn host_facing(jobmanagers: &[String], machine: &str) -> String {
     for address in jobmanagers {
-        let lookup = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address.as_str()));
-        let Ok(Ok(mut resolved)) = lookup.await else { continue };
-        if let Some(host) = resolved.find_map(local_address_to) {
+        if let Some(host) = resolve(address).await.into_iter().find_map(local_address_to) {
             return host;
         }
     }
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    let own = resolve(&with_port(machine, 0)).await;
+    let reached = own.iter().map(SocketAddr::ip).find(|ip| !ip.is_loopback() && !is_link_local(*ip));
+    reached.map_or_else(|| machine.to_owned(), |ip| ip.to_string())
+}
+
+/// Whether an address means something only together with a network interface.
+fn is_link_local(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+}
+
+/// The addresses of `host:port`; none if the name server does not know them in time.
+async fn resolve(address: &str) -> Vec<SocketAddr> {
+    let lookup = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await;
+    lookup.into_iter().flatten().flatten().collect()
 }
 
 /// The local address the system would send from. Connecting a UDP socket sends nothing.
@@ -210,6 +223,13 @@ mod tests {
     async fn a_local_jobmanager_is_faced_from_the_loopback_address() {
         let settings = Settings::read(&config(&[("taskmanager.jobmanagers", "127.0.0.1:6123")])).await;
         assert_eq!(settings.host, "127.0.0.1");
+    }
+
+    /// The system resolves the short form of an address without a name server.
+    #[tokio::test]
+    async fn without_a_jobmanager_that_resolves_the_address_of_the_machines_name_is_told() {
+        assert_eq!(host_facing(&[], "192.0.519").await, "192.0.2.7");
+        assert_eq!(host_facing(&[], "localhost").await, "localhost", "others cannot use a loopback address");
     }
 
     #[test]
