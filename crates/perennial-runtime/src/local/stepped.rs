@@ -103,7 +103,8 @@ impl SteppedRun {
         loop {
             // What they have done by then is heard.
             let were_idle = self.have_idle_sinks();
-            if !self.settle() || (were_idle && self.have_idle_sinks()) {
+            // A sink may have got work and done it since the last step, which only another step finds out.
+            if !self.settle() || (were_idle && self.have_idle_sinks() && !self.step()) {
                 return !self.master.closed;
             }
             std::thread::sleep(PAUSE);
