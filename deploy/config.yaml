@@ -267,6 +267,14 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # pipeline.auto-watermark-interval: 200 ms
 
+# Executable and files of `standalone-job`, unless `--jars` is given or the directory `usrlib` has any.
+# Takes a list such as `a,b,c`.
+# pipeline.classpaths: ~
+
+# Id of the job of `standalone-job`, unless `--job-id` is given.
+# Takes 32 hexadecimal digits.
+# pipeline.job-id: ~
+
 # Number of key groups of operators that set none themselves, which is also their highest parallelism. -1 derives it
 # from the parallelism.
 # Takes a whole number, -1 for none.

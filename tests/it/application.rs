@@ -85,12 +85,15 @@ fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Resu
     let alone = *members.first().context("two are left")?;
     cluster.start_jobmanager(alone)?;
     ensure!(cluster.jobmanager(alone)?.wait(LIMIT)?.code() == Some(0), "{}", cluster.jobmanager(alone)?.log());
+    // An id that is chosen only now makes no second job.
+    cluster.set_config("pipeline.job-id", &"7".repeat(32));
     for member in 0..3 {
         cluster.start_jobmanager(member)?;
     }
     for member in 0..3 {
         let ended = cluster.jobmanager(member)?.wait(LIMIT)?;
         ensure!(ended.code() == Some(0), "member {member} ended with {ended}");
+        ensure!(!cluster.jobmanager(member)?.log().contains("JobID 7777777777"), "another job ran");
     }
     ensure!(verify_exactly_once(&out)?.indices.len() == 48_000, "nothing ran again");
     std::fs::remove_dir_all(&out)?;
@@ -98,12 +101,17 @@ fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Resu
     Ok(())
 }
 
-/// Service managers start what has ended, and so would have its cluster end again and again.
+/// Service managers start what has ended, and so would have its cluster end again and again. Words and options are those of Flink's
+/// operator, which looks for the job under an id of its own choice.
 #[test]
 fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<()> {
-    let words = ["--job-classname", "trivial", "--jars", env!("CARGO_BIN_EXE_perennial")];
-    let builder = cluster().taskmanagers(1, 1).config("execution.shutdown-on-application-finish", "false");
-    let mut cluster = builder.application(&words).start()?;
+    const ID: &str = "0123456789abcdef0123456789abcdef";
+    let builder = cluster()
+        .taskmanagers(1, 1)
+        .config("execution.shutdown-on-application-finish", "false")
+        .config("$internal.pipeline.job-id", ID)
+        .config("pipeline.classpaths", concat!("file://", env!("CARGO_BIN_EXE_perennial")));
+    let mut cluster = builder.application(&["--job-classname", "trivial", "--allowNonRestoredState"]).start()?;
     for starts in 1..=2 {
         wait_for("the JobManager to stay", LIMIT, || {
             cluster.check_alive()?;
@@ -112,8 +120,8 @@ fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<
             Ok(())
         })?;
         wait_for("the result to be served", LIMIT, || {
-            let (_, state) = only_job(&cluster)?;
-            ensure!(state == "FINISHED", "it is {state}");
+            let (job, state) = only_job(&cluster)?;
+            ensure!(job == ID && state == "FINISHED", "job {job} is {state}");
             Ok(())
         })?;
         cluster.jobmanager(0)?.kill()?;

@@ -11,7 +11,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::{ByteSize, parse_duration};
+use crate::{ByteSize, JobId, parse_duration};
 
 pub use checkpoints::{CheckpointingMode, ExternalizedCheckpointRetention};
 pub use ports::PortRanges;
@@ -139,6 +139,10 @@ pub enum SetError {
 /// What the options begin with that a job may have of its own.
 const JOB_OPTIONS: [&str; 5] = ["execution.", "parallelism.", "pipeline.", "restart-strategy.", "state."];
 
+/// Options of `standalone-job` itself, whose keys look like those of a job.
+const APPLICATION_OPTIONS: [&str; 3] =
+    [options::SHUTDOWN_ON_APPLICATION_FINISH.key, options::PIPELINE_JOB_ID.key, options::PIPELINE_CLASSPATHS.key];
+
 /// Effective values. Every value in it has been checked, so reading one cannot fail.
 #[derive(Debug, Clone, Default)]
 pub struct Configuration {
@@ -183,8 +187,8 @@ impl Configuration {
     /// What was set and concerns jobs: a client plans with its own configuration, as in Flink.
     pub fn of_jobs(&self) -> BTreeMap<String, String> {
         let mut own = self.overrides();
-        own.remove(options::SHUTDOWN_ON_APPLICATION_FINISH.key);
         own.retain(|key, _| JOB_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
+        own.retain(|key, _| !APPLICATION_OPTIONS.contains(&key.as_str()));
         own
     }
 
@@ -274,6 +278,13 @@ impl ConfigValue for Duration {
 
 impl ConfigValue for ByteSize {
     const EXPECTED: &'static str = "a size such as `32 kb`, `64 mb`, `1 g`";
+    fn parse(text: &str) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+impl ConfigValue for JobId {
+    const EXPECTED: &'static str = "32 hexadecimal digits";
     fn parse(text: &str) -> Option<Self> {
         text.parse().ok()
     }

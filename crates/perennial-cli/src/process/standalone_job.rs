@@ -55,15 +55,25 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    fn new(chosen: StandaloneJob, config: &Configuration) -> Result<Self, Failure> {
+    fn new(mut chosen: StandaloneJob, config: &Configuration) -> Result<Self, Failure> {
         let mut options = config.of_jobs();
         if let Some(parallelism) = chosen.parallelism {
             options.insert(options::PARALLELISM_DEFAULT.key.to_owned(), parallelism.to_string());
         }
+        // Flink's operator gives this flag also to the first start of an application, which restores nothing.
+        chosen.restore.allow_non_restored &=
+            chosen.restore.from.is_some() || config.get(&options::STATE_RECOVERY_PATH).is_some();
+        let (directories, classpaths) =
+            (ARTIFACT_DIRECTORIES.map(Path::new), config.get(&options::PIPELINE_CLASSPATHS));
+        // Flink's operator names the executable by the option, and mounts an empty directory over `usrlib`.
+        let jars = match Jars::new(&chosen.jars, &directories) {
+            Err(_) if chosen.jars.is_empty() && !classpaths.is_empty() => Jars::new(&classpaths, &[]),
+            jars => jars,
+        };
         Ok(Self {
-            jars: Jars::new(&chosen.jars, &ARTIFACT_DIRECTORIES.map(Path::new))?,
+            jars: jars?,
             request: PlanRequest { job: chosen.job, args: chosen.args, config: options },
-            job: chosen.job_id,
+            job: chosen.job_id.or(config.get(&options::PIPELINE_JOB_ID)),
             restore: restore_settings(&chosen.restore, config)?,
             plan_timeout: config.get(&options::JOBMANAGER_PLAN_TIMEOUT),
             client_timeout: config.get(&options::CLIENT_TIMEOUT),
@@ -80,13 +90,22 @@ impl Application {
         let client = Client::new(&[rest.to_owned()], self.client_timeout)?;
         loop {
             let status = dispatcher.ask(query::Cluster).await?;
-            if let Some(job) = self.job.or(status.cluster.map(|cluster| JobId::from_bytes(*cluster.as_bytes()))) {
+            let of_cluster = status.cluster.map(|cluster| JobId::from_bytes(*cluster.as_bytes()));
+            if let Some(job) = self.job.or(of_cluster) {
+                // An application that began without a chosen id keeps its job: a second job would write everything again.
+                let former = of_cluster.unwrap_or(job);
                 // What is applied here is enough: an end is final, and the other members may have gone with it.
-                let here = dispatcher.ask(query::AppliedJob(job)).await.map(|stale| stale.value);
+                let applied = async |job| dispatcher.ask(query::AppliedJob(job)).await.map(|stale| stale.value);
+                let is_unknown = async |job| matches!(dispatcher.ask(query::Job(job)).await, Ok(None));
+                let here = match applied(job).await {
+                    Ok(None) => applied(former).await,
+                    here => here,
+                };
                 match here {
                     Ok(Some(details)) if details.summary.status.is_globally_terminal() => {
                         if !self.ends_with_job {
-                            info!(%job, status = %details.summary.status, "the application has ended, its JobManager stays");
+                            let JobSummary { job, status, .. } = details.summary;
+                            info!(%job, %status, "the application has ended, its JobManager stays");
                             return std::future::pending().await;
                         }
                         tokio::time::sleep(FAREWELL).await;
@@ -94,9 +113,7 @@ impl Application {
                     }
                     Ok(Some(_)) => {}
                     // A leader asks once more what is committed, and only then plans.
-                    _ if status.leader == Some(status.from)
-                        && matches!(dispatcher.ask(query::Job(job)).await, Ok(None)) =>
-                    {
+                    _ if status.leader == Some(status.from) && is_unknown(job).await && is_unknown(former).await => {
                         let directory = jobmanager.data_dir().join("application");
                         let submitted = self.submit(&client, job, &directory).await;
                         // The artifact store has it, or it is made anew.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{
     AnyOption, CheckpointingMode, ConfigOption, ExternalizedCheckpointRetention, PortRanges, RestartStrategyType,
 };
-use crate::{ByteSize, ClaimMode};
+use crate::{ByteSize, ClaimMode, JobId};
 
 /// Declares the options and the list of all of them, in one place so that none is forgotten.
 macro_rules! options {
@@ -72,6 +72,10 @@ options! {
         "Time that an ended job stays listed.";
     SHUTDOWN_ON_APPLICATION_FINISH: bool = "execution.shutdown-on-application-finish", "true",
         "If false, the JobManager of `standalone-job` stays when its job has ended, and shows how.";
+    PIPELINE_JOB_ID: Option<JobId> = "pipeline.job-id", "",
+        "Id of the job of `standalone-job`, unless `--job-id` is given.";
+    PIPELINE_CLASSPATHS: Vec<String> = "pipeline.classpaths", "",
+        "Executable and files of `standalone-job`, unless `--jars` is given or the directory `usrlib` has any.";
     JOBMANAGER_ARCHIVE_DIR: Option<String> = "jobmanager.archive.fs.dir", "",
         "Directory or address for archives of ended jobs, which a history server shows. The leader writes an \
          archive when a job ends. Without this option it writes none.";
