@@ -65,7 +65,7 @@ impl StateMemory {
         }
         self.lowered = Some(now);
         let budget: u64 = self.budgets.values().map(|budget| budget.halve()).sum();
-        let [resident, limit, budget] = [resident, limit, budget].map(ByteSize);
+        let [resident, limit, budget] = [resident, limit, budget].map(|bytes| ByteSize(bytes >> 20 << 20));
         tracing::warn!(
             "the job has {resident} of memory, and its slots have {limit}: from now on {budget} of its state stay in memory, and the \
              rest goes to disk"

@@ -236,7 +236,7 @@ fn it_is_told_for_which_event_time_the_first_window_waits() {
         let (of, fired, late) = (context(), Notes::default(), Notes::default());
         let own = of.meters.own.clone();
         let mut windows = operator(of, Panes::new(10, 10, 0), 0, &fired, &late, by_trigger);
-        let told = || own.sample().first().map(|one| one.value().as_f64());
+        let told = || own.sample().iter().find(|one| one.name == "nextEventTimer").map(|one| one.value().as_f64());
         assert_eq!(told(), None);
         windows.push(&mut vec![(1, 25, 0), (2, 5, 1)]).unwrap();
         assert_eq!(told(), Some(9.0));

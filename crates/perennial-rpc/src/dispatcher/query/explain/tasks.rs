@@ -1,7 +1,7 @@
 //! What the tasks of a job do: who has nothing to do, who is too slow, and why.
 
 use perennial_types::layout::TRANSACTIONS;
-use perennial_types::metrics::{OperatorMetrics, TaskMetrics};
+use perennial_types::metrics::{OperatorMetrics, STATE_DISK_BYTES, STATE_DISK_READS, STATE_MEMORY_BYTES, TaskMetrics};
 use perennial_types::{JobGraph, JobVertex, ShipStrategy};
 
 use super::{Cause, quoted, span};
@@ -19,6 +19,9 @@ const BUSY_MIN: f64 = 0.9;
 
 /// How many times its fair share of the records a subtask gets if many have one key.
 const SKEW_MIN: f64 = 1.5;
+
+/// Share of its records that wait for the disk, from which on an operator does little else.
+const DISK_READS_MIN: f64 = 0.05;
 
 /// Metric of connectors: attempts after the first, for a server that does not answer.
 const RETRIES: &str = "retries";
@@ -169,7 +172,7 @@ pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> O
         "`perennial rescale {job} -p N` gives it more subtasks. If it waits for a server, ask for more at a time."
     );
     if let Some((at, vertex)) = bottleneck(graph, &loads).and_then(|at| Some((at, vertices.get(at)?))) {
-        if let Some(cause) = skew(graph, at, vertex) {
+        if let Some(cause) = skew(graph, at, vertex).or_else(|| disk(vertex)) {
             return Some(cause);
         }
         let busy = percent(loads.get(at)?.busy);
@@ -179,7 +182,25 @@ pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> O
     }
     let (vertex, load) = vertices.iter().zip(&loads).find(|(_, load)| load.busy >= BUSY_MIN)?;
     let cause = format!("{} works {} % of its time: the job gets no faster.", vertex.name(), percent(load.busy));
-    Some(Cause::new("busy", cause, rescale))
+    disk(vertex).or_else(|| Some(Cause::new("busy", cause, rescale)))
+}
+
+/// Many records of a slow vertex have keys whose state is not in memory.
+fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
+    let share = |operator: &OperatorMetrics| own(operator, STATE_DISK_READS) / operator.records_in.max(1) as f64;
+    let operator = vertex.operators().find(|operator| share(operator) >= DISK_READS_MIN)?;
+    let [memory, disk] = [STATE_MEMORY_BYTES, STATE_DISK_BYTES].map(|name| {
+        let subtasks = vertex.operators().filter(|other| other.operator == operator.operator);
+        subtasks.map(|other| own(other, name)).sum::<f64>() / 1e6
+    });
+    let cause = format!(
+        "{} waits for the disk: {:.0} % of its records read their state there. It has {memory:.0} MB in memory and \
+         {disk:.0} MB on disk.",
+        vertex.name_of(operator),
+        share(operator).min(1.0) * 100.0
+    );
+    let next = "Raise taskmanager.memory.managed.size, or give the job more slots and `perennial rescale` it.";
+    Some(Cause::new("state-on-disk", cause, next))
 }
 
 /// One subtask has most of the work, since keys are not alike.

@@ -186,7 +186,7 @@ impl Job {
 /// What is odd, the change that makes it so, the kind of the first cause, and its sentence.
 type Case = (&'static str, fn(&mut Job), &'static str, &'static str);
 
-const CASES: [Case; 25] = [
+const CASES: [Case; 26] = [
     (
         "a function fails, and the job is over",
         |job| {
@@ -380,6 +380,25 @@ const CASES: [Case; 25] = [
         },
         "bottleneck",
         "`Count` is the bottleneck: it works 98 % of its time, and those before it wait.",
+    ),
+    (
+        "it reads its state from the disk",
+        |job| {
+            [0, 1].into_iter().for_each(|at| job.task(at).recent.back_pressured_ms = 3_000);
+            [2, 3].into_iter().for_each(|at| job.task(at).recent.busy_ms = 4_900);
+            job.operator(3, |operator| {
+                let gauge = |(name, value): (&str, f64)| UserMetric {
+                    name: name.to_owned(),
+                    kind: MetricKind::Gauge,
+                    bits: value.to_bits(),
+                };
+                operator.records_in = 1_000;
+                let state = [("stateDiskReads", 400.0), ("stateMemoryBytes", 6e7), ("stateDiskBytes", 9e8)];
+                operator.own = state.map(gauge).into();
+            });
+        },
+        "state-on-disk",
+        "`Count` waits for the disk: 40 % of its records read their state there. It has 60 MB in memory and 900 MB on disk.",
     ),
     (
         "it does nothing but work",
