@@ -484,6 +484,15 @@
 # Takes a list such as `a,b,c`.
 # taskmanager.jobmanagers: ~
 
+# Memory for keyed state as a part of the memory of the container or machine. 0 means the default.
+# Takes a number such as `1.5`, not negative.
+# taskmanager.memory.managed.fraction: 0.8
+
+# Memory for keyed state, in equal parts for the slots. State beyond it goes to the local disk. Unset or 0, the fraction
+# counts.
+# Takes a size such as `32 kb`, `64 mb`, `1 g`.
+# taskmanager.memory.managed.size: ~
+
 # Largest size of a batch between tasks.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.segment-size: 64 kb
