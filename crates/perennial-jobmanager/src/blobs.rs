@@ -291,10 +291,11 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, handle: BlobHandle
                     },
                 };
                 (is_unknown, known) = (false, Some((applied, Arc::clone(&wanted))));
+                // Removing files does not count: a longer pause would only leave more of them for the next time.
+                took = began.elapsed();
                 let store = Arc::clone(&handle.store);
                 // It has nothing to say.
                 _ = perennial_base::spawn_blocking(move || store.sweep(&wanted, heard)).await;
-                took = began.elapsed();
             }
         };
         token.run_until_cancelled(sweep).await;

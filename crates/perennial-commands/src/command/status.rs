@@ -253,7 +253,7 @@ fn tables(seen: &Seen, verdict: &str) -> String {
     if let Some(stored) = seen.stored.as_ref().filter(|stored| stored.needed > 0) {
         let at = stored.members.iter().map(|at| {
             let name = cluster.members.iter().find(|member| member.id == at.id).map(|member| member.name.clone());
-            format!("{} on {}", ByteSize(at.bytes >> 20 << 20), name.unwrap_or_else(|| at.id.to_string()))
+            format!("{} on {}", rounded(at.bytes), name.unwrap_or_else(|| at.id.to_string()))
         });
         parts.push(format!("\ncheckpoints: {} files, {}", stored.needed, at.collect::<Vec<_>>().join(", ")));
     }
@@ -262,6 +262,11 @@ fn tables(seen: &Seen, verdict: &str) -> String {
         parts.push(format!("\njobs: {}", counts.join(", ")));
     }
     parts.join("\n")
+}
+
+/// A size in whole megabytes, or in kilobytes if it is less than one.
+fn rounded(bytes: u64) -> ByteSize {
+    ByteSize(if bytes >= 1 << 20 { bytes >> 20 << 20 } else { bytes.next_multiple_of(1 << 10) })
 }
 
 /// Jobs by state, those that occur.
@@ -275,6 +280,11 @@ mod tests {
     use perennial_types::{JobManagerId, LeaderEpoch};
 
     use super::*;
+
+    #[test]
+    fn a_small_store_is_not_shown_as_empty() {
+        assert_eq!([0, 151_144, (5 << 20) + 7].map(|bytes| rounded(bytes).0), [0, 148 << 10, 5 << 20]);
+    }
 
     #[test]
     fn a_cluster_without_leader_or_workers_is_degraded() {

@@ -20,9 +20,12 @@ use super::wanted::{Named, Reader, Unknown};
 use super::{BlobHandle, Roster};
 use crate::role::{Role, RoleWatch};
 
-/// How often the copies are counted, and how often while some are missing or a member is silent.
+/// How often the copies are counted, at least and at most. Operators see what the last count has found.
 const PERIOD: Duration = Duration::from_secs(60);
 const PERIOD_SHORT: Duration = Duration::from_secs(5);
+
+/// The longer the lists, the less often they are asked for: a second of pause for so many files.
+const FILES_A_SECOND: u64 = 1000;
 
 /// For so long nothing is copied for a member that does not answer: a process that is started again is back before, with all it had.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -243,6 +246,11 @@ async fn copy_one(
     (short.file, takers, failures)
 }
 
+/// Time until so many files are counted again, when none of them is short.
+fn pause(files: u64) -> Duration {
+    Duration::from_secs(files / FILES_A_SECOND).clamp(PERIOD_SHORT, PERIOD)
+}
+
 /// Looks after the copies while this member leads, until the group of tasks stops.
 pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatch) {
     let token = tasks.token().clone();
@@ -264,7 +272,8 @@ pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatc
                             warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");
                         }
                         said = short.len();
-                        if short.is_empty() && all_answered { PERIOD } else { PERIOD_SHORT }
+                        let files = repair.copies().map_or(0, |copies| copies.needed);
+                        if short.is_empty() && all_answered { pause(files) } else { PERIOD_SHORT }
                     }
                     // Each member says so itself.
                     Err(_) => PERIOD_SHORT,

@@ -123,6 +123,21 @@ async fn a_read_waits_for_a_peer_that_is_silent_for_longer_than_an_election_time
     read.await.unwrap().unwrap();
 }
 
+/// A member deletes files of checkpoints only while it knows how old its state is.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_comes_back_knows_the_age_of_its_state_only_when_it_has_caught_up() {
+    let mut group = Group::started(3).await;
+    let leader = group.leader().await;
+    let away = (leader + 1) % 3;
+    group.stop(away).await;
+    group.write_many(0..50).await;
+    let committed = group.store(group.leader().await).state().applied();
+    group.start(away).await;
+    let store = group.store(away);
+    let applied = eventually("it knows", async || store.staleness().map(|_| *store.applied().borrow())).await;
+    assert!(applied >= committed, "{applied} of {committed}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_is_kept_when_all_members_restart() {
     let mut group = Group::started(3).await;

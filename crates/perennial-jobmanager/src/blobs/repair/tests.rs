@@ -94,3 +94,8 @@ async fn a_file_whose_holders_are_both_lost_has_no_copy_and_says_who_is_missing(
     let lost = group.handles[0].read_whole(file.digest).await.unwrap_err();
     assert!(lost.contains("jm-2") && lost.contains("jm-3"), "{lost}");
 }
+
+#[test]
+fn few_files_are_counted_often() {
+    assert_eq!([0, 20_000, 1_000_000].map(|files| pause(files).as_secs()), [5, 20, 60]);
+}
