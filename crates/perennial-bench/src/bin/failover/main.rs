@@ -7,7 +7,9 @@
 //! Perennial is the cancellation of a job that does not exist: an entry of the log, answered after its commit. A write to etcd is
 //! a `Put` of the same size.
 
+mod ballast;
 mod busy;
+mod checkpoints;
 mod commits;
 mod etcd;
 mod group;
@@ -19,11 +21,13 @@ mod product;
 mod track;
 mod write;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
+use perennial::JobRegistry;
 use tokio::runtime::Runtime;
 
 /// Failover and commits of real clusters, beside etcd. Exit code 1 when a bar is missed.
@@ -42,6 +46,8 @@ enum What {
     Kills(kills::Options),
     /// Latency and throughput of commits, in turns with etcd.
     Commits(commits::Options),
+    /// What checkpoints cost that the cluster keeps: the time of a small one, and what a large one takes from commits and from its job.
+    Checkpoints(checkpoints::Options),
     /// SIGTERM to the leader, and a rolling restart of all JobManagers.
     HandOver(handover::Options),
     /// Keeps one core busy until it is killed.
@@ -50,11 +56,17 @@ enum What {
 }
 
 fn main() -> Result<ExitCode> {
+    // A cluster starts this program for the job in it.
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if JobRegistry::is_cluster_role(&arguments) {
+        return Ok(JobRegistry::new().job(ballast::NAME, ballast::build).run_with(&arguments));
+    }
     let Cli { binary, what } = Cli::parse();
     let binary = || perennial_tests::binary_under_test(binary);
     let report = match what {
         What::Kills(options) => kills::run(&binary()?, &runtime()?, &options)?,
         What::Commits(options) => commits::run(&binary()?, &runtime()?, &options)?,
+        What::Checkpoints(options) => checkpoints::run(&binary()?, &runtime()?, &options)?,
         What::HandOver(options) => handover::run(&binary()?, &runtime()?, &options)?,
         What::BusyLoop => return busy::run(),
     };
