@@ -5,17 +5,16 @@ mod aliases;
 mod confluent;
 mod datum;
 mod file;
+mod types;
 mod value;
 
 use std::marker::PhantomData;
-use std::sync::Arc;
 
-use apache_avro::Schema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::datum::Written;
-use self::value::Types;
+use self::types::Types;
 use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
 
 #[cfg(feature = "schema-registry")]
@@ -29,7 +28,6 @@ pub use file::AvroFile;
 /// and `jiff`. When writing, the record has all fields of the schema, with `i32` for `int` and `i64` for `long`.
 #[derive(Debug, Clone)]
 pub struct Avro<T> {
-    schema: Arc<Schema>,
     written: Written,
     record: PhantomData<fn() -> T>,
 }
@@ -37,14 +35,12 @@ pub struct Avro<T> {
 impl<T> Avro<T> {
     /// Messages with this schema, which is in JSON as in a file `.avsc`.
     pub fn new(schema: &str) -> Result<Self, FormatError> {
-        let schema = datum::parse(schema)?;
-        Ok(Self { written: Written::new(schema.clone(), None)?, schema: schema.into(), record: PhantomData })
+        Ok(Self { written: Written::new(Types::parse(schema)?, None)?, record: PhantomData })
     }
 
     /// Reads messages into this schema by Avro's rules, before serde sees them: with its defaults and wider types.
     pub fn with_reader_schema(self, schema: &str) -> Result<Self, FormatError> {
-        let wanted = Some(Types::new(datum::parse(schema)?)?.into());
-        Ok(Self { written: Written::new(Schema::clone(&self.schema), wanted)?, ..self })
+        Ok(Self { written: Written::new(self.written.types, Some(Types::parse(schema)?))?, record: PhantomData })
     }
 }
 
@@ -61,7 +57,7 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Avro<T>
 
 impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Avro<T> {
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        datum::write(&self.schema, record, out)
+        self.written.types.write(record, out)
     }
 
     fn framing(&self) -> Framing {

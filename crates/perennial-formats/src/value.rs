@@ -7,6 +7,7 @@ mod misfit;
 #[cfg(any(feature = "avro", feature = "parquet"))]
 mod time;
 
+use std::borrow::Cow;
 use std::iter::Enumerate;
 use std::str::FromStr;
 use std::vec;
@@ -22,7 +23,7 @@ pub(crate) use time::{Time, date, date_and_time, of_day};
 
 /// What a message says, before anybody asks for a type.
 #[cfg_attr(not(all(feature = "avro", feature = "json")), allow(dead_code, reason = "no format has all of them"))]
-pub(crate) enum Value {
+pub(crate) enum Value<'a> {
     Null,
     Flag(bool),
     Integer(i64),
@@ -39,17 +40,18 @@ pub(crate) enum Value {
         value: Box<Self>,
     },
     List(Vec<Self>),
-    Fields(Vec<(String, Self)>),
+    /// Names that a schema has are borrowed from it.
+    Fields(Vec<(Cow<'a, str>, Self)>),
 }
 
 /// A number or bytes that stand for something which people write as text, such as a time or an amount of money.
 pub(crate) trait Logical {
-    fn plain(&self) -> Value;
+    fn plain(&self) -> Value<'static>;
 
     fn text(&self) -> String;
 }
 
-impl Value {
+impl Value<'_> {
     fn integer<T: FromStr + TryFrom<i64>>(&self) -> Option<T> {
         match self {
             Self::Integer(number) => T::try_from(*number).ok(),
@@ -57,7 +59,7 @@ impl Value {
             Self::Number(text) => spelling::whole(text),
             Self::Text(text) => spelling::integer(text),
             Self::Logical(value) => match value.plain() {
-                Self::Integer(number) => T::try_from(number).ok(),
+                Value::Integer(number) => T::try_from(number).ok(),
                 _ => spelling::whole(&value.text()),
             },
             Self::Branch { value, .. } => value.integer(),
@@ -72,7 +74,7 @@ impl Value {
             Self::Number(text) => text.parse().ok(),
             Self::Text(text) => spelling::float(text),
             Self::Logical(value) => match value.plain() {
-                Self::Integer(number) => Some(of_integer(number)),
+                Value::Integer(number) => Some(of_integer(number)),
                 _ => value.text().parse().ok(),
             },
             Self::Branch { value, .. } => value.float(of_integer, of_float),
@@ -148,7 +150,7 @@ macro_rules! numbers {
     )* };
 }
 
-impl<'de> Deserializer<'de> for Value {
+impl<'de> Deserializer<'de> for Value<'_> {
     type Error = Misfit;
 
     numbers! {
@@ -182,7 +184,7 @@ impl<'de> Deserializer<'de> for Value {
             Self::Text(text) => visitor.visit_string(text),
             Self::Bytes(bytes) => visitor.visit_byte_buf(bytes),
             Self::Logical(value) => match value.plain() {
-                Self::Integer(number) => visitor.visit_i64(number),
+                Value::Integer(number) => visitor.visit_i64(number),
                 _ => visitor.visit_string(value.text()),
             },
             Self::Branch { value, .. } => value.deserialize_any(visitor),
@@ -320,7 +322,7 @@ impl<'de> Deserializer<'de> for Value {
             // An enum with a variant for each type that the schema allows says which one it is. Any other is a value of one of them.
             Self::Branch { index, branches, value } if branches == variants.len() => {
                 let variant = variants.get(index).copied().unwrap_or_default();
-                visitor.visit_enum(MapAccessDeserializer::new(Entries::new(vec![(variant.to_owned(), *value)])))
+                visitor.visit_enum(MapAccessDeserializer::new(Entries::new(vec![(variant.into(), *value)])))
             }
             Self::Branch { value, .. } => value.deserialize_enum(name, variants, visitor),
             Self::Text(variant) => visitor.visit_enum(variant.into_deserializer()),
@@ -346,10 +348,10 @@ impl<'de> Deserializer<'de> for Value {
 }
 
 /// The values of a list, one after the other.
-struct Items(Enumerate<vec::IntoIter<Value>>);
+struct Items<'a>(Enumerate<vec::IntoIter<Value<'a>>>);
 
-impl Items {
-    fn visit<'de, V: Visitor<'de>>(items: Vec<Value>, visitor: V) -> Result<V::Value, Misfit> {
+impl<'a> Items<'a> {
+    fn visit<'de, V: Visitor<'de>>(items: Vec<Value<'a>>, visitor: V) -> Result<V::Value, Misfit> {
         let count = items.len();
         let mut items = Self(items.into_iter().enumerate());
         let visited = visitor.visit_seq(&mut items)?;
@@ -360,7 +362,7 @@ impl Items {
     }
 }
 
-impl<'de> SeqAccess<'de> for Items {
+impl<'de> SeqAccess<'de> for Items<'_> {
     type Error = Misfit;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Misfit> {
@@ -374,19 +376,19 @@ impl<'de> SeqAccess<'de> for Items {
 }
 
 /// Values with their names, one after the other.
-struct Entries {
-    fields: vec::IntoIter<(String, Value)>,
+struct Entries<'a> {
+    fields: vec::IntoIter<(Cow<'a, str>, Value<'a>)>,
     /// The one whose name was asked for.
-    named: Option<(String, Value)>,
+    named: Option<(Cow<'a, str>, Value<'a>)>,
 }
 
-impl Entries {
-    fn new(fields: Vec<(String, Value)>) -> Self {
+impl<'a> Entries<'a> {
+    fn new(fields: Vec<(Cow<'a, str>, Value<'a>)>) -> Self {
         Self { fields: fields.into_iter(), named: None }
     }
 }
 
-impl<'de> MapAccess<'de> for Entries {
+impl<'de> MapAccess<'de> for Entries<'_> {
     type Error = Misfit;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Misfit> {

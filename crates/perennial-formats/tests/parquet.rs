@@ -141,5 +141,17 @@ fn a_record_that_does_not_fit_says_why() {
     let error = write("message m { required double n; }", BTreeMap::new()).unwrap_err();
     assert!(error.contains("`n` cannot be null"), "{error}");
     assert!(write("message m { required int96 n; }", record()).unwrap_err().contains("outdated"));
+    // Other programs would read another number.
+    for (column, number) in [
+        ("int32 n (INTEGER(32,false))", "-1"),
+        ("int64 n (INTEGER(64,false))", "-1"),
+        ("int32 n (INTEGER(8,true))", "128"),
+        ("int32 n (DECIMAL(4,2))", "100"),
+        ("fixed_len_byte_array(2) n (DECIMAL(4,2))", "-100.5"),
+    ] {
+        let mut format = Parquet::new().with_schema(&format!("message m {{ required {column}; }}")).unwrap();
+        let error = format.serialize(&BTreeMap::from([("n", number)]), &mut Vec::new()).unwrap_err();
+        assert!(error.to_string().contains("the column `n` cannot have"), "{column}: {error}");
+    }
     assert!(read::<BTreeMap<String, f64>>(b"PAR1").is_err());
 }

@@ -7,12 +7,12 @@ use std::fmt::Debug;
 
 use apache_avro::BigDecimal;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, Utc};
-use perennial_formats::{Avro, Csv, Debezium, DeserializationSchema, FormatError, Json};
+use perennial_formats::{Avro, Csv, Debezium, DeserializationSchema, FormatError, Json, Parquet, SerializationSchema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use Written::{Binary, Field, Text};
+use Written::{Binary, Column, Field, Text};
 
 /// A value as a program writes it.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +23,8 @@ enum Written {
     Field(&'static str),
     /// In Avro, with its schema.
     Binary(&'static str, &'static [u8]),
+    /// In a column of Parquet: its type, what that stands for, and the value in JSON.
+    Column(&'static str, &'static str, &'static str),
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -56,7 +58,17 @@ fn read<T: DeserializeOwned + Clone + Debug + 'static>(written: Written) -> Resu
         Binary(schema, datum) => {
             let schema =
                 format!(r#"{{"type": "record", "name": "R", "fields": [{{"name": "value", "type": {schema}}}]}}"#);
-            first(Avro::<Record<T>>::new(&schema).map_err(|error| error.to_string())?, datum, |record| record.value)
+            let format = Avro::<Record<T>>::new(&schema).unwrap();
+            let resolved = first(format.clone().with_reader_schema(&schema).unwrap(), datum, |record| record.value);
+            assert_eq!(first(format, datum, |record| record.value), resolved, "{written:?} with a reader's schema");
+            resolved
+        }
+        Column(stored, meaning, json) => {
+            let schema = format!("message m {{ optional {stored} value {meaning}; }}");
+            let record: serde_json::Value = serde_json::from_str(&format!(r#"{{"value": {json}}}"#)).unwrap();
+            let mut file = Vec::new();
+            Parquet::new().with_schema(&schema).unwrap().serialize(&record, &mut file).unwrap();
+            first(Parquet::<Record<T>>::new(), &file, |record| record.value)
         }
     }
 }
@@ -95,6 +107,11 @@ fn integers() {
             Binary(r#"["null", "long"]"#, b"\x02\x06"),
             Binary("\"string\"", b"\x023"),
             Binary(AMOUNT, b"\x04\x01\x2c"),
+            Column("int32", "", "3"),
+            Column("int64", "(INTEGER(64,false))", "3"),
+            Column("double", "", "3.0"), // pandas, in a column with gaps
+            Column("int64", "(DECIMAL(10,2))", "3"),
+            Column("binary", "(UTF8)", "\"3\""),
         ],
     );
     // Times in milliseconds, as Java writes a `double`.
@@ -109,6 +126,8 @@ fn integers() {
         (Field(""), "a field that may be empty is an `Option`"),
         (Binary("\"long\"", b"\x01"), "integer `-1`, expected u8"),
         (Binary(r#"["null", "long"]"#, b"\0"), "a field that may be null is an `Option`"),
+        (Column("int32", "", "300"), "integer `300`, expected u8"),
+        (Column("int32", "", "null"), "a field that may be null is an `Option`"),
     ]);
 }
 
@@ -117,6 +136,7 @@ fn fractions() {
     let double = Binary("\"double\"", b"\0\0\0\0\0\0\xf0\x3f");
     same(1.0_f64, &[Text("1"), Text("1.0"), Text("\"1.00\""), Field("1"), double, Binary("\"int\"", b"\x02")]);
     same(19.99_f64, &[Text("\"19.99\""), Field("19.99"), Binary(AMOUNT, b"\x04\x07\xcf")]);
+    same(19.99_f64, &[Column("double", "", "19.99"), Column("int32", "(DECIMAL(5,2))", "19.99")]);
     same(1200.5_f64, &[Field("\"1,200.50\""), Field("1'200.50")]);
     same(f64::NAN, &[Text("NaN"), Text("\"NaN\""), Field("NaN"), Field("nan")]);
     same(f64::NEG_INFINITY, &[Text("-Infinity"), Text("\"-Infinity\""), Field("-Infinity"), Field("-inf")]);
@@ -131,9 +151,14 @@ fn fractions() {
 #[test]
 fn amounts_of_money() {
     let amount: BigDecimal = "-19.90".parse().unwrap();
+    // Spark and DuckDB, pyarrow, and Kafka Connect.
+    for stored in ["int64", "fixed_len_byte_array(5)", "binary"] {
+        same(amount.clone(), &[Column(stored, "(DECIMAL(10,2))", "-19.9")]);
+    }
     same(amount, &[Text("\"-19.90\""), Binary(AMOUNT, b"\x04\xf8\x3a"), Binary("\"string\"", b"\x0c-19.90")]);
     let perhaps =
         r#"["null", {"type": "fixed", "size": 3, "name": "F", "logicalType": "decimal", "precision": 5, "scale": 2}]"#;
+    same("19.99".to_owned(), &[Binary(r#"{"type": "bytes", "logicalType": "big-decimal"}"#, b"\x08\x04\x07\xcf\x04")]);
     same(Some("19.99".to_owned()), &[Text("19.99"), Text("\"19.99\""), Binary(perhaps, b"\x02\0\x07\xcf")]);
     same(None::<String>, &[Text("null"), Binary(perhaps, b"\0")]);
 }
@@ -143,6 +168,7 @@ fn flags() {
     // PostgreSQL, spreadsheets, MySQL, pandas.
     same(true, &[Text("true"), Text("\"t\""), Text("1"), Field("t"), Field("TRUE"), Field("1"), Field("1.0")]);
     same(false, &[Text("0"), Field("f"), Field("False"), Binary("\"boolean\"", b"\0"), Binary("\"int\"", b"\0")]);
+    same(true, &[Column("boolean", "", "true"), Column("int32", "", "1")]);
     refused::<bool>(&[(Text("2"), "number `2`, expected a boolean"), (Field("x"), "field 1 `x`")]);
 }
 
@@ -154,6 +180,7 @@ fn text() {
     );
     same("Å".to_owned(), &[Text(r#""\u00c5""#), Field("Å"), Binary("\"bytes\"", b"\x04\xc3\x85")]);
     same("NaN, \\\"3".to_owned(), &[Text(r#""NaN, \\\"3""#)]);
+    same("Å".to_owned(), &[Column("binary", "(UTF8)", "\"Å\""), Column("binary", "", "\"Å\"")]);
     refused::<String>(&[(Text("{}"), "invalid type: map, expected a string")]);
 }
 
@@ -172,6 +199,7 @@ fn what_may_be_missing() {
         &[
             Text("\"fragile\""),
             Field("fragile"),
+            Column("binary", "(UTF8)", "\"fragile\""),
             Binary("\"string\"", b"\x0efragile"),
             Binary(r#"["null", "string"]"#, b"\x02\x0efragile"),
             Binary(r#"["string", "null"]"#, b"\0\x0efragile"),
@@ -181,6 +209,7 @@ fn what_may_be_missing() {
         None::<i32>,
         &[Text("null"), Field(""), Field(" "), Binary(r#"["null", "int"]"#, b"\0"), Binary("\"null\"", b"")],
     );
+    same(None::<i32>, &[Column("int32", "", "null")]);
 }
 
 #[test]
@@ -194,6 +223,8 @@ fn times() {
             Text("\"2026-03-29 01:30:00+00:00\""), // pandas
             Text("\"2026-03-29 01:30:00+00\""),    // PostgreSQL, DuckDB
             Field("2026-03-29 01:30:00+00:00"),
+            Column("int64", "(TIMESTAMP(MILLIS,true))", "1774747800000"),
+            Column("int64", "(TIMESTAMP(NANOS,true))", "1774747800000000000"),
             Binary(r#"{"type": "long", "logicalType": "timestamp-millis"}"#, millis),
         ],
     );
@@ -203,6 +234,7 @@ fn times() {
         local,
         &[
             Text("\"2026-03-29 01:30:00\""),
+            Column("int64", "(TIMESTAMP(MICROS,false))", "1774747800000000"),
             Binary(r#"{"type": "long", "logicalType": "local-timestamp-millis"}"#, millis),
         ],
     );
@@ -212,6 +244,7 @@ fn times() {
         &[
             Text("\"2026-03-29\""),
             Field("2026-03-29"),
+            Column("int32", "(DATE)", "20541"),
             Binary(r#"{"type": "int", "logicalType": "date"}"#, b"\xfa\xc0\x02"),
         ],
     );
@@ -219,6 +252,7 @@ fn times() {
     refused::<DateTime<Utc>>(&[
         (Text("1774747800000"), "number `1774747800000`"),
         (Binary("\"long\"", millis), "integer `1774747800000`"),
+        (Column("int64", "", "1774747800000"), "integer `1774747800000`"),
     ]);
 }
 
@@ -232,6 +266,7 @@ fn ids() {
     let spellings = [
         Text(r#""6f0c1b7e-1c1d-4b7e-9a55-0d6a3d1c2b3a""#),
         Field(ID),
+        Column("fixed_len_byte_array(16)", "(UUID)", r#""6f0c1b7e-1c1d-4b7e-9a55-0d6a3d1c2b3a""#),
         Binary("\"string\"", text),
         Binary(r#"{"type": "string", "logicalType": "uuid"}"#, text),
     ];
@@ -254,6 +289,7 @@ fn words_and_lists() {
         Status::Paid,
         &[Text("\"Paid\""), Field("Paid"), Binary("\"string\"", b"\x08Paid"), Binary(symbols, b"\x02\x02")],
     );
+    same(Status::Paid, &[Column("binary", "(ENUM)", "\"Paid\"")]);
     same([Status::New, Status::Sent], &[Text(r#"["New", "Sent"]"#)]);
     refused::<Status>(&[(Text("\"Lost\""), "unknown variant `Lost`"), (Binary(symbols, b"\0"), "is an `Option`")]);
     same(

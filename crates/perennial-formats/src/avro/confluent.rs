@@ -1,6 +1,7 @@
 //! Messages in Avro whose schemas are in a registry.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -8,8 +9,9 @@ use apache_avro::Schema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::datum::{self, Written};
-use super::value::Types;
+use super::datum::Written;
+use super::types::Types;
+use crate::value::Value;
 use crate::{DeserializationSchema, FormatError, Framing, SchemaRegistry, SerializationSchema, header};
 
 /// A record is a value in Avro, behind the id that its schema has in a registry. Flink's format `avro-confluent`.
@@ -31,7 +33,7 @@ pub struct AvroConfluent<T> {
 struct Subject {
     name: String,
     text: String,
-    schema: Arc<Schema>,
+    schema: Arc<Types>,
     /// Known from the registry when the format is open.
     id: Option<u32>,
 }
@@ -44,14 +46,14 @@ impl<T> AvroConfluent<T> {
 
     /// Writes messages with this schema. It is registered under the subject, which is `TOPIC-value` for most programs, when the job starts.
     pub fn with_subject(mut self, name: &str, schema: &str) -> Result<Self, FormatError> {
-        let (name, text, schema) = (name.to_owned(), schema.to_owned(), datum::parse(schema)?.into());
+        let (name, text, schema) = (name.to_owned(), schema.to_owned(), Types::parse(schema)?);
         self.subject = Some(Subject { name, text, schema, id: None });
         Ok(self)
     }
 
     /// Reads messages into this schema by Avro's rules, as [`Avro::with_reader_schema`](crate::Avro::with_reader_schema) does.
     pub fn with_reader_schema(mut self, schema: &str) -> Result<Self, FormatError> {
-        self.wanted = Some(Types::new(datum::parse(schema)?)?.into());
+        self.wanted = Some(Types::parse(schema)?);
         Ok(self)
     }
 }
@@ -66,15 +68,17 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroCon
         #[cfg(feature = "debezium")]
         crate::debezium::look_for_unavailable::<T>(message);
         let (id, datum) = header::split(message).ok_or(NoSchemaId)?;
-        let record = match self.written.get(&id) {
-            Some(written) => written.read(datum)?,
-            None => {
-                let schema = datum::parse(&self.registry.schema(id)?)?;
-                let written = Written::of_registry(schema, self.wanted.clone())?;
-                self.written.entry(id).or_insert(written).read(datum)?
+        let written = match self.written.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Written::new(Types::parse(&self.registry.schema(id)?)?, self.wanted.clone())?)
             }
         };
-        out.push(record);
+        out.push(match written.types.schema {
+            // Confluent's serializers leave out the length of bytes that are the whole value.
+            Schema::Bytes => T::deserialize(Value::Bytes(datum.to_vec()))?,
+            _ => written.read(datum)?,
+        });
         Ok(())
     }
 
@@ -93,7 +97,7 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroConfluent<T>
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         let Some(Subject { schema, id: Some(id), .. }) = &self.subject else { return Err(NotOpen.into()) };
         header::write(*id, out);
-        datum::write(schema, record, out)
+        schema.write(record, out)
     }
 
     fn framing(&self) -> Framing {

@@ -1,20 +1,20 @@
 //! Avro's object container files: a schema, and blocks of records behind it.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::io::{BufRead, BufReader, Cursor, Read, Write};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use apache_avro::Schema;
 use bzip2::read::BzDecoder;
-use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use flate2::{Compression, Crc};
 use ruzstd::decoding::StreamingDecoder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::datum::{self, Written};
+use super::types::Types;
+use super::value::read_long;
 use crate::file::{FileRecords, OpenFile, SeekRead};
 use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
 
@@ -33,7 +33,7 @@ const BLOCK_BYTES_MAX: i64 = 1 << 30;
 /// are read.
 #[derive(Debug, Clone)]
 pub struct AvroFile<T> {
-    schema: Option<(Arc<Schema>, String)>,
+    schema: Option<(Arc<Types>, String)>,
     record: PhantomData<fn() -> T>,
 }
 
@@ -61,7 +61,7 @@ impl<T> AvroFile<T> {
 
     /// Writes files with this schema, which is in JSON as in a file `.avsc`.
     pub fn with_schema(self, schema: &str) -> Result<Self, FormatError> {
-        Ok(Self { schema: Some((datum::parse(schema)?.into(), schema.to_owned())), ..self })
+        Ok(Self { schema: Some((Types::parse(schema)?, schema.to_owned())), ..self })
     }
 }
 
@@ -110,7 +110,7 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
         write_long(0, out);
         out.extend_from_slice(&mark);
         for (record, left) in records.iter().zip((0..records.len()).rev()) {
-            datum::write(schema, record, &mut block)?;
+            schema.write(record, &mut block)?;
             count += 1;
             if block.len() >= BLOCK_BYTES || left == 0 {
                 let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
@@ -128,7 +128,7 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
     }
 }
 
-/// Avro writes whole numbers with the lowest seven bits first, and twice as large: odd ones are below zero.
+/// Appends what [`read_long`] reads.
 fn write_long(number: usize, out: &mut Vec<u8>) {
     let mut rest = (number as u64) << 1;
     while rest >= 0x80 {
@@ -136,19 +136,6 @@ fn write_long(number: usize, out: &mut Vec<u8>) {
         rest >>= 7;
     }
     out.push(rest as u8);
-}
-
-fn read_long(input: &mut impl Read) -> io::Result<i64> {
-    let (mut number, mut shift) = (0, 0);
-    loop {
-        let mut byte = [0];
-        input.read_exact(&mut byte)?;
-        number |= u64::from(byte[0] & 0x7f).checked_shl(shift).unwrap_or_default();
-        shift += 7;
-        if byte[0] & 0x80 == 0 {
-            return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
-        }
-    }
 }
 
 /// Reads so many bytes behind their length.
@@ -174,13 +161,13 @@ fn records<T: DeserializeOwned + 'static>(file: Box<dyn SeekRead>) -> Result<Fil
 
 struct Blocks {
     input: BufReader<Box<dyn SeekRead>>,
-    written: Written,
+    types: Arc<Types>,
     codec: String,
     mark: [u8; 16],
     /// The block that is read, how much of it was read, and how many records are left.
     block: Vec<u8>,
     at: usize,
-    left: i64,
+    left: u64,
 }
 
 impl Blocks {
@@ -191,16 +178,15 @@ impl Blocks {
             return Err(unavailable(Damage::NoHeader));
         }
         loop {
-            let mut count = read_long(&mut input).map_err(unavailable)?;
+            let count = read_long(&mut input).map_err(unavailable)?;
             if count == 0 {
                 break;
             }
             if count < 0 {
                 // Their size stands in front of the entries then.
                 read_long(&mut input).map_err(unavailable)?;
-                count = -count;
             }
-            for _ in 0..count {
+            for _ in 0..count.unsigned_abs() {
                 let (name, value) = (read_bytes(&mut input)?, read_bytes(&mut input)?);
                 let value = String::from_utf8_lossy(&value).into_owned();
                 match &*name {
@@ -211,16 +197,20 @@ impl Blocks {
             }
         }
         input.read_exact(&mut mark).map_err(unavailable)?;
-        let written = datum::parse(&schema).and_then(|schema| Written::new(schema, None)).map_err(unavailable)?;
-        Ok(Self { input, written, codec, mark, block: Vec::new(), at: 0, left: 0 })
+        let types = Types::parse(&schema).map_err(unavailable)?;
+        Ok(Self { input, types, codec, mark, block: Vec::new(), at: 0, left: 0 })
     }
 
     fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FormatError> {
         while self.left == 0 {
+            if self.at < self.block.len() {
+                return Err(unavailable(Damage::Block));
+            }
             if self.input.fill_buf().map_err(unavailable)?.is_empty() {
                 return Ok(None);
             }
-            self.left = read_long(&mut self.input).map_err(unavailable)?;
+            let count = read_long(&mut self.input).map_err(unavailable)?;
+            self.left = u64::try_from(count).map_err(|_| unavailable(Damage::Block))?;
             let (packed, mut mark) = (read_bytes(&mut self.input)?, [0; 16]);
             self.input.read_exact(&mut mark).map_err(unavailable)?;
             if mark != self.mark {
@@ -230,9 +220,10 @@ impl Blocks {
         }
         self.left -= 1;
         let mut rest = self.block.get(self.at..).unwrap_or_default();
-        let record = self.written.read_next(&mut rest);
+        // After bytes that are no value, nobody knows where the next record begins.
+        let value = self.types.read(&mut rest).map_err(unavailable)?;
         self.at = self.block.len() - rest.len();
-        record.map(Some)
+        Ok(Some(T::deserialize(value)?))
     }
 
     fn unpack(&self, packed: Vec<u8>) -> Result<Vec<u8>, FormatError> {
@@ -242,14 +233,19 @@ impl Blocks {
             "deflate" => DeflateDecoder::new(&*packed).read_to_end(&mut block),
             "bzip2" => BzDecoder::new(&*packed).read_to_end(&mut block),
             "zstandard" => StreamingDecoder::new(&*packed).map_err(unavailable)?.read_to_end(&mut block),
-            // A checksum of four bytes is behind it.
-            "snappy" => {
-                let packed = packed.get(..packed.len().saturating_sub(4)).unwrap_or_default();
-                return snap::raw::Decoder::new().decompress_vec(packed).map_err(unavailable);
-            }
+            "snappy" => return unsnap(&packed).ok_or_else(|| unavailable(Damage::Block)),
             other => return Err(unavailable(Damage::Codec(other.to_owned()))),
         };
         unpacked.map_err(unavailable)?;
         Ok(block)
     }
+}
+
+/// Unpacks a block that has the checksum of its records behind it.
+fn unsnap(packed: &[u8]) -> Option<Vec<u8>> {
+    let (packed, checksum) = packed.split_last_chunk()?;
+    let block = snap::raw::Decoder::new().decompress_vec(packed).ok()?;
+    let mut crc = Crc::new();
+    crc.update(&block);
+    (crc.sum() == u32::from_be_bytes(*checksum)).then_some(block)
 }

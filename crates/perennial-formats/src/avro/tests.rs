@@ -189,3 +189,34 @@ fn a_file_is_read_however_it_is_packed() {
     let cut: Result<(), FormatError> = AvroFile::<Pear>::new().deserialize(&file, &mut Vec::new());
     assert!(cut.is_err());
 }
+
+/// A job that skips bad records would otherwise get records that nobody has written.
+#[test]
+fn a_damaged_block_ends_its_file() {
+    for (codec, damaged) in [("null", 0), ("snappy", 1)] {
+        let mut file = std::fs::read(format!("{}/tests/data/{codec}.avro", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let at = file.windows(5).position(|bytes| bytes == b"\x08pear").unwrap();
+        // A length below zero, or a letter that only the checksum knows.
+        file[at + damaged] += 1;
+        let read = AvroFile::<Pear>::new().deserialize(&file, &mut Vec::new());
+        assert!(matches!(read, Err(FormatError::Unavailable(_))), "{codec}: {read:?}");
+    }
+}
+
+/// Schemas that refer to themselves, and arrays in blocks that say their size.
+#[test]
+fn values_may_be_within_each_other() {
+    #[derive(Debug, Clone, PartialEq, Deserialize)]
+    struct Tree {
+        branches: Vec<Self>,
+    }
+    let schema = r#"{"type": "record", "name": "Tree", "namespace": "wood", "fields": [
+        {"name": "branches", "type": {"type": "array", "items": "Tree"}}]}"#;
+    let leaf = Tree { branches: Vec::new() };
+    let tree = Tree { branches: vec![leaf.clone(), leaf.clone(), leaf] };
+    let format = || Avro::new(schema).unwrap();
+    for format in [format(), format().with_reader_schema(schema).unwrap()] {
+        assert_eq!(read(format, b"\x03\x04\0\0\x02\0\0"), Ok(tree.clone()));
+    }
+    assert!(read(format(), &[2; 1000]).unwrap_err().ends_with("too many values are within each other"));
+}

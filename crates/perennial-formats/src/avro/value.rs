@@ -1,110 +1,199 @@
-//! What a schema says of the values of a message.
+//! Takes the values of a schema off bytes.
+//!
+//! The library has two readers. The quick one wants the very names and widths of types that the schema has, and most records have others. The other
+//! one copies the name of each field for each record.
 
-use apache_avro::schema::{DecimalSchema, Name, Names, NamespaceRef, ResolvedSchema, Schema};
-use apache_avro::types::Value as Avro;
+use std::io::{self, ErrorKind, Read};
+
+use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, Schema, UuidSchema};
 use apache_avro::{BigDecimal, Decimal, Uuid};
 
-use crate::FormatError;
+use super::types::Types;
 use crate::value::{Logical, Time, Value, date, date_and_time, of_day};
 
 /// Most zeros that an amount is written with. A message may claim any number of them.
 const ZEROS_MAX: u64 = 1000;
 
+/// Most values of a record. Nulls take no bytes, so a short message could fill all memory with them.
+const VALUES_MAX: usize = 16 << 20;
+
+/// Most values within each other: a schema may refer to itself.
+const DEPTH_MAX: u8 = 128;
+
 /// Names of the schemas of types that only Rust has: they travel as their bytes, the lowest first.
 const RUST: &str = "org.apache.avro.rust";
 
-/// A schema, and those that it refers to by name.
-#[derive(Debug)]
-pub(super) struct Types {
-    pub(super) schema: Schema,
-    pub(super) names: Names,
-}
+/// Bytes that are no value of their schema.
+#[derive(Debug, thiserror::Error)]
+#[error("is damaged, or has another schema: {0}")]
+pub(super) struct Malformed(&'static str);
+
+const CUT_OFF: Malformed = Malformed("it ends within a value");
 
 impl Types {
-    pub(super) fn new(schema: Schema) -> Result<Self, FormatError> {
-        let resolved = ResolvedSchema::new(&schema)?;
-        let names = resolved.get_names().iter().map(|(name, schema)| (name.clone(), Schema::clone(schema))).collect();
-        Ok(Self { schema, names })
+    /// Takes a value off the front of `data`.
+    pub(super) fn read(&self, data: &mut &[u8]) -> Result<Value<'_>, Malformed> {
+        let mut reader = Reader { types: self, rest: data, values_left: VALUES_MAX };
+        let value = reader.value(&self.schema, DEPTH_MAX)?;
+        *data = reader.rest;
+        Ok(value)
+    }
+}
+
+/// Avro writes whole numbers with the lowest seven bits first, and twice as large: odd ones are below zero.
+#[inline]
+pub(super) fn read_long(input: &mut impl Read) -> io::Result<i64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let mut byte = [0];
+        input.read_exact(&mut byte)?;
+        number |= u64::from(byte[0] & 0x7f) << shift;
+        if byte[0] & 0x80 == 0 {
+            return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+        }
+    }
+    Err(ErrorKind::InvalidData.into())
+}
+
+struct Reader<'s, 'd> {
+    types: &'s Types,
+    rest: &'d [u8],
+    values_left: usize,
+}
+
+impl<'s, 'd> Reader<'s, 'd> {
+    fn value(&mut self, schema: &'s Schema, depth: u8) -> Result<Value<'s>, Malformed> {
+        let depth = depth.checked_sub(1).ok_or(Malformed("too many values are within each other"))?;
+        self.values_left = self.values_left.checked_sub(1).ok_or(Malformed("it has too many values"))?;
+        let time = |number, text: fn(i64) -> String| Value::Logical(Box::new(Time { number, text }));
+        Ok(match schema {
+            Schema::Null => Value::Null,
+            Schema::Boolean => match self.array()? {
+                [flag @ (0 | 1)] => Value::Flag(flag == 1),
+                _ => return Err(Malformed("a boolean is neither 0 nor 1")),
+            },
+            Schema::Int => Value::Integer(self.int()?),
+            Schema::Long => Value::Integer(self.long()?),
+            Schema::Float => Value::Float(f32::from_le_bytes(self.array()?).into()),
+            Schema::Double => Value::Float(f64::from_le_bytes(self.array()?)),
+            Schema::Bytes => Value::Bytes(self.bytes()?.to_vec()),
+            Schema::String => Value::Text(self.text()?),
+            Schema::Fixed(fixed) | Schema::Duration(fixed) => {
+                let bytes = self.take(fixed.size)?;
+                number_of_rust(&fixed.name, bytes).map_or_else(|| Value::Bytes(bytes.to_vec()), Value::Number)
+            }
+            Schema::Enum(of) => Value::Text(self.choice(&of.symbols)?.1.clone()),
+            Schema::Union(union) => {
+                let (index, schema) = self.choice(union.variants())?;
+                Value::Branch { index, branches: union.variants().len(), value: self.value(schema, depth)?.into() }
+            }
+            Schema::Record(record) => {
+                let mut fields = Vec::with_capacity(record.fields.len());
+                for field in &record.fields {
+                    fields.push((field.name.as_str().into(), self.value(&field.schema, depth)?));
+                }
+                Value::Fields(fields)
+            }
+            Schema::Array(array) => Value::List(self.blocks(|reader| reader.value(&array.items, depth))?),
+            Schema::Map(map) => {
+                Value::Fields(self.blocks(|reader| Ok((reader.text()?.into(), reader.value(&map.types, depth)?)))?)
+            }
+            Schema::Ref { name } => {
+                self.value(self.types.names.get(name).ok_or(Malformed("a type is unknown"))?, depth)?
+            }
+            Schema::Decimal(DecimalSchema { scale, inner, .. }) => {
+                let bytes = match inner {
+                    InnerDecimalSchema::Bytes => self.bytes()?,
+                    InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
+                };
+                Value::Logical(Box::new(Amount { digits: digits(bytes)?, scale: *scale }))
+            }
+            Schema::BigDecimal => {
+                let mut amount = Reader { rest: self.bytes()?, ..*self };
+                Value::Text(text(&BigDecimal::new(digits(amount.bytes()?)?.into(), amount.long()?)))
+            }
+            Schema::Uuid(form) => {
+                let uuid = match form {
+                    UuidSchema::String => Uuid::try_parse_ascii(self.bytes()?),
+                    UuidSchema::Bytes => Uuid::from_slice(self.bytes()?),
+                    UuidSchema::Fixed(fixed) => Uuid::from_slice(self.take(fixed.size)?),
+                };
+                Value::Logical(Box::new(uuid.map_err(|_| Malformed("a uuid has another form"))?))
+            }
+            Schema::Date => time(self.int()?, date),
+            Schema::TimeMillis => time(self.int()?, |millis| of_day(millis, 3)),
+            Schema::TimeMicros => time(self.long()?, |micros| of_day(micros, 6)),
+            Schema::TimestampMillis => time(self.long()?, |millis| date_and_time(millis, 3) + "Z"),
+            Schema::TimestampMicros => time(self.long()?, |micros| date_and_time(micros, 6) + "Z"),
+            Schema::TimestampNanos => time(self.long()?, |nanos| date_and_time(nanos, 9) + "Z"),
+            Schema::LocalTimestampMillis => time(self.long()?, |millis| date_and_time(millis, 3)),
+            Schema::LocalTimestampMicros => time(self.long()?, |micros| date_and_time(micros, 6)),
+            Schema::LocalTimestampNanos => time(self.long()?, |nanos| date_and_time(nanos, 9)),
+        })
     }
 
-    /// A value that was read with this schema.
-    pub(super) fn value(&self, read: Avro) -> Value {
-        self.of(read, &self.schema, None)
+    fn long(&mut self) -> Result<i64, Malformed> {
+        read_long(&mut self.rest).map_err(|_| Malformed("a number has no end"))
     }
 
-    fn of(&self, read: Avro, schema: &Schema, namespace: NamespaceRef<'_>) -> Value {
-        match (read, schema) {
-            (read, Schema::Ref { name }) => {
-                let name = name.fully_qualified_name(namespace);
-                self.of(read, self.names.get(&*name).unwrap_or(&Schema::Null), name.namespace())
+    fn int(&mut self) -> Result<i64, Malformed> {
+        i32::try_from(self.long()?).map(i64::from).map_err(|_| Malformed("an int has more than 32 bits"))
+    }
+
+    fn take(&mut self, count: usize) -> Result<&'d [u8], Malformed> {
+        self.rest.split_off(..count).ok_or(CUT_OFF)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        self.take(N)?.try_into().map_err(|_| CUT_OFF)
+    }
+
+    /// Bytes behind their length.
+    fn bytes(&mut self) -> Result<&'d [u8], Malformed> {
+        let length = usize::try_from(self.long()?).map_err(|_| Malformed("a length is below zero"))?;
+        self.take(length)
+    }
+
+    fn text(&mut self) -> Result<String, Malformed> {
+        str::from_utf8(self.bytes()?).map(str::to_owned).map_err(|_| Malformed("a string is not UTF-8"))
+    }
+
+    /// A symbol of an enum or a branch of a union, with its index.
+    fn choice<C>(&mut self, choices: &'s [C]) -> Result<(usize, &'s C), Malformed> {
+        let index = usize::try_from(self.long()?).unwrap_or(usize::MAX);
+        Ok((index, choices.get(index).ok_or(Malformed("an enum or a union has no such choice"))?))
+    }
+
+    /// The items of an array or a map. They come in blocks, the last of which is empty.
+    fn blocks<I>(&mut self, mut item: impl FnMut(&mut Self) -> Result<I, Malformed>) -> Result<Vec<I>, Malformed> {
+        let mut items = Vec::new();
+        loop {
+            let count = self.long()?;
+            if count == 0 {
+                return Ok(items);
             }
-            (Avro::Union(index, value), Schema::Union(union)) => {
-                let (index, branches) = (index as usize, union.variants());
-                let schema = branches.get(index).unwrap_or(&Schema::Null);
-                let value = Box::new(self.of(*value, schema, namespace));
-                Value::Branch { index, branches: branches.len(), value }
+            if count < 0 {
+                // The size of the block follows, for readers that skip it.
+                self.long()?;
             }
-            (Avro::Record(fields), Schema::Record(record)) => {
-                let name = record.name.fully_qualified_name(namespace);
-                let fields = fields.into_iter().zip(&record.fields);
-                let fields = fields.map(|((field, read), of)| (field, self.of(read, &of.schema, name.namespace())));
-                Value::Fields(fields.collect())
+            for _ in 0..count.unsigned_abs() {
+                items.push(item(self)?);
             }
-            (Avro::Array(items), Schema::Array(array)) => {
-                Value::List(items.into_iter().map(|item| self.of(item, &array.items, namespace)).collect())
-            }
-            (Avro::Map(entries), Schema::Map(map)) => {
-                let value = |value| self.of(value, &map.types, namespace);
-                Value::Fields(entries.into_iter().map(|(name, read)| (name, value(read))).collect())
-            }
-            (Avro::Decimal(digits), Schema::Decimal(DecimalSchema { scale, .. })) => {
-                Value::Logical(Box::new(Amount { digits, scale: *scale }))
-            }
-            (Avro::Fixed(_, bytes), Schema::Fixed(fixed)) if fixed.name.namespace() == Some(RUST) => {
-                number_of_rust(&fixed.name, &bytes).map_or(Value::Bytes(bytes), Value::Number)
-            }
-            (read, _) => scalar(read),
         }
     }
 }
 
 fn number_of_rust(name: &Name, bytes: &[u8]) -> Option<String> {
-    Some(match name.name() {
-        "u64" => u64::from_le_bytes(bytes.try_into().ok()?).to_string(),
-        "u128" => u128::from_le_bytes(bytes.try_into().ok()?).to_string(),
-        "i128" => i128::from_le_bytes(bytes.try_into().ok()?).to_string(),
+    Some(match (name.namespace()?, name.name()) {
+        (RUST, "u64") => u64::from_le_bytes(bytes.try_into().ok()?).to_string(),
+        (RUST, "u128") => u128::from_le_bytes(bytes.try_into().ok()?).to_string(),
+        (RUST, "i128") => i128::from_le_bytes(bytes.try_into().ok()?).to_string(),
         _ => return None,
     })
 }
 
-fn scalar(read: Avro) -> Value {
-    let time = |number, text| Value::Logical(Box::new(Time { number, text }));
-    match read {
-        Avro::Boolean(flag) => Value::Flag(flag),
-        Avro::Int(number) => Value::Integer(number.into()),
-        Avro::Long(number) => Value::Integer(number),
-        Avro::Float(number) => Value::Float(number.into()),
-        Avro::Double(number) => Value::Float(number),
-        Avro::Bytes(bytes) | Avro::Fixed(_, bytes) => Value::Bytes(bytes),
-        Avro::String(text) | Avro::Enum(_, text) => Value::Text(text),
-        Avro::Uuid(uuid) => Value::Logical(Box::new(uuid)),
-        Avro::BigDecimal(amount) => Value::Text(text(&amount)),
-        Avro::Duration(duration) => Value::Bytes(<[u8; 12]>::from(duration).to_vec()),
-        Avro::Date(days) => time(days.into(), date),
-        Avro::TimeMillis(millis) => time(millis.into(), |millis| of_day(millis, 3)),
-        Avro::TimeMicros(micros) => time(micros, |micros| of_day(micros, 6)),
-        Avro::TimestampMillis(millis) => time(millis, |millis| date_and_time(millis, 3) + "Z"),
-        Avro::TimestampMicros(micros) => time(micros, |micros| date_and_time(micros, 6) + "Z"),
-        Avro::TimestampNanos(nanos) => time(nanos, |nanos| date_and_time(nanos, 9) + "Z"),
-        Avro::LocalTimestampMillis(millis) => time(millis, |millis| date_and_time(millis, 3)),
-        Avro::LocalTimestampMicros(micros) => time(micros, |micros| date_and_time(micros, 6)),
-        Avro::LocalTimestampNanos(nanos) => time(nanos, |nanos| date_and_time(nanos, 9)),
-        _ => Value::Null,
-    }
-}
-
 impl Logical for Uuid {
-    fn plain(&self) -> Value {
+    fn plain(&self) -> Value<'static> {
         Value::Bytes(self.as_bytes().to_vec())
     }
 
@@ -120,13 +209,17 @@ struct Amount {
 }
 
 impl Logical for Amount {
-    fn plain(&self) -> Value {
+    fn plain(&self) -> Value<'static> {
         Value::Bytes(Vec::try_from(&self.digits).unwrap_or_default())
     }
 
     fn text(&self) -> String {
         text(&BigDecimal::new(self.digits.clone().into(), self.scale as i64))
     }
+}
+
+fn digits(bytes: &[u8]) -> Result<Decimal, Malformed> {
+    Decimal::new(bytes).map_err(|_| Malformed("a decimal has no digits"))
 }
 
 fn text(amount: &BigDecimal) -> String {

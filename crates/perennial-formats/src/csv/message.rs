@@ -45,7 +45,7 @@ impl<T> Csv<T> {
         Self { format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 }, record: PhantomData }
     }
 
-    /// The first row of each file, or of each message, names its columns.
+    /// The first row of each file, or of each message, names its columns. Only reading heeds it.
     ///
     /// Fields are found by these names, wherever they stand. Upper case, spaces and punctuation make no difference: `Unit price` is `unit_price`.
     #[must_use]

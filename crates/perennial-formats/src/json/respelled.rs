@@ -42,7 +42,7 @@ fn record<T: DeserializeOwned>(json: &RawValue) -> Result<T, FormatError> {
 }
 
 /// The last field of each name counts, as for most readers.
-fn without_repeated(mut fields: Vec<(String, Value)>) -> Vec<(String, Value)> {
+fn without_repeated(mut fields: Vec<(String, &RawValue)>) -> Vec<(String, &RawValue)> {
     let mut at = 0;
     while let Some((name, _)) = fields.get(at) {
         let is_repeated = fields.iter().skip(at + 1).any(|(later, _)| later == name);
@@ -91,14 +91,14 @@ fn as_serde_reads(json: &str) -> String {
     parts.collect::<Vec<_>>().join("\"")
 }
 
-fn value(json: &RawValue, depth: u8) -> serde_json::Result<Value> {
+fn value(json: &RawValue, depth: u8) -> serde_json::Result<Value<'static>> {
     let text = json.get();
     let depth = depth.checked_sub(1).ok_or_else(|| serde_json::Error::custom("recursion limit exceeded"))?;
     Ok(match text.as_bytes().first() {
         Some(b'{') => {
-            let fields = serde_json::from_str::<Fields<'_>>(text)?.0.into_iter();
-            let fields = fields.map(|(name, json)| Ok((name, value(json, depth)?)));
-            Value::Fields(without_repeated(fields.collect::<serde_json::Result<_>>()?))
+            let fields = without_repeated(serde_json::from_str::<Fields<'_>>(text)?.0).into_iter();
+            let fields = fields.map(|(name, json)| Ok((name.into(), value(json, depth)?)));
+            Value::Fields(fields.collect::<serde_json::Result<_>>()?)
         }
         Some(b'[') => {
             let items = serde_json::from_str::<Vec<&RawValue>>(text)?.into_iter();

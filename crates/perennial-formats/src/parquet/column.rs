@@ -23,7 +23,7 @@ pub(super) trait Column: Send {
     fn repetition(&mut self) -> Result<i16>;
 
     /// Takes the next entry.
-    fn take(&mut self) -> Result<Value>;
+    fn take(&mut self) -> Result<Value<'static>>;
 }
 
 struct Entries<T: DataType, F> {
@@ -39,7 +39,7 @@ struct Entries<T: DataType, F> {
     taken: (usize, usize),
 }
 
-impl<T: DataType, F: Fn(&T::T) -> Value + Send> Entries<T, F> {
+impl<T: DataType, F: Fn(&T::T) -> Value<'static> + Send> Entries<T, F> {
     /// Whether there is another entry.
     fn fill(&mut self) -> Result<bool> {
         if self.taken.0 == self.count {
@@ -54,7 +54,7 @@ impl<T: DataType, F: Fn(&T::T) -> Value + Send> Entries<T, F> {
     }
 }
 
-impl<T: DataType, F: Fn(&T::T) -> Value + Send> Column for Entries<T, F>
+impl<T: DataType, F: Fn(&T::T) -> Value<'static> + Send> Column for Entries<T, F>
 where
     ColumnReaderImpl<T>: Send,
 {
@@ -69,7 +69,7 @@ where
         Ok(if self.fill()? { self.repetitions.get(self.taken.0).copied().unwrap_or(0) } else { 0 })
     }
 
-    fn take(&mut self) -> Result<Value> {
+    fn take(&mut self) -> Result<Value<'static>> {
         let has_value = self.definition()? == self.full;
         self.taken.0 += 1;
         if !has_value {
@@ -105,7 +105,7 @@ pub(super) fn open(source: &Source, column: &ColumnChunkMetaData, rows: usize) -
 fn entries<T: DataType>(
     reader: ColumnReaderImpl<T>,
     of: &ColumnDescriptor,
-    make: impl Fn(&T::T) -> Value + Send + 'static,
+    make: impl Fn(&T::T) -> Value<'static> + Send + 'static,
 ) -> Box<dyn Column>
 where
     ColumnReaderImpl<T>: Send,
@@ -116,7 +116,7 @@ where
 }
 
 /// What the whole numbers of a column stand for.
-fn whole(of: &ColumnDescriptor) -> Box<dyn Fn(i64) -> Value + Send> {
+fn whole(of: &ColumnDescriptor) -> Box<dyn Fn(i64) -> Value<'static> + Send> {
     use TimeUnit::{MICROS, MILLIS, NANOS};
     let scale = of.type_scale();
     let text: fn(i64) -> String = match (of.logical_type_ref(), of.converted_type()) {
@@ -147,7 +147,7 @@ fn whole(of: &ColumnDescriptor) -> Box<dyn Fn(i64) -> Value + Send> {
 }
 
 /// What the bytes of a column stand for.
-fn bytes(of: &ColumnDescriptor) -> fn(&[u8], i32) -> Value {
+fn bytes(of: &ColumnDescriptor) -> fn(&[u8], i32) -> Value<'static> {
     match (of.logical_type_ref(), of.converted_type()) {
         (Some(LogicalType::Uuid), _) => |bytes, _| Value::Logical(Box::new(Uuid(bytes.to_vec()))),
         (Some(LogicalType::Float16), _) => |bytes, _| half(bytes).map_or(Value::Null, Value::Float),
@@ -174,7 +174,7 @@ fn digits(bytes: &[u8]) -> Option<i128> {
     above.iter().all(|byte| *byte == sign).then_some(number).filter(|number| (*number < 0) == (sign != 0))
 }
 
-fn amount(digits: i128, scale: i32) -> Value {
+fn amount(digits: i128, scale: i32) -> Value<'static> {
     let (sign, scale) = (if digits < 0 { "-" } else { "" }, usize::try_from(scale).unwrap_or_default());
     let digits = format!("{:0>width$}", digits.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
@@ -199,7 +199,7 @@ fn half(bytes: &[u8]) -> Option<f64> {
 struct Amount(String);
 
 impl Logical for Amount {
-    fn plain(&self) -> Value {
+    fn plain(&self) -> Value<'static> {
         Value::Text(self.0.clone())
     }
 
@@ -211,7 +211,7 @@ impl Logical for Amount {
 struct Uuid(Vec<u8>);
 
 impl Logical for Uuid {
-    fn plain(&self) -> Value {
+    fn plain(&self) -> Value<'static> {
         Value::Bytes(self.0.clone())
     }
 

@@ -49,8 +49,8 @@ impl Rows {
         Ok(Self { source, metadata, fields, begun: 0, columns: Vec::new(), left: 0 })
     }
 
-    fn next(&mut self) -> Result<Option<Value>> {
-        while self.left == 0 {
+    fn next(&mut self) -> Result<Option<Value<'_>>> {
+        while self.left <= 0 {
             let Some(group) = self.metadata.row_groups().get(self.begun) else { return Ok(None) };
             (self.begun, self.left) = (self.begun + 1, group.num_rows());
             let is_read = |column: &usize| self.fields.iter().any(|field| field.columns.contains(column));
@@ -65,12 +65,15 @@ impl Rows {
     }
 }
 
-fn fields(of: &[Node], columns: &mut Columns) -> Result<Value> {
-    let fields = of.iter().map(|field| Ok((field.name.clone(), value(field, columns)?)));
-    Ok(Value::Fields(fields.collect::<Result<_>>()?))
+fn fields<'a>(of: &'a [Node], columns: &mut Columns) -> Result<Value<'a>> {
+    let mut fields = Vec::with_capacity(of.len());
+    for field in of {
+        fields.push((field.name.as_str().into(), value(field, columns)?));
+    }
+    Ok(Value::Fields(fields))
 }
 
-fn value(of: &Node, columns: &mut Columns) -> Result<Value> {
+fn value<'a>(of: &'a Node, columns: &mut Columns) -> Result<Value<'a>> {
     let first = of.columns.start;
     let definition = column(columns, first)?.definition()?;
     let needed = match &of.kind {
@@ -92,7 +95,7 @@ fn value(of: &Node, columns: &mut Columns) -> Result<Value> {
         Kind::List(items, element) => all(*items, first, columns, |columns| value(element, columns)).map(Value::List),
         Kind::Map(items, entry) => {
             let (key, of_key) = &**entry;
-            let read = |columns: &mut Columns| Ok((name(value(key, columns)?), value(of_key, columns)?));
+            let read = |columns: &mut Columns| Ok((name(value(key, columns)?).into(), value(of_key, columns)?));
             all(*items, first, columns, read).map(Value::Fields)
         }
     }
@@ -118,7 +121,7 @@ fn column(columns: &mut Columns, index: usize) -> Result<&mut Box<dyn Column>> {
 }
 
 /// The key of a map as text, of which serde makes what the record has.
-fn name(key: Value) -> String {
+fn name(key: Value<'_>) -> String {
     match key {
         Value::Text(text) | Value::Number(text) => text,
         Value::Integer(number) => number.to_string(),

@@ -60,16 +60,9 @@ impl Column {
         let of = &self.of;
         match (&mut self.values, value) {
             (Values::Bool(values), Scalar::Flag(flag)) => values.push(flag),
-            (Values::Int32(values), value) => {
-                let number = whole(value, of)?;
-                let unsigned = || u32::try_from(number).ok().filter(|_| is_unsigned(of)).map(u32::cast_signed);
-                values.push(i32::try_from(number).ok().or_else(unsigned)?);
-            }
-            (Values::Int64(values), value) => {
-                let number = whole(value, of)?;
-                let unsigned = || u64::try_from(number).ok().filter(|_| is_unsigned(of)).map(u64::cast_signed);
-                values.push(i64::try_from(number).ok().or_else(unsigned)?);
-            }
+            // Numbers without a sign are stored in the bits of those with one.
+            (Values::Int32(values), value) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i32),
+            (Values::Int64(values), value) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i64),
             (Values::Float(values), value) => values.push(fraction(value)? as f32),
             (Values::Double(values), value) => values.push(fraction(value)?),
             (Values::Bytes(values), value) => values.push(bytes(value, of)?.into()),
@@ -104,8 +97,18 @@ fn write<T: DataType>(
     to.write_batch(values, Some(definitions), Some(repetitions)).map(drop)
 }
 
-fn is_unsigned(column: &ColumnDescPtr) -> bool {
-    matches!(column.converted_type(), ConvertedType::UINT_32 | ConvertedType::UINT_64)
+/// Whether other programs read this number of the column, and no other.
+fn fits(number: i128, column: &ColumnDescPtr) -> bool {
+    match (column.converted_type(), column.physical_type()) {
+        (ConvertedType::INT_8, _) => i8::try_from(number).is_ok(),
+        (ConvertedType::INT_16, _) => i16::try_from(number).is_ok(),
+        (ConvertedType::UINT_8, _) => u8::try_from(number).is_ok(),
+        (ConvertedType::UINT_16, _) => u16::try_from(number).is_ok(),
+        (ConvertedType::UINT_32, _) => u32::try_from(number).is_ok(),
+        (ConvertedType::UINT_64, _) => u64::try_from(number).is_ok(),
+        (_, Type::INT32) => i32::try_from(number).is_ok(),
+        _ => i64::try_from(number).is_ok(),
+    }
 }
 
 fn fraction(value: Scalar<'_>) -> Option<f64> {
@@ -120,7 +123,7 @@ fn fraction(value: Scalar<'_>) -> Option<f64> {
 /// The whole number that a column has for a value: of a day those since 1970, of a decimal all its digits.
 fn whole(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
     match (value, column.logical_type_ref(), column.converted_type()) {
-        (value, _, ConvertedType::DECIMAL) => digits(value, column.type_scale()),
+        (value, _, ConvertedType::DECIMAL) => digits(value, column),
         (Scalar::Whole(number), ..) => Some(number),
         (Scalar::Text(day), _, ConvertedType::DATE) => {
             let since = day.parse::<NaiveDate>().ok()?.signed_duration_since(NaiveDate::default());
@@ -149,8 +152,8 @@ fn parts(seconds: i128, nanos: u32, unit: TimeUnit) -> i128 {
     seconds * in_second + i128::from(nanos) * in_second / 1_000_000_000
 }
 
-/// All digits of a number with so many behind its point.
-fn digits(value: Scalar<'_>, scale: i32) -> Option<i128> {
+/// All digits of a number, unless it has more before or behind its point than the column.
+fn digits(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
     let text = match value {
         Scalar::Text(text) => text.to_owned(),
         Scalar::Whole(number) => number.to_string(),
@@ -158,22 +161,23 @@ fn digits(value: Scalar<'_>, scale: i32) -> Option<i128> {
         Scalar::Flag(_) | Scalar::Bytes(_) => return None,
     };
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-    let scale = usize::try_from(scale).ok()?;
+    let scale = usize::try_from(column.type_scale()).ok()?;
     let fraction = if fraction.len() > scale { fraction.trim_end_matches('0') } else { fraction };
-    (fraction.len() <= scale).then(|| format!("{whole}{fraction:0<scale$}").parse().ok())?
+    let digits: i128 = format!("{whole}{fraction:0<scale$}").parse().ok()?;
+    let count = digits.unsigned_abs().checked_ilog10().map_or(0, |log| log + 1);
+    (fraction.len() <= scale && count <= column.type_precision().unsigned_abs()).then_some(digits)
 }
 
 /// Text, bytes, or a decimal with the highest byte first.
 fn bytes(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<Vec<u8>> {
     let length = usize::try_from(column.type_length()).ok().filter(|length| *length > 0);
     if column.converted_type() == ConvertedType::DECIMAL {
-        let digits = digits(value, column.type_scale())?;
+        let digits = digits(value, column)?;
         let (all, length) = (digits.to_be_bytes(), length.unwrap_or(size_of::<i128>()));
         let (padding, cut) = (length.saturating_sub(all.len()), all.len().saturating_sub(length));
-        let fits = cut == 0 || digits >> (8 * length - 1) == digits >> 127;
         let mut bytes = vec![if digits < 0 { 0xff } else { 0 }; padding];
         bytes.extend_from_slice(all.get(cut..)?);
-        return fits.then_some(bytes);
+        return Some(bytes);
     }
     let bytes = match value {
         Scalar::Text(text) if column.logical_type_ref() == Some(&LogicalType::Uuid) => {

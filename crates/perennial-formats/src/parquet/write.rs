@@ -250,10 +250,10 @@ impl Parts<'_> {
     fn field<T: ?Sized + Serialize>(&mut self, name: &str, value: &T) -> Result<(), Misfit> {
         let of = self.field.of;
         let Kind::Record(fields) = &of.kind else { return self.field.unfit("a record") };
-        // What the file has no column for is not written.
-        let Some(index) = fields.iter().position(|field| field.name == name) else { return Ok(()) };
-        let Some(field) = fields.get(index) else { return Ok(()) };
-        self.seen.get_mut(index).into_iter().for_each(|seen| *seen = true);
+        // What the file has no column for is not written. Neither is a second value for a column: it would move all later rows.
+        let mut unseen = fields.iter().zip(&mut self.seen).filter(|(_, is_seen)| !**is_seen);
+        let Some((field, is_seen)) = unseen.find(|(field, _)| field.name == name) else { return Ok(()) };
+        *is_seen = true;
         value.serialize(self.at(field, false))
     }
 

@@ -11,7 +11,7 @@ pub(crate) struct Time {
 }
 
 impl Logical for Time {
-    fn plain(&self) -> Value {
+    fn plain(&self) -> Value<'static> {
         Value::Integer(self.number)
     }
 

@@ -1,12 +1,15 @@
-"""Writes the same orders as pyarrow, pandas, Spark and DuckDB do. Needs pyarrow, pandas and duckdb."""
+"""Writes the same orders with pyarrow, pandas, DuckDB and Spark. Needs pyarrow, pandas, duckdb, pyspark and Java."""
 
 import datetime
 import decimal
 import pathlib
+import shutil
+import tempfile
 
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
+from pyspark.sql import SparkSession
 
 here = pathlib.Path(__file__).parent
 at = datetime.datetime(2026, 12, 21, 12, 30, 0, 123456)
@@ -31,5 +34,10 @@ orders = pa.table(
 )
 pq.write_table(orders, here / "pyarrow.parquet", compression="zstd", data_page_version="2.0", row_group_size=2)
 orders.to_pandas().to_parquet(here / "pandas.parquet", schema=orders.schema)
-pq.write_table(orders, here / "spark.parquet", flavor="spark", use_deprecated_int96_timestamps=True, use_compliant_nested_type=False)
 duckdb.sql(f"COPY orders TO '{here}/duckdb.parquet' (FORMAT parquet, COMPRESSION zstd)")
+builder = SparkSession.builder.master("local").config("spark.ui.enabled", "false")
+spark = builder.config("spark.sql.session.timeZone", "UTC").getOrCreate()
+with tempfile.TemporaryDirectory() as out:
+    table = spark.read.parquet(str(here / "pandas.parquet"))
+    table.withColumn("at", table["at"].cast("timestamp")).write.mode("overwrite").parquet(out)
+    shutil.copy(next(pathlib.Path(out).glob("part-*.parquet")), here / "spark.parquet")
