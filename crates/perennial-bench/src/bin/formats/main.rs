@@ -1,172 +1,171 @@
-//! What the formats cost beside the libraries they use: JSON beside serde_json alone, CSV beside csv alone.
+//! What the formats cost beside their libraries alone: `serde_json`, `csv`, `apache-avro` and `parquet`.
 //!
 //! Both sides read and write the same records of 1 kB in turns, so that whatever else the machine does meets both. Prints a table and ends with
 //! exit code 1 when a bar is missed.
 
+mod columns;
+mod order;
+
 use std::hint::black_box;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::Result;
-use perennial_formats::{Csv, DeserializationSchema, FormatError, Json, SerializationSchema};
+use anyhow::{Result, ensure};
+use apache_avro::writer::datum::GenericDatumWriter;
+use apache_avro::{GenericSingleObjectReader, Schema};
+use bytes::Bytes;
+use parquet::schema::parser::parse_message_type;
+use perennial_bench::stats::median;
+use perennial_formats::{Avro, Csv, DeserializationSchema, FormatError, Json, Parquet, SerializationSchema};
 use perennial_tests::Report;
-use serde::{Deserialize, Serialize};
+
+use crate::order::{COLUMNS, Order, SCHEMA};
 
 /// Least share of the library's speed.
-const SHARE_MIN: f64 = 0.7;
+const SHARE_MIN: f64 = 0.8;
 
 /// Records that are read or written at a time: they stay in the cache, as a connector's batches do.
-const RECORDS: u64 = 500;
+const RECORDS: i32 = 500;
 
 /// Turns of each side.
 const ROUNDS: usize = 400;
 
-/// A record of about 1 kB in either format.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Order {
-    id: u64,
-    customer: u32,
-    product: String,
-    quantity: u16,
-    unit_price: f64,
-    discount: Option<f64>,
-    is_paid: bool,
-    created_ms: i64,
-    address: String,
-    note: String,
-    description: String,
-}
-
-impl Order {
-    fn new(id: u64) -> Self {
-        Self {
-            id: id * 7_919_317,
-            customer: 100_000 + id as u32,
-            product: format!("Pear tree no. {id}"),
-            quantity: id as u16 % 90,
-            unit_price: id as f64 / 7.0,
-            discount: id.is_multiple_of(3).then_some(0.25),
-            is_paid: id.is_multiple_of(2),
-            created_ms: 1_793_000_000_000 + id as i64 * 977,
-            address: "12 Orchard Lane, Évreux".to_owned(),
-            note: "Deliver \"before noon\", please.".to_owned(),
-            description: "A tree that bears fruit in its third year. ".repeat(17),
-        }
-    }
-}
-
 fn main() -> Result<ExitCode> {
-    let orders: Vec<Order> = (0..RECORDS).map(Order::new).collect();
-    let mut report = Report::default();
-    json(&orders, &mut report)?;
-    csv(&orders, &mut report)?;
-    Ok(report.finish())
+    let mut bench = Bench { orders: (0..RECORDS).map(Order::new).collect(), report: Report::default() };
+    bench.json()?;
+    bench.csv()?;
+    bench.avro()?;
+    bench.parquet()?;
+    Ok(bench.report.finish())
 }
 
-fn json(orders: &[Order], report: &mut Report) -> Result<()> {
-    let (mut format, mut out, mut bytes) = (Json::<Order>::new(), Vec::new(), Vec::new());
-    let messages = orders.iter().map(serde_json::to_vec).collect::<Result<Vec<_>, _>>()?;
-    compare("JSON, read", report, &messages, &mut |side| {
-        out.clear();
-        for message in &messages {
-            match side {
-                Side::Library => out.push(serde_json::from_slice(message)?),
-                Side::Format => format.deserialize(message, &mut out).map_err(cause)?,
-            }
-        }
-        black_box(&out);
-        Ok(())
-    })?;
-    compare("JSON, written", report, &messages, &mut |side| {
-        bytes.clear();
-        for order in orders {
-            match side {
-                Side::Library => serde_json::to_writer(&mut bytes, order)?,
-                Side::Format => format.serialize(order, &mut bytes).map_err(cause)?,
-            }
-        }
-        black_box(&bytes);
-        Ok(())
-    })
+struct Bench {
+    orders: Vec<Order>,
+    report: Report,
 }
 
-fn csv(orders: &[Order], report: &mut Report) -> Result<()> {
-    let (mut format, mut out, mut bytes) = (Csv::<Order>::new(), Vec::new(), Vec::new());
-    let mut messages = Vec::new();
-    for order in orders {
-        let mut message = Vec::new();
-        format.serialize(order, &mut message).map_err(cause)?;
-        messages.push(message);
-    }
-    let file = messages.join(&b'\n');
-    compare("CSV, read", report, &messages, &mut |side| {
-        out.clear();
-        if side == Side::Library {
-            let mut reader = csv::ReaderBuilder::new().has_headers(false).from_reader(&*file);
-            reader.deserialize().try_for_each(|order| order.map(|order| out.push(order)))?;
-        } else {
+impl Bench {
+    fn json(&mut self) -> Result<()> {
+        let messages = self.write("JSON", Json::new(), 1, |orders, out| {
+            orders.iter().try_for_each(|order| Ok(serde_json::to_writer(&mut *out, order)?))
+        })?;
+        self.read("JSON", Json::new(), &messages, |out| {
             for message in &messages {
-                format.deserialize(message, &mut out).map_err(cause)?;
+                out.push(serde_json::from_slice(message)?);
             }
-        }
-        black_box(&out);
-        Ok(())
-    })?;
-    compare("CSV, written", report, &messages, &mut |side| {
-        bytes.clear();
-        if side == Side::Library {
-            let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(&mut bytes);
-            orders.iter().try_for_each(|order| writer.serialize(order))?;
-            writer.flush()?;
-        } else {
-            for order in orders {
-                format.serialize(order, &mut bytes).map_err(cause)?;
-                bytes.push(b'\n');
-            }
-        }
-        black_box(&bytes);
-        Ok(())
-    })
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
-    Library,
-    Format,
-}
-
-/// Has both sides do the same in turns, and adds a row with their speeds.
-fn compare(
-    what: &str,
-    report: &mut Report,
-    messages: &[Vec<u8>],
-    run: &mut dyn FnMut(Side) -> Result<()>,
-) -> Result<()> {
-    let (mut library, mut format, mut shares) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 0..ROUNDS {
-        let mut time = |side| -> Result<Duration> {
-            let start = Instant::now();
-            run(side)?;
-            Ok(start.elapsed())
-        };
-        // Neither is always the first.
-        let (alone, ours) = if round % 2 == 0 {
-            (time(Side::Library)?, time(Side::Format)?)
-        } else {
-            let ours = time(Side::Format)?;
-            (time(Side::Library)?, ours)
-        };
-        library.push(alone.as_secs_f64());
-        format.push(ours.as_secs_f64());
-        shares.push(alone.as_secs_f64() / ours.as_secs_f64());
+            Ok(())
+        })
     }
-    let bytes: usize = messages.iter().map(Vec::len).sum();
-    let speed = |times: &mut Vec<f64>| bytes as f64 / median(times) / 1e6;
-    let share = median(&mut shares);
+
+    /// The library reads and writes one file, and the format a message for each record.
+    fn csv(&mut self) -> Result<()> {
+        let messages = self.write("CSV", Csv::new(), 1, |orders, out| {
+            let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(out);
+            orders.iter().try_for_each(|order| writer.serialize(order))?;
+            Ok(writer.flush()?)
+        })?;
+        let file = messages.join(&b'\n');
+        self.read("CSV", Csv::new(), &messages, |out| {
+            let mut reader = csv::ReaderBuilder::new().has_headers(false).from_reader(&*file);
+            Ok(reader.deserialize().try_for_each(|order| order.map(|order| out.push(order)))?)
+        })
+    }
+
+    /// The library goes straight from bytes to the record and back, which is its quickest way.
+    fn avro(&mut self) -> Result<()> {
+        let format = Avro::new(SCHEMA).map_err(cause)?;
+        let schema = Schema::parse_str(SCHEMA)?;
+        let writer = GenericDatumWriter::builder(&schema).build()?;
+        let messages = self.write("Avro", format.clone(), 1, |orders, out| {
+            Ok(orders.iter().try_for_each(|order| writer.write_ser(out, order).map(drop))?)
+        })?;
+        let reader = GenericSingleObjectReader::builder().schema(schema.clone()).header(Vec::new()).build()?;
+        self.read("Avro", format, &messages, |out| {
+            for message in &messages {
+                out.push(reader.read_deser(&mut message.as_slice())?);
+            }
+            Ok(())
+        })
+    }
+
+    fn parquet(&mut self) -> Result<()> {
+        let format = Parquet::new().with_schema(COLUMNS).map_err(cause)?;
+        let schema = parse_message_type(COLUMNS)?.into();
+        let all = self.orders.len();
+        let files = self.write("Parquet", format.clone(), all, |orders, out| columns::write(&schema, orders, out))?;
+        let file = Bytes::from(files.concat());
+        self.read("Parquet", format, &files, |out| columns::read(file.clone(), out))
+    }
+
+    /// Compares the writing of all orders, and gives the format's messages, each of which has `count` orders.
+    fn write(
+        &mut self,
+        name: &str,
+        mut format: impl SerializationSchema<Order>,
+        count: usize,
+        library: impl Fn(&[Order], &mut Vec<u8>) -> Result<()>,
+    ) -> Result<Vec<Vec<u8>>> {
+        let Self { orders, report } = self;
+        let mut write = |orders: &[Order], out: &mut Vec<u8>| format.serialize_all(orders, out).map_err(cause);
+        let ours = |out: &mut Vec<u8>| orders.chunks(count).try_for_each(|orders| write(orders, out));
+        compare(report, &format!("{name}, written"), |out| library(orders, out), ours)?;
+        let message = |orders| {
+            let mut message = Vec::new();
+            write(orders, &mut message).map(|()| message)
+        };
+        orders.chunks(count).map(message).collect()
+    }
+
+    /// Compares the reading of messages, after a look that both sides find the orders in them.
+    fn read(
+        &mut self,
+        name: &str,
+        mut format: impl DeserializationSchema<Order>,
+        messages: &[Vec<u8>],
+        library: impl Fn(&mut Vec<Order>) -> Result<()>,
+    ) -> Result<()> {
+        let mut ours = |out: &mut Vec<Order>| {
+            messages.iter().try_for_each(|message| format.deserialize(message, out).map_err(cause))
+        };
+        let mut both = Vec::new();
+        library(&mut both)?;
+        ours(&mut both)?;
+        ensure!(both.iter().eq(self.orders.iter().chain(&self.orders)), "{name} has other orders than were written");
+        compare(&mut self.report, &format!("{name}, read"), library, ours)
+    }
+}
+
+/// Has both sides fill a vector in turns, and adds a row with their speeds.
+fn compare<T>(
+    report: &mut Report,
+    what: &str,
+    mut library: impl FnMut(&mut Vec<T>) -> Result<()>,
+    mut format: impl FnMut(&mut Vec<T>) -> Result<()>,
+) -> Result<()> {
+    let mut out = Vec::new();
+    let mut rate = |side: &mut dyn FnMut(&mut Vec<T>) -> Result<()>| -> Result<f64> {
+        let start = Instant::now();
+        out.clear();
+        side(&mut out)?;
+        black_box(&out);
+        Ok(f64::from(RECORDS) / start.elapsed().as_secs_f64())
+    };
+    let mut rounds = Vec::new();
+    for round in 0..ROUNDS {
+        // Neither is always the first.
+        rounds.push(if round % 2 == 0 {
+            (rate(&mut library)?, rate(&mut format)?)
+        } else {
+            let ours = rate(&mut format)?;
+            (rate(&mut library)?, ours)
+        });
+    }
+    let share = median(rounds.iter().map(|(alone, ours)| ours / alone).collect());
+    let (alone, ours) = rounds.into_iter().unzip();
     report.row(
-        format!("{what}: records of {} bytes, share of the library's speed", bytes / messages.len()),
+        format!("{what}: share of the library's speed"),
         format!("≥ {:.0} %", SHARE_MIN * 100.0),
-        format!("{:.0} % ({:.0} of {:.0} MB/s)", share * 100.0, speed(&mut format), speed(&mut library)),
+        format!("{:.0} % ({:.2} of {:.2} M records/s)", share * 100.0, median(ours) / 1e6, median(alone) / 1e6),
         share >= SHARE_MIN,
     );
     Ok(())
@@ -174,9 +173,4 @@ fn compare(
 
 fn cause(error: FormatError) -> anyhow::Error {
     anyhow::Error::from_boxed(error.into())
-}
-
-fn median(values: &mut [f64]) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
