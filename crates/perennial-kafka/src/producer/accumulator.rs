@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 
@@ -10,6 +10,9 @@ use super::delivery::Delivery;
 use super::partitioner::{Sticky, partition_of};
 use super::{ProducerOptions, SendError};
 use crate::records::{BatchBuilder, NewRecord};
+
+/// Least time between two looks for new partitions, whatever `metadata.max.age.ms` is.
+const METADATA_AGE_MIN: Duration = Duration::from_millis(100);
 
 /// A partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -186,9 +189,9 @@ impl<F> Accumulator<F> {
             return Work::LookUp(std::mem::take(&mut self.unknown).into_iter().collect());
         }
         if !self.topics.is_empty() {
-            let next = now + self.options.metadata_age;
-            if *self.look_again_at.get_or_insert(next) <= now {
-                self.look_again_at = Some(next);
+            // The time counts from the end of the last look: otherwise slow answers would leave none for records.
+            if *self.look_again_at.get_or_insert(now + self.options.metadata_age.max(METADATA_AGE_MIN)) <= now {
+                self.look_again_at = None;
                 return Work::LookAgain(self.topics.keys().cloned().collect());
             }
         }

@@ -137,6 +137,16 @@ fn partitions_that_are_added_get_records() {
     assert_eq!(next(&mut accumulator, now + LINGER), "send 3×1");
 }
 
+#[test]
+fn looks_for_partitions_leave_time_for_records() {
+    let now = Instant::now();
+    let mut accumulator = accumulator(ProducerOptions::default());
+    append(&mut accumulator, 0, 1, now);
+    assert_eq!(next(&mut accumulator, now), "wait 5 ms");
+    assert_eq!(next(&mut accumulator, now + AGE), "look again at topic");
+    assert_eq!(next(&mut accumulator, now + 2 * AGE), "send 0×1", "however long the look took");
+}
+
 fn batch(partition: i32, number: usize, now: Instant) -> Batch {
     let place = Place { topic: "topic".into(), partition };
     Batch { place, bytes: vec![0; number % 4 + 1].into(), since: now, reserved: number }
