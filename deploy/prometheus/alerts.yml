@@ -11,6 +11,15 @@ groups:
         expr: max by (job_name) (flink_jobmanager_job_downtime) > 60e3
         annotations:
           summary: The job {{ $labels.job_name }} has not run for a minute.
+      # A job that has ended has no metrics, so no other rule tells of one that has failed for good.
+      - alert: JobHasEnded
+        expr: >
+          max by (job_name) (max_over_time(flink_jobmanager_job_uptime[15m]))
+          unless max by (job_name) (flink_jobmanager_job_uptime)
+          and on () perennial_raft_role{role="leader"} == 1
+        for: 2m
+        annotations:
+          summary: The job {{ $labels.job_name }} has ended, and no other of its name has followed.
       - alert: JobRestarts
         expr: sum by (job_name) (increase(flink_jobmanager_job_numRestarts[10m])) > 2
         annotations:
@@ -19,6 +28,11 @@ groups:
         expr: time() - max by (job_name) (flink_jobmanager_job_lastCheckpointCompletedTimestamp > 0) / 1000 > 900
         annotations:
           summary: The job {{ $labels.job_name }} has completed no checkpoint for 15 minutes.
+      # NoCheckpoint needs a first one.
+      - alert: CheckpointsFail
+        expr: sum by (job_name) (increase(flink_jobmanager_job_numberOfFailedCheckpoints[30m])) > 2
+        annotations:
+          summary: Checkpoints of the job {{ $labels.job_name }} fail again and again.
       - alert: CopiesAreMissing
         expr: max(perennial_stored_files_short) > 0
         for: 10m
