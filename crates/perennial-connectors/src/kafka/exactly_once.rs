@@ -415,7 +415,11 @@ impl<T, S: KafkaRecordSerializationSchema<T>> TwoPhaseSink<T> for ExactlyOnceSin
         end_of_input: bool,
     ) -> Result<Option<Prepared<KafkaTransaction>>, UserError> {
         let (topic, is_end) = (&self.plan.topic, checkpoint == CheckpointId(0));
-        self.hidden.look(&mut self.cluster, topic, COMMIT_PATIENCE, is_end, |name| self.names.is_looked_after(name));
+        // A topic that the first record will make hides nothing, and a look would wait for it as long as for a commit.
+        if self.progress.board.partitions > 0 {
+            let is_ours = |name: &str| self.names.is_looked_after(name);
+            self.hidden.look(&mut self.cluster, topic, COMMIT_PATIENCE, is_end, is_ours);
+        }
         self.newest = self.newest.max(checkpoint);
         self.progress.is_last = end_of_input;
         self.has_part |= checkpoint > CheckpointId(0);
