@@ -10,8 +10,9 @@ use perennial_bench::stats::{Samples, ms};
 use perennial_kafka::settings::Settings;
 use perennial_tests::{Cluster, ClusterBuilder, KafkaBroker, Report, Submission, binary_under_test, wait_for};
 
+use crate::jobs::{INPUT, OUTPUT};
 use crate::load::Load;
-use crate::topic::{PATIENCE, now_us};
+use crate::topic::{self, PATIENCE, now_us};
 use crate::track::{Track, Watch};
 
 /// Subtasks of the job. There is one slot more, for those of a TaskManager that is gone.
@@ -65,6 +66,11 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
     let properties =
         [("bootstrap.servers", broker.address()), ("isolation.level", "read_committed"), ("linger.ms", "0")];
     let settings = Settings::new(properties)?;
+    // Readers make no topics.
+    let mut brokers = topic::cluster(&settings).making_topics();
+    for topic in [INPUT, OUTPUT] {
+        brokers.persist(PATIENCE, |brokers| brokers.partitions(topic))?;
+    }
     let interval = options.interval_ms.to_string();
     let arguments = ["--brokers", broker.address(), "--interval-ms", &interval];
     let job = cluster.submit_artifact(&std::env::current_exe()?, "results", PARALLELISM, &arguments)?;
