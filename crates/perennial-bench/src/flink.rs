@@ -10,6 +10,9 @@ use tempfile::TempDir;
 /// What Flink opens for itself in its own scripts.
 const OPENED: [&str; 3] = ["java.lang", "java.util", "java.util.concurrent"];
 
+/// What Flink is made of.
+const POM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/flink/pom.xml");
+
 /// Jobs as a Flink user writes them, compiled.
 pub struct Jobs {
     classes: TempDir,
@@ -19,17 +22,31 @@ pub struct Jobs {
 impl Jobs {
     /// Compiles files, given by name and text, against the jars of a directory.
     pub fn compile(jars: &Path, files: &[(&str, &str)]) -> Result<Self> {
-        let jobs = Self { classes: tempfile::tempdir()?, jars: jars.to_owned() };
+        Self { classes: tempfile::tempdir()?, jars: jars.to_owned() }.with(files)
+    }
+
+    /// The same against the jars that Maven fetches: Flink with its connector for Kafka.
+    pub fn fetch(files: &[(&str, &str)]) -> Result<Self> {
+        let classes = tempfile::tempdir()?;
+        let jars = classes.path().join("jars");
+        let mut maven = Command::new("mvn");
+        maven.args(["-q", "-B", "-f", POM, "dependency:copy-dependencies", "-DincludeScope=runtime"]);
+        maven.arg(format!("-DoutputDirectory={}", jars.display())).stdout(Stdio::null());
+        ensure!(maven.status().context("cannot run mvn")?.success(), "Maven does not fetch Flink");
+        Self { classes, jars }.with(files)
+    }
+
+    fn with(self, files: &[(&str, &str)]) -> Result<Self> {
         let mut compiler = Command::new("javac");
-        compiler.arg("-cp").arg(jobs.class_path()).arg("-d").arg(jobs.classes.path());
+        compiler.arg("-cp").arg(self.class_path()).arg("-d").arg(self.classes.path());
         for (name, text) in files {
-            let file = jobs.classes.path().join(name);
+            let file = self.classes.path().join(name);
             std::fs::write(&file, text)?;
             compiler.arg(file);
         }
         let done = compiler.status().context("cannot run javac; a JDK is needed, 17 or newer")?;
-        ensure!(done.success(), "{} has no jars of Flink 2: its `lib` is wanted", jars.display());
-        Ok(jobs)
+        ensure!(done.success(), "{} has no jars of Flink 2: its `lib` is wanted", self.jars.display());
+        Ok(self)
     }
 
     /// A virtual machine with so much heap, such as `1664m`. It lacks the class that it runs, and arguments for it.

@@ -1,9 +1,8 @@
 //! Jobs from Kafka to Kafka, exactly once, beside Flink: processor time of the engine's process.
 
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::Args;
 use perennial_bench::flink::{Jobs, Machine};
 use perennial_bench::processor::seconds_of;
@@ -16,9 +15,6 @@ use crate::topic::{PARTITIONS, fill};
 
 /// The same jobs as a Flink user writes them.
 const PEER: &str = include_str!("Peer.java");
-
-/// What Flink is made of.
-const POM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/kafka/pom.xml");
 
 /// Heap of a TaskManager with 4 GiB.
 const HEAP: &str = "1664m";
@@ -43,7 +39,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<Report> {
     let dir = tempfile::tempdir()?;
-    let flink = if options.product_only { None } else { Some(compile(&dir.path().join("flink"))?) };
+    let flink = if options.product_only { None } else { Some(Jobs::fetch(&[("Peer.java", PEER)])?) };
     let broker = KafkaBroker::start(&dir.path().join("kafka"))?;
     let settings = Settings::new([("bootstrap.servers", broker.address())])?;
     let records = options.records.to_string();
@@ -88,13 +84,4 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
         report.row(what, format!("≥ {TIMES_MIN:.0} times Flink's"), seen, times >= TIMES_MIN);
     }
     Ok(report)
-}
-
-/// Fetches Flink and compiles its jobs.
-fn compile(jars: &Path) -> Result<Jobs> {
-    let mut maven = Command::new("mvn");
-    maven.args(["-q", "-B", "-f", POM, "dependency:copy-dependencies", "-DincludeScope=runtime"]);
-    maven.arg(format!("-DoutputDirectory={}", jars.display())).stdout(Stdio::null());
-    ensure!(maven.status().context("cannot run mvn")?.success(), "Maven does not fetch Flink");
-    Jobs::compile(jars, &[("Peer.java", PEER)])
 }

@@ -4,7 +4,6 @@ import java.lang.reflect.Field;
 import java.lang.reflect.Modifier;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import org.apache.flink.api.java.tuple.Tuple;
 import org.apache.flink.api.java.tuple.Tuple2;
@@ -29,9 +28,7 @@ final class Digest {
     }
 
     private void take(Object result) {
-        if (result instanceof List<?> list) {
-            list.forEach(this::take);
-        } else if (query.equals("q4")) {
+        if (query.equals("q4")) {
             // Two inputs come in any order: what the averages come to in the end is sure.
             Tuple2<?, ?> average = (Tuple2<?, ?>) result;
             last.put((Long) average.f0, (Long) average.f1);

@@ -36,73 +36,28 @@ import org.apache.flink.streaming.api.windowing.assigners.TumblingEventTimeWindo
 import org.apache.flink.streaming.api.windowing.windows.TimeWindow;
 import org.apache.flink.util.Collector;
 
-/** The queries of `queries.rs` with Flink's DataStream API: the same steps, records and state. */
+/** The queries of `queries.rs` with Flink's DataStream API: the same steps, records and state, and the same marks of whose code follows. */
 final class Queries {
     static final Set<String> OF_EVENT_TIME = Set.of("q5", "q7", "q8", "q11");
     private static final Set<String> STATES = Set.of("OR", "ID", "CA");
     private static final Duration TEN_SECONDS = Duration.ofSeconds(10);
     private static final Duration TWO_SECONDS = Duration.ofSeconds(2);
 
-    public static class BidRow {
-        public long auction, bidder, price, dateTime;
-        public String extra;
-
-        public BidRow() {}
-
-        BidRow(Bid bid) {
-            auction = bid.auction;
-            bidder = bid.bidder;
-            price = bid.price;
-            dateTime = bid.dateTime;
-            extra = bid.extra;
-        }
-    }
-
     static DataStream<?> of(String query, DataStream<Event> events) {
         return switch (query) {
-            case "q0" -> bids(events).map(bid -> new BidRow(bid)).returns(BidRow.class);
-            case "q1" -> bids(events).map(bid -> {
-                BidRow row = new BidRow(bid);
-                row.price *= 908;
-                return row;
-            }).returns(BidRow.class);
-            case "q2" -> bids(events).filter(bid -> bid.auction % 123 == 0)
-                    .map(bid -> Tuple2.of(bid.auction, bid.price)).returns(TUPLE(LONG, LONG));
-            case "q3" -> persons(events).filter(person -> STATES.contains(person.state)).keyBy(person -> person.id)
-                    .connect(auctions(events).filter(auction -> auction.category == 10)
-                            .map(auction -> Tuple2.of(auction.seller, auction.id)).returns(TUPLE(LONG, LONG))
-                            .keyBy(auction -> auction.f0))
-                    .process(new LocalSellers()).returns(TUPLE(STRING, STRING, STRING, LONG));
-            case "q4" -> auctions(events).map(a -> Tuple4.of(a.id, a.category, a.dateTime, a.expires))
-                    .returns(TUPLE(LONG, LONG, LONG, LONG)).keyBy(auction -> auction.f0)
-                    .connect(bids(events).map(bid -> Tuple3.of(bid.auction, bid.price, bid.dateTime))
-                            .returns(TUPLE(LONG, LONG, LONG)).keyBy(bid -> bid.f0))
-                    .process(new WinningBids()).returns(TUPLE(LONG, LONG, LONG))
-                    .keyBy(rise -> rise.f0).process(new Average()).returns(TUPLE(LONG, LONG));
-            case "q5" -> bids(events).map(bid -> Tuple2.of(bid.auction, bid.dateTime)).returns(TUPLE(LONG, LONG))
-                    .keyBy(bid -> bid.f0).window(SlidingEventTimeWindows.of(TEN_SECONDS, TWO_SECONDS))
-                    .aggregate(new Count<Tuple2<Long, Long>>(), new WithWindow())
-                    .windowAll(TumblingEventTimeWindows.of(TWO_SECONDS))
-                    .aggregate(new Hottest(), LIST(TUPLE(LONG, LONG)), LIST(TUPLE(LONG, LONG)));
-            case "q7" -> bids(events).map(bid -> new BidRow(bid)).returns(BidRow.class).windowAll(TumblingEventTimeWindows.of(TEN_SECONDS))
-                    .aggregate(new Highest(), LIST(POJO(BidRow.class)), LIST(POJO(BidRow.class)));
-            case "q8" -> persons(events).map(p -> Tuple3.of(p.id, p.name, p.dateTime)).returns(TUPLE(LONG, STRING, LONG))
-                    .coGroup(auctions(events).map(auction -> Tuple2.of(auction.seller, auction.dateTime))
-                            .returns(TUPLE(LONG, LONG)))
-                    .where(person -> person.f0).equalTo(auction -> auction.f0)
-                    .window(TumblingEventTimeWindows.of(TEN_SECONDS)).apply(new NewSellers());
-            case "q11" -> bids(events).map(bid -> Tuple2.of(bid.bidder, bid.dateTime)).returns(TUPLE(LONG, LONG))
-                    .keyBy(bid -> bid.f0).window(EventTimeSessionWindows.withGap(TEN_SECONDS))
-                    .aggregate(new Count<Tuple2<Long, Long>>(), new WithWindow());
-            case "q17" -> bids(events).map(bid -> Tuple3.of(bid.auction, bid.price, bid.dateTime))
-                    .returns(TUPLE(LONG, LONG, LONG))
-                    .keyBy(bid -> Tuple2.of(bid.f0, bid.f2 / 86_400_000), TUPLE(LONG, LONG)).process(new Statistics());
-            case "q18" -> bids(events).keyBy(bid -> Tuple2.of(bid.bidder, bid.auction), TUPLE(LONG, LONG))
-                    .process(new Newest());
-            case "q19" -> bids(events).keyBy(bid -> bid.auction).process(new TopTen())
-                    .returns(TUPLE(LONG, POJO(Bid.class)));
-            case "q20" -> auctions(events).keyBy(auction -> auction.id).connect(bids(events).keyBy(bid -> bid.auction))
-                    .process(new OfCategory()).returns(TUPLE(POJO(Bid.class), POJO(Auction.class)));
+            case "q0" -> q0(events);
+            case "q1" -> q1(events);
+            case "q2" -> q2(events);
+            case "q3" -> q3(events);
+            case "q4" -> q4(events);
+            case "q5" -> q5(events);
+            case "q7" -> q7(events);
+            case "q8" -> q8(events);
+            case "q11" -> q11(events);
+            case "q17" -> q17(events);
+            case "q18" -> q18(events);
+            case "q19" -> q19(events);
+            case "q20" -> q20(events);
             default -> throw new IllegalArgumentException("no query " + query);
         };
     }
@@ -119,8 +74,60 @@ final class Queries {
         return events.filter(event -> event.bid != null).map(event -> event.bid).returns(Bid.class);
     }
 
+    private Queries() {}
+
+    // --- q0 q1 q7
+
+    public static class BidRow {
+        public long auction, bidder, price, dateTime;
+        public String extra;
+
+        public BidRow() {}
+
+        BidRow(Bid bid) {
+            auction = bid.auction;
+            bidder = bid.bidder;
+            price = bid.price;
+            dateTime = bid.dateTime;
+            extra = bid.extra;
+        }
+    }
+
+    // --- q0
+
+    static DataStream<?> q0(DataStream<Event> events) {
+        return bids(events).map(bid -> new BidRow(bid)).returns(BidRow.class);
+    }
+
+    // --- q1
+
+    static DataStream<?> q1(DataStream<Event> events) {
+        return bids(events).map(bid -> {
+            BidRow row = new BidRow(bid);
+            row.price *= 908;
+            return row;
+        }).returns(BidRow.class);
+    }
+
+    // --- q2
+
+    static DataStream<?> q2(DataStream<Event> events) {
+        return bids(events).filter(bid -> bid.auction % 123 == 0)
+                .map(bid -> Tuple2.of(bid.auction, bid.price)).returns(TUPLE(LONG, LONG));
+    }
+
+    // --- q3
+
+    static DataStream<?> q3(DataStream<Event> events) {
+        return persons(events).filter(person -> STATES.contains(person.state)).keyBy(person -> person.id)
+                .connect(auctions(events).filter(auction -> auction.category == 10)
+                        .map(auction -> Tuple2.of(auction.seller, auction.id)).returns(TUPLE(LONG, LONG))
+                        .keyBy(auction -> auction.f0))
+                .process(new LocalSellers());
+    }
+
     public static class LocalSellers
-            extends KeyedCoProcessFunction<Long, Person, Tuple2<Long, Long>, Tuple4<String, String, String, Long>> {
+            extends KeyedCoProcessFunction<Long, Person, Tuple2<Long, Long>, Tuple2<Tuple3<String, String, String>, Long>> {
         private transient ValueState<Tuple3<String, String, String>> seller;
         private transient ListState<Long> waiting;
 
@@ -131,26 +138,38 @@ final class Queries {
         }
 
         @Override
-        public void processElement1(Person person, Context context, Collector<Tuple4<String, String, String, Long>> out)
+        public void processElement1(Person person, Context context, Collector<Tuple2<Tuple3<String, String, String>, Long>> out)
                 throws Exception {
+            var known = Tuple3.of(person.name, person.city, person.state);
             for (Long auction : waiting.get()) {
-                out.collect(Tuple4.of(person.name, person.city, person.state, auction));
+                out.collect(Tuple2.of(known, auction));
             }
             waiting.clear();
-            seller.update(Tuple3.of(person.name, person.city, person.state));
+            seller.update(known);
         }
 
         @Override
         public void processElement2(
-                Tuple2<Long, Long> auction, Context context, Collector<Tuple4<String, String, String, Long>> out)
+                Tuple2<Long, Long> auction, Context context, Collector<Tuple2<Tuple3<String, String, String>, Long>> out)
                 throws Exception {
             Tuple3<String, String, String> known = seller.value();
             if (known != null) {
-                out.collect(Tuple4.of(known.f0, known.f1, known.f2, auction.f1));
+                out.collect(Tuple2.of(known, auction.f1));
             } else {
                 waiting.add(auction.f1);
             }
         }
+    }
+
+    // --- q4
+
+    static DataStream<?> q4(DataStream<Event> events) {
+        return auctions(events).map(a -> Tuple4.of(a.id, a.category, a.dateTime, a.expires))
+                .returns(TUPLE(LONG, LONG, LONG, LONG)).keyBy(auction -> auction.f0)
+                .connect(bids(events).map(bid -> Tuple3.of(bid.auction, bid.price, bid.dateTime))
+                        .returns(TUPLE(LONG, LONG, LONG)).keyBy(bid -> bid.f0))
+                .process(new WinningBids()).returns(TUPLE(LONG, LONG, LONG))
+                .keyBy(rise -> rise.f0).process(new Average()).returns(TUPLE(LONG, LONG));
     }
 
     /** Category, by how much the highest bid has risen, and 1 if it is the first. */
@@ -222,6 +241,8 @@ final class Queries {
         }
     }
 
+    // --- q5 q11
+
     public static class Count<T> implements AggregateFunction<T, Long, Long> {
         @Override
         public Long createAccumulator() {
@@ -251,6 +272,17 @@ final class Queries {
             TimeWindow window = context.window();
             out.collect(Tuple4.of(key, counts.iterator().next(), window.getStart(), window.getEnd()));
         }
+    }
+
+    // --- q5
+
+    static DataStream<?> q5(DataStream<Event> events) {
+        return bids(events).map(bid -> Tuple2.of(bid.auction, bid.dateTime)).returns(TUPLE(LONG, LONG))
+                .keyBy(bid -> bid.f0).window(SlidingEventTimeWindows.of(TEN_SECONDS, TWO_SECONDS))
+                .aggregate(new Count<Tuple2<Long, Long>>(), new WithWindow())
+                .windowAll(TumblingEventTimeWindows.of(TWO_SECONDS))
+                .aggregate(new Hottest(), LIST(TUPLE(LONG, LONG)), LIST(TUPLE(LONG, LONG)))
+                .<Tuple2<Long, Long>>flatMap((hottest, out) -> hottest.forEach(out::collect)).returns(TUPLE(LONG, LONG));
     }
 
     public static class Hottest implements
@@ -288,6 +320,14 @@ final class Queries {
         }
     }
 
+    // --- q7
+
+    static DataStream<?> q7(DataStream<Event> events) {
+        return bids(events).map(bid -> new BidRow(bid)).returns(BidRow.class).windowAll(TumblingEventTimeWindows.of(TEN_SECONDS))
+                .aggregate(new Highest(), LIST(POJO(BidRow.class)), LIST(POJO(BidRow.class)))
+                .<BidRow>flatMap((highest, out) -> highest.forEach(out::collect)).returns(BidRow.class);
+    }
+
     public static class Highest implements AggregateFunction<BidRow, List<BidRow>, List<BidRow>> {
         @Override
         public List<BidRow> createAccumulator() {
@@ -318,6 +358,16 @@ final class Queries {
         }
     }
 
+    // --- q8
+
+    static DataStream<?> q8(DataStream<Event> events) {
+        return persons(events).map(p -> Tuple3.of(p.id, p.name, p.dateTime)).returns(TUPLE(LONG, STRING, LONG))
+                .coGroup(auctions(events).map(auction -> Tuple2.of(auction.seller, auction.dateTime))
+                        .returns(TUPLE(LONG, LONG)))
+                .where(person -> person.f0).equalTo(auction -> auction.f0)
+                .window(TumblingEventTimeWindows.of(TEN_SECONDS)).apply(new NewSellers());
+    }
+
     public static class NewSellers
             implements CoGroupFunction<Tuple3<Long, String, Long>, Tuple2<Long, Long>, Tuple3<Long, String, Long>> {
         @Override
@@ -329,10 +379,26 @@ final class Queries {
         }
     }
 
+    // --- q11
+
+    static DataStream<?> q11(DataStream<Event> events) {
+        return bids(events).map(bid -> Tuple2.of(bid.bidder, bid.dateTime)).returns(TUPLE(LONG, LONG))
+                .keyBy(bid -> bid.f0).window(EventTimeSessionWindows.withGap(TEN_SECONDS))
+                .aggregate(new Count<Tuple2<Long, Long>>(), new WithWindow());
+    }
+
+    // --- q17
+
+    static DataStream<?> q17(DataStream<Event> events) {
+        return bids(events).map(bid -> Tuple3.of(bid.auction, bid.price, bid.dateTime))
+                .returns(TUPLE(LONG, LONG, LONG))
+                .keyBy(bid -> Tuple2.of(bid.f0, bid.f2 / 86_400_000), TUPLE(LONG, LONG)).process(new Statistics());
+    }
+
     public static class BidsOfDay {
         public long auction;
         public String day;
-        public long total, below10000, below1000000, above, minPrice = Long.MAX_VALUE, maxPrice, avgPrice, sumPrice;
+        public long total, below_10_000, below_1_000_000, above, minPrice = Long.MAX_VALUE, maxPrice, avgPrice, sumPrice;
 
         public BidsOfDay() {}
 
@@ -340,8 +406,8 @@ final class Queries {
             auction = other.auction;
             day = other.day;
             total = other.total;
-            below10000 = other.below10000;
-            below1000000 = other.below1000000;
+            below_10_000 = other.below_10_000;
+            below_1_000_000 = other.below_1_000_000;
             above = other.above;
             minPrice = other.minPrice;
             maxPrice = other.maxPrice;
@@ -368,8 +434,8 @@ final class Queries {
             }
             long price = bid.f1;
             soFar.total++;
-            soFar.below10000 += price < 10_000 ? 1 : 0;
-            soFar.below1000000 += price >= 10_000 && price < 1_000_000 ? 1 : 0;
+            soFar.below_10_000 += price < 10_000 ? 1 : 0;
+            soFar.below_1_000_000 += price >= 10_000 && price < 1_000_000 ? 1 : 0;
             soFar.above += price >= 1_000_000 ? 1 : 0;
             soFar.minPrice = Math.min(soFar.minPrice, price);
             soFar.maxPrice = Math.max(soFar.maxPrice, price);
@@ -378,6 +444,13 @@ final class Queries {
             bids.update(soFar);
             out.collect(new BidsOfDay(soFar));
         }
+    }
+
+    // --- q18
+
+    static DataStream<?> q18(DataStream<Event> events) {
+        return bids(events).keyBy(bid -> Tuple2.of(bid.bidder, bid.auction), TUPLE(LONG, LONG))
+                .process(new Newest());
     }
 
     public static class Newest extends KeyedProcessFunction<Tuple2<Long, Long>, Bid, Bid> {
@@ -396,6 +469,13 @@ final class Queries {
                 out.collect(bid);
             }
         }
+    }
+
+    // --- q19
+
+    static DataStream<?> q19(DataStream<Event> events) {
+        return bids(events).keyBy(bid -> bid.auction).process(new TopTen())
+                .returns(TUPLE(LONG, POJO(Bid.class)));
     }
 
     public static class TopTen extends KeyedProcessFunction<Long, Bid, Tuple2<Long, Bid>> {
@@ -428,6 +508,13 @@ final class Queries {
                 out.collect(Tuple2.of(rank + 1L, bids.get(rank)));
             }
         }
+    }
+
+    // --- q20
+
+    static DataStream<?> q20(DataStream<Event> events) {
+        return auctions(events).keyBy(auction -> auction.id).connect(bids(events).keyBy(bid -> bid.auction))
+                .process(new OfCategory()).returns(TUPLE(POJO(Bid.class), POJO(Auction.class)));
     }
 
     public static class OfCategory extends KeyedCoProcessFunction<Long, Auction, Bid, Tuple2<Bid, Auction>> {
@@ -468,6 +555,4 @@ final class Queries {
             }
         }
     }
-
-    private Queries() {}
 }

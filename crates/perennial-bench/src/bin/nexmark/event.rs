@@ -8,6 +8,12 @@ use std::sync::Arc;
 
 use perennial::Generated;
 use perennial::prelude::*;
+use serde::{Deserialize, Serialize};
+
+/// Events in a second of event time, where they are measured.
+pub(crate) const EVENTS_PER_SECOND: u64 = 100_000;
+/// Events whose results are compared, and how many are in a second: windows close while events still come.
+pub(crate) const CHECKED: (u64, u64) = (300_000, 20_000);
 
 /// Event time of event 0: 2015-07-15.
 pub(crate) const BASE_TIME_MS: i64 = 1_436_918_400_000;
@@ -24,7 +30,7 @@ const AUCTIONS_IN_FLIGHT: u64 = 100;
 const CHANNELS: u64 = 10_000;
 const POOL_BYTES: u64 = 1 << 20;
 
-#[derive(Clone, Hash, Record)]
+#[derive(Clone, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct Person {
     pub(crate) id: u64,
     pub(crate) name: String,
@@ -36,7 +42,7 @@ pub(crate) struct Person {
     pub(crate) extra: String,
 }
 
-#[derive(Clone, Hash, Record)]
+#[derive(Clone, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct Auction {
     pub(crate) id: u64,
     pub(crate) item_name: String,
@@ -50,7 +56,7 @@ pub(crate) struct Auction {
     pub(crate) extra: String,
 }
 
-#[derive(Clone, Hash, Record)]
+#[derive(Clone, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct Bid {
     pub(crate) auction: u64,
     pub(crate) bidder: u64,
@@ -63,7 +69,8 @@ pub(crate) struct Bid {
     pub(crate) extra: String,
 }
 
-#[derive(Clone, Hash, Record)]
+#[derive(Clone, Hash, Record, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Event {
     Person(Person),
     Auction(Auction),
@@ -178,7 +185,8 @@ impl Generator {
         env.generate(move |number| generator.event(number)).count(count)
     }
 
-    fn event(&self, number: u64) -> Event {
+    /// The event of this number.
+    pub(crate) fn event(&self, number: u64) -> Event {
         let (mut random, date_time) = (Random(number), self.time_of(number));
         match number % 50 {
             0 => Event::Person(self.person(number, &mut random, date_time)),

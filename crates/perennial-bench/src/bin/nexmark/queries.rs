@@ -1,8 +1,11 @@
 //! The queries as a user would write them. `Queries.java` has the same steps, records and state.
+//!
+//! A comment with three dashes names the queries whose code follows: `length.rs` counts it.
 
 use std::time::Duration;
 
 use perennial::prelude::*;
+use serde::{Deserialize, Serialize};
 
 use crate::event::{Auction, Bid, Event, Person};
 
@@ -34,7 +37,9 @@ fn bids(events: &DataStream<Event>) -> DataStream<Bid> {
     events.filter_map(|event| if let Event::Bid(bid) = event { Some(bid) } else { None })
 }
 
-#[derive(Clone, Hash, Record)]
+// --- q0 q1 q7
+
+#[derive(Clone, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct BidRow {
     pub(crate) auction: u64,
     pub(crate) bidder: u64,
@@ -50,18 +55,26 @@ impl From<Bid> for BidRow {
     }
 }
 
+// --- q0
+
 pub(crate) fn q0(events: &DataStream<Event>) -> DataStream<BidRow> {
     bids(events).map(BidRow::from)
 }
+
+// --- q1
 
 /// Prices in euros: tenths of a cent, so that they are exact.
 pub(crate) fn q1(events: &DataStream<Event>) -> DataStream<BidRow> {
     bids(events).map(|bid| BidRow { price: bid.price * 908, ..bid.into() })
 }
 
+// --- q2
+
 pub(crate) fn q2(events: &DataStream<Event>) -> DataStream<(u64, u64)> {
     bids(events).filter(|bid| bid.auction % 123 == 0).map(|bid| (bid.auction, bid.price))
 }
+
+// --- q3
 
 /// Name, city and state.
 pub(crate) type Seller = (String, String, String);
@@ -87,6 +100,8 @@ pub(crate) fn q3(events: &DataStream<Event>) -> DataStream<(Seller, u64)> {
         },
     )
 }
+
+// --- q4
 
 /// The highest bid of an auction has risen.
 #[derive(Clone, Record)]
@@ -142,6 +157,8 @@ pub(crate) fn q4(events: &DataStream<Event>) -> DataStream<(u64, u64)> {
     )
 }
 
+// --- q5 q7
+
 /// Keeps the records that no other one is above.
 #[derive(Clone)]
 struct Highest<F>(F);
@@ -173,6 +190,8 @@ impl<T: Record, F: Fn(&T) -> u64 + Clone + Send + Sync + 'static> AggregateFunct
     }
 }
 
+// --- q5
+
 /// Auction and bids.
 pub(crate) fn q5(events: &DataStream<Event>) -> DataStream<(u64, u64)> {
     let bids = bids(&with_event_time(events)).map(|bid| (bid.auction, bid.date_time)).with_timestamps(|bid| bid.1);
@@ -187,10 +206,14 @@ pub(crate) fn q5(events: &DataStream<Event>) -> DataStream<(u64, u64)> {
         .flat_map(|hottest, out| out.extend(hottest.into_iter().map(|(auction, bids, _)| (auction, bids))))
 }
 
+// --- q7
+
 pub(crate) fn q7(events: &DataStream<Event>) -> DataStream<BidRow> {
     let bids = bids(&with_event_time(events)).map(BidRow::from).window_all(TumblingEventTimeWindows::of(TEN_SECONDS));
     bids.aggregate(Highest(|bid: &BidRow| bid.price)).flat_map(|highest, out| out.extend(highest))
 }
+
+// --- q8
 
 /// Id, name and begin of the window.
 pub(crate) fn q8(events: &DataStream<Event>) -> DataStream<(u64, String, i64)> {
@@ -211,6 +234,8 @@ pub(crate) fn q8(events: &DataStream<Event>) -> DataStream<(u64, String, i64)> {
         })
 }
 
+// --- q11
+
 /// Bidder, bids, begin and end.
 pub(crate) fn q11(events: &DataStream<Event>) -> DataStream<(u64, u64, i64, i64)> {
     let bids = bids(&with_event_time(events)).map(|bid| (bid.bidder, bid.date_time)).with_timestamps(|bid| bid.1);
@@ -221,8 +246,10 @@ pub(crate) fn q11(events: &DataStream<Event>) -> DataStream<(u64, u64, i64, i64)
     })
 }
 
+// --- q17
+
 /// The bids for an auction on a day.
-#[derive(Clone, Default, Hash, Record)]
+#[derive(Clone, Default, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct BidsOfDay {
     auction: u64,
     day: String,
@@ -268,6 +295,8 @@ pub(crate) fn q17(events: &DataStream<Event>) -> DataStream<BidsOfDay> {
     })
 }
 
+// --- q18
+
 pub(crate) fn q18(events: &DataStream<Event>) -> DataStream<Bid> {
     bids(events).key_by(|bid| (bid.bidder, bid.auction)).process(|_, bid, newest: &mut ValueState<i64>, out| {
         if newest.value().is_none_or(|newest| *newest <= bid.date_time) {
@@ -277,6 +306,8 @@ pub(crate) fn q18(events: &DataStream<Event>) -> DataStream<Bid> {
         Ok::<_, UserError>(())
     })
 }
+
+// --- q19
 
 /// Rank and bid, whenever another bid has the rank.
 pub(crate) fn q19(events: &DataStream<Event>) -> DataStream<(u64, Bid)> {
@@ -291,6 +322,8 @@ pub(crate) fn q19(events: &DataStream<Event>) -> DataStream<(u64, Bid)> {
         Ok::<_, UserError>(())
     })
 }
+
+// --- q20
 
 pub(crate) fn q20(events: &DataStream<Event>) -> DataStream<(Bid, Auction)> {
     let (auctions, bids) = (auctions(events), bids(events));

@@ -1,4 +1,4 @@
-<!-- What `kafka engines` fetches: Flink with its connector for Kafka. -->
+<!-- What `kafka engines` and `nexmark` fetch: Flink with its connector for Kafka and its format for JSON. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>perennial</groupId>
@@ -20,6 +20,11 @@
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-connector-kafka</artifactId>
       <version>5.0.0-2.2</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-json</artifactId>
+      <version>2.2.1</version>
     </dependency>
   </dependencies>
 </project>
