@@ -5,6 +5,7 @@ mod aliases;
 mod confluent;
 mod datum;
 mod file;
+mod resolved;
 mod types;
 mod value;
 

@@ -129,6 +129,17 @@ fn what_is_written_comes_back() {
 }
 
 #[test]
+fn fields_find_their_columns_in_any_order() {
+    let schema = "message m { optional int32 c; optional int32 x; optional int32 a; optional int32 b; }";
+    let records = [vec![("a", 1), ("b", 2), ("c", 3), ("d", 4)], vec![("x", 5)]].map(BTreeMap::from_iter);
+    let mut file = Vec::new();
+    Parquet::new().with_schema(schema).unwrap().serialize_all(&records, &mut file).unwrap();
+    let rows = read::<BTreeMap<String, Option<u8>>>(&file).unwrap();
+    let values: Vec<_> = rows.into_iter().flat_map(BTreeMap::into_values).collect();
+    assert_eq!(values, [Some(1), Some(2), Some(3), None, None, None, None, Some(5)]);
+}
+
+#[test]
 fn a_record_that_does_not_fit_says_why() {
     let write = |schema: &str, record: BTreeMap<&'static str, Option<f64>>| {
         let mut format = Parquet::new().with_schema(schema).map_err(|error| error.to_string())?;

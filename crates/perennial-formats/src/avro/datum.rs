@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use apache_avro::GenericSingleObjectReader;
-use apache_avro::writer::datum::GenericDatumWriter;
 use serde::de::DeserializeOwned;
 
 use super::types::Types;
@@ -33,13 +32,8 @@ impl Written {
 
     pub(super) fn read<T: DeserializeOwned>(&self, mut datum: &[u8]) -> Result<T, FormatError> {
         let value = match &self.wanted {
-            None => self.types.read(&mut datum)?,
-            Some((wanted, reader)) => {
-                let value = wanted.renamed(reader.read_value(&mut datum)?);
-                let value = value.resolve_with_names(&wanted.schema, &wanted.names)?;
-                let writer = GenericDatumWriter::builder(&wanted.schema).validate(false).build()?;
-                wanted.read(&mut writer.write_value_to_vec(value)?.as_slice())?
-            }
+            None => self.types.read(&self.types.schema, &mut datum)?,
+            Some((wanted, reader)) => wanted.resolve(reader.read_value(&mut datum)?)?,
         };
         if datum.is_empty() { Ok(T::deserialize(value)?) } else { Err(LeftOver(datum.len()).into()) }
     }

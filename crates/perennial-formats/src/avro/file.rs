@@ -221,7 +221,7 @@ impl Blocks {
         self.left -= 1;
         let mut rest = self.block.get(self.at..).unwrap_or_default();
         // After bytes that are no value, nobody knows where the next record begins.
-        let value = self.types.read(&mut rest).map_err(unavailable)?;
+        let value = self.types.read(&self.types.schema, &mut rest).map_err(unavailable)?;
         self.at = self.block.len() - rest.len();
         Ok(Some(T::deserialize(value)?))
     }

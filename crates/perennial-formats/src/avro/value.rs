@@ -31,10 +31,10 @@ pub(super) struct Malformed(&'static str);
 const CUT_OFF: Malformed = Malformed("it ends within a value");
 
 impl Types {
-    /// Takes a value off the front of `data`.
-    pub(super) fn read(&self, data: &mut &[u8]) -> Result<Value<'_>, Malformed> {
+    /// Takes a value of this schema, or of a part of it, off the front of `data`.
+    pub(super) fn read<'s>(&'s self, schema: &'s Schema, data: &mut &[u8]) -> Result<Value<'s>, Malformed> {
         let mut reader = Reader { types: self, rest: data, values_left: VALUES_MAX };
-        let value = reader.value(&self.schema, DEPTH_MAX)?;
+        let value = reader.value(schema, DEPTH_MAX)?;
         *data = reader.rest;
         Ok(value)
     }

@@ -1,11 +1,15 @@
 //! The values of one column of a row group, before they are written.
 
+use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
+
+/// Memory that a column takes at a time for its texts and bytes.
+const MEMORY_BYTES: usize = 16 << 10;
 
 /// A value of a record.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +34,8 @@ enum Values {
 pub(super) struct Column {
     of: ColumnDescPtr,
     values: Values,
+    /// Memory that texts and bytes share, which saves an allocation for each.
+    memory: BytesMut,
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
 }
@@ -46,16 +52,18 @@ impl Column {
             // Times of 96 bits are of old programs, and no schema has them that is written today.
             Type::FIXED_LEN_BYTE_ARRAY | Type::INT96 => Values::Fixed(Vec::new()),
         };
-        Self { of, values, definitions: Vec::new(), repetitions: Vec::new() }
+        Self { of, values, memory: BytesMut::new(), definitions: Vec::new(), repetitions: Vec::new() }
     }
 
     /// Adds that there is no value, and how much of its path is there.
+    #[inline]
     pub(super) fn push_null(&mut self, definition: i16, repetition: i16) {
         self.definitions.push(definition);
         self.repetitions.push(repetition);
     }
 
     /// Adds a value. `None` if it is none of this column.
+    #[inline]
     pub(super) fn push(&mut self, value: Scalar<'_>, repetition: i16) -> Option<()> {
         let of = &self.of;
         match (&mut self.values, value) {
@@ -65,8 +73,8 @@ impl Column {
             (Values::Int64(values), value) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i64),
             (Values::Float(values), value) => values.push(fraction(value)? as f32),
             (Values::Double(values), value) => values.push(fraction(value)?),
-            (Values::Bytes(values), value) => values.push(bytes(value, of)?.into()),
-            (Values::Fixed(values), value) => values.push(ByteArray::from(bytes(value, of)?).into()),
+            (Values::Bytes(values), value) => values.push(bytes(value, of, &mut self.memory)?.into()),
+            (Values::Fixed(values), value) => values.push(ByteArray::from(bytes(value, of, &mut self.memory)?).into()),
             _ => return None,
         }
         self.push_null(of.max_def_level(), repetition);
@@ -98,6 +106,7 @@ fn write<T: DataType>(
 }
 
 /// Whether other programs read this number of the column, and no other.
+#[inline]
 fn fits(number: i128, column: &ColumnDescPtr) -> bool {
     match (column.converted_type(), column.physical_type()) {
         (ConvertedType::INT_8, _) => i8::try_from(number).is_ok(),
@@ -111,6 +120,7 @@ fn fits(number: i128, column: &ColumnDescPtr) -> bool {
     }
 }
 
+#[inline]
 fn fraction(value: Scalar<'_>) -> Option<f64> {
     match value {
         Scalar::Fraction(number) => Some(number),
@@ -121,6 +131,7 @@ fn fraction(value: Scalar<'_>) -> Option<f64> {
 }
 
 /// The whole number that a column has for a value: of a day those since 1970, of a decimal all its digits.
+#[inline]
 fn whole(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
     match (value, column.logical_type_ref(), column.converted_type()) {
         (value, _, ConvertedType::DECIMAL) => digits(value, column),
@@ -169,23 +180,28 @@ fn digits(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
 }
 
 /// Text, bytes, or a decimal with the highest byte first.
-fn bytes(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<Vec<u8>> {
+fn bytes(value: Scalar<'_>, column: &ColumnDescPtr, memory: &mut BytesMut) -> Option<Bytes> {
     let length = usize::try_from(column.type_length()).ok().filter(|length| *length > 0);
-    if column.converted_type() == ConvertedType::DECIMAL {
-        let digits = digits(value, column)?;
-        let (all, length) = (digits.to_be_bytes(), length.unwrap_or(size_of::<i128>()));
-        let (padding, cut) = (length.saturating_sub(all.len()), all.len().saturating_sub(length));
-        let mut bytes = vec![if digits < 0 { 0xff } else { 0 }; padding];
-        bytes.extend_from_slice(all.get(cut..)?);
-        return Some(bytes);
-    }
-    let bytes = match value {
-        Scalar::Text(text) if column.logical_type_ref() == Some(&LogicalType::Uuid) => {
-            u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes().to_vec()
+    let mut keep = |bytes: &[u8]| {
+        if memory.capacity() < bytes.len() {
+            *memory = BytesMut::with_capacity(MEMORY_BYTES.max(bytes.len()));
         }
-        Scalar::Text(text) => text.as_bytes().to_vec(),
-        Scalar::Bytes(bytes) => bytes.to_vec(),
-        _ => return None,
+        memory.extend_from_slice(bytes);
+        length.is_none_or(|length| length == bytes.len()).then_some(memory.split().freeze())
     };
-    length.is_none_or(|length| length == bytes.len()).then_some(bytes)
+    match value {
+        _ if column.converted_type() == ConvertedType::DECIMAL => {
+            let digits = digits(value, column)?;
+            let (all, length) = (digits.to_be_bytes(), length.unwrap_or(size_of::<i128>()));
+            let mut bytes = vec![if digits < 0 { 0xff } else { 0 }; length.saturating_sub(all.len())];
+            bytes.extend_from_slice(all.get(all.len().saturating_sub(length)..)?);
+            keep(&bytes)
+        }
+        Scalar::Text(text) if matches!(column.logical_type_ref(), Some(LogicalType::Uuid)) => {
+            keep(&u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes())
+        }
+        Scalar::Text(text) => keep(text.as_bytes()),
+        Scalar::Bytes(bytes) => keep(bytes),
+        _ => None,
+    }
 }

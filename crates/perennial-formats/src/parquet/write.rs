@@ -66,6 +66,7 @@ struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
+    #[inline]
     fn push(self, value: Scalar<'_>) -> Result<(), Misfit> {
         let column = self.columns.get_mut(self.of.columns.start).filter(|_| matches!(self.of.kind, Kind::Value));
         let pushed = column.and_then(|column| column.push(value, self.repetition));
@@ -83,11 +84,7 @@ impl<'a> Field<'a> {
     }
 
     fn parts(self) -> Parts<'a> {
-        let seen = match &self.of.kind {
-            Kind::Record(fields) => vec![false; fields.len()],
-            _ => Vec::new(),
-        };
-        Parts { field: self, count: 0, bytes: Vec::new(), name: None, seen }
+        Parts { field: self, count: 0, bytes: Vec::new(), name: None, early: Vec::new() }
     }
 }
 
@@ -211,14 +208,14 @@ impl<'a> Serializer for Field<'a> {
 /// The fields of a record, the elements of a list, or the entries of a map.
 struct Parts<'a> {
     field: Field<'a>,
-    /// Parts that were written.
+    /// Parts that were written; of a record, its first fields.
     count: usize,
     /// Numbers of a list that a column has as bytes.
     bytes: Vec<u8>,
     /// The name of a map's next value, where a record is a map.
     name: Option<String>,
-    /// Which fields a record has.
-    seen: Vec<bool>,
+    /// Other fields of a record that were written: they came in another order than the file has.
+    early: Vec<usize>,
 }
 
 impl Parts<'_> {
@@ -251,9 +248,14 @@ impl Parts<'_> {
         let of = self.field.of;
         let Kind::Record(fields) = &of.kind else { return self.field.unfit("a record") };
         // What the file has no column for is not written. Neither is a second value for a column: it would move all later rows.
-        let mut unseen = fields.iter().zip(&mut self.seen).filter(|(_, is_seen)| !**is_seen);
-        let Some((field, is_seen)) = unseen.find(|(field, _)| field.name == name) else { return Ok(()) };
-        *is_seen = true;
+        let mut later = fields.iter().enumerate().skip(self.count);
+        let found = later.find(|(index, field)| field.name == name && !self.early.contains(index));
+        let Some((index, field)) = found else { return Ok(()) };
+        if index == self.count {
+            self.count += 1;
+        } else {
+            self.early.push(index);
+        }
         value.serialize(self.at(field, false))
     }
 
@@ -267,9 +269,10 @@ impl Parts<'_> {
             }
             Kind::List(..) | Kind::Map(..) => Ok(()),
             Kind::Record(fields) => {
-                let seen = std::mem::take(&mut self.seen);
-                let missing = fields.iter().zip(seen).filter(|(_, is_seen)| !is_seen);
-                missing.map(|(field, _)| field).try_for_each(|field| self.at(field, false).serialize_none())
+                let early = std::mem::take(&mut self.early);
+                let mut missing =
+                    fields.iter().enumerate().skip(self.count).filter(|(index, _)| !early.contains(index));
+                missing.try_for_each(|(_, field)| self.at(field, false).serialize_none())
             }
         }
     }
@@ -317,9 +320,11 @@ impl SerializeMap for Parts<'_> {
 
     fn serialize_key<T: ?Sized + Serialize>(&mut self, key: &T) -> Result<(), Misfit> {
         let of = self.field.of;
-        self.count += 1;
         match &of.kind {
-            Kind::Map(_, entry) => key.serialize(self.at(&entry.0, self.count > 1)),
+            Kind::Map(_, entry) => {
+                self.count += 1;
+                key.serialize(self.at(&entry.0, self.count > 1))
+            }
             _ => {
                 self.name = text_of(key);
                 Ok(())
