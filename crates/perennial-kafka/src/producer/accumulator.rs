@@ -30,6 +30,8 @@ pub(super) struct Filled {
     pub(super) since: Instant,
     /// Its share of what the accumulator counts as buffered.
     pub(super) reserved: usize,
+    /// Whether earlier batches of its partition cannot be sent. It grows on until they can.
+    is_held: bool,
 }
 
 /// Records between two flushes. They are acknowledged before those of the next section are sent.
@@ -199,12 +201,14 @@ impl<F> Accumulator<F> {
         let growing: usize = self.growing().map(|batch| batch.reserved).sum();
         let is_stuck = std::mem::take(&mut self.is_full) && growing == self.buffered;
         let linger = self.options.linger;
-        // A batch grows on while earlier ones of its partition cannot be sent.
-        self.collect(|batch| is_stuck || batch.since + linger <= now && !delivery.is_behind(&batch.place));
+        for batch in self.topics.values_mut().flat_map(|topic| &mut topic.growing).flatten() {
+            batch.is_held = delivery.is_behind(&batch.place);
+        }
+        self.collect(|batch| is_stuck || batch.since + linger <= now && !batch.is_held);
         if !self.open.filled.is_empty() {
             return Work::Send(self.open.transactional_id.clone(), std::mem::take(&mut self.open.filled));
         }
-        let growing = self.growing().filter(|batch| !delivery.is_behind(&batch.place));
+        let growing = self.growing().filter(|batch| !batch.is_held);
         Work::Wait(growing.map(|batch| batch.since + linger).chain(self.look_again_at).min())
     }
 
@@ -258,8 +262,11 @@ impl TopicIntake<'_> {
         let partition = partition.unwrap_or_else(|| match record.key.filter(|_| !self.options.ignore_keys) {
             Some(key) => partition_of(key, growing.len() as u32),
             None => {
-                let goes_on =
-                    |partition: u32| growing.get(partition as usize).and_then(Option::as_ref).is_some_and(has_room);
+                // A held batch has room for long, and would draw most records to a broker that hangs.
+                let goes_on = |partition: u32| {
+                    let batch = growing.get(partition as usize).and_then(Option::as_ref);
+                    batch.is_some_and(|batch| has_room(batch) && !batch.is_held)
+                };
                 // A broker that hangs may not fill the buffer: its partitions leave half of their shares to others.
                 let share = self.options.buffer_bytes / growing.len().max(1);
                 let waiting = |partition: u32| ended.get(partition as usize).copied().unwrap_or_default();
@@ -282,7 +289,8 @@ impl TopicIntake<'_> {
                 let (place, batch_bytes) =
                     (Place { topic: name.clone(), partition: partition as i32 }, self.options.batch_bytes);
                 let memory = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(batch_bytes));
-                growing.insert(Filled { place, records: BatchBuilder::in_memory(memory), since: now(), reserved: 0 })
+                let records = BatchBuilder::in_memory(memory);
+                growing.insert(Filled { place, records, since: now(), reserved: 0, is_held: false })
             }
         };
         batch.records.push(record);

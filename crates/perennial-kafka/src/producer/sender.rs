@@ -114,7 +114,7 @@ impl Sender {
             self.identity = Some(Identity::obtain(&mut self.cluster, transaction, &self.options)?);
         }
         self.announce(&filled)?;
-        for Filled { place, records, since, reserved } in filled {
+        for Filled { place, records, since, reserved, .. } in filled {
             let identity = self.identity.as_mut();
             let stamp = identity.map_or(ProducerStamp::NONE, |identity| identity.stamp(&place, records.count()));
             let bytes = records.finish(stamp, self.options.compression);

@@ -147,6 +147,22 @@ fn looks_for_partitions_leave_time_for_records() {
     assert_eq!(next(&mut accumulator, now + 2 * AGE), "send 0×1", "however long the look took");
 }
 
+#[test]
+fn a_broker_that_hangs_gets_no_more_than_its_share_of_records_without_a_key() {
+    let (start, mut delivery, mut sent) = (Instant::now(), Delivery::default(), 0);
+    let mut accumulator = accumulator(ProducerOptions::default());
+    delivery.push(batch(0, 0, start));
+    for now in (0..2000).map(|ms| start + Duration::from_millis(ms)) {
+        let record = NewRecord { value: Some(&[0; 100]), ..NewRecord::default() };
+        accumulator.topic("topic").unwrap().append(None, &record, || now).unwrap();
+        if let Work::Send(_, batches) = accumulator.next(now, &delivery) {
+            let others = batches.iter().filter(|batch| batch.place.partition == 1);
+            sent += others.map(|batch| batch.records.count()).sum::<u32>();
+        }
+    }
+    assert!(sent > 900, "{sent} of 2000");
+}
+
 fn batch(partition: i32, number: usize, now: Instant) -> Batch {
     let place = Place { topic: "topic".into(), partition };
     Batch { place, bytes: vec![0; number % 4 + 1].into(), since: now, reserved: number }
