@@ -73,6 +73,13 @@ impl StateMemory {
     }
 }
 
+/// Stores remove their files beside the tasks, and the process may end before they are done.
+impl Drop for StateMemory {
+    fn drop(&mut self) {
+        _ = std::fs::remove_dir_all(self.directory.path());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use perennial_state::{KeyedStore, StateHome};

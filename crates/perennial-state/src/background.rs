@@ -30,7 +30,7 @@ pub(crate) enum Patience {
     Endless,
 }
 
-const MOMENT: Duration = Duration::from_millis(1);
+const MOMENT: Duration = Duration::from_millis(3);
 
 impl<T: Send + 'static> Background<T> {
     /// Begins work on so many entries.
