@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use perennial_client::{Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError};
+use perennial_client::{Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable};
 use perennial_state::{MetadataError, Places, read_metadata};
 use perennial_types::config::options;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 
 use super::jars::Jars;
@@ -17,13 +18,19 @@ use crate::args::{Global, JobChoice, Restore, Run};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
+/// How long a JobManager may take to listen: scripts start it in the background, and submit in the next line.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+
+const START_PAUSE: Duration = Duration::from_millis(50);
+
 pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
     let restore = restore_settings(&run.restore, config)?;
     // The connection is made while the artifact plans. What is wrong with the artifact is told first.
+    let until = Instant::now() + START_PATIENCE;
     let (prepared, connected) = tokio::join!(prepare(&run.choice, global, config), client.connect());
     let (prepared, made) = prepared?;
-    connected?;
+    wait_for_start(connected, until, || client.connect()).await?;
     let job = match submit(&client, &prepared, restore.clone()).await {
         Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
             let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
@@ -37,6 +44,19 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
         return say_what_it_waits_for(&client, job).await;
     }
     follow(&client, job, run.cancel_on_exit).await
+}
+
+/// Connects again while nobody listens, up to a deadline.
+async fn wait_for_start<F: Future<Output = Result<(), Unavailable>>>(
+    mut connected: Result<(), Unavailable>,
+    until: Instant,
+    mut connect: impl FnMut() -> F,
+) -> Result<(), Unavailable> {
+    while matches!(connected, Err(Unavailable::Unreachable { .. })) && Instant::now() < until {
+        sleep(START_PAUSE).await;
+        connected = connect().await;
+    }
+    connected
 }
 
 /// Brings a savepoint to the cluster that is on this machine alone. Fails with what the cluster has said of any other.
@@ -249,6 +269,15 @@ mod tests {
     use perennial_types::config::Origin;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_jobmanager_that_is_starting_is_waited_for() {
+        let refused = || Err(Unavailable::Unreachable { reason: "a:1: connection refused".to_owned() });
+        let mut answers = vec![Ok(()), refused()];
+        let connect = || std::future::ready(answers.pop().unwrap());
+        assert!(wait_for_start(refused(), Instant::now() + Duration::from_secs(600), connect).await.is_ok());
+        assert!(wait_for_start(refused(), Instant::now(), || async { Ok(()) }).await.is_err());
+    }
 
     #[test]
     fn options_and_parallelism_travel_with_the_job() {
