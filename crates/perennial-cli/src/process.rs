@@ -1,5 +1,6 @@
 //! The processes of a cluster.
 
+mod allocator;
 mod archivist;
 mod certificate;
 mod checkpoints;
@@ -28,6 +29,7 @@ const SERVER_THREADS: usize = 2;
 
 /// Runs a process to its end.
 pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
+    allocator::map_large_blocks();
     let mut global = global.clone();
     global.options.extend(process.options());
     let config = &settings::load(&global)?;
