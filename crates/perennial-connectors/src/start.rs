@@ -52,7 +52,7 @@ impl Start {
     }
 
     /// Whether the restored checkpoint knows nothing of what was written.
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "kafka", feature = "postgres"))]
     pub(crate) fn is_since(&self, checkpoint: u64, written: &Written) -> bool {
         self.restored.misses(checkpoint, written)
     }

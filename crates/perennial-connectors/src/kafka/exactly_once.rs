@@ -8,7 +8,9 @@ use perennial::{
     CheckpointId, Prepared, Record, Reopened, RuntimeContext, SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
 };
 use perennial_kafka::Cluster;
-use perennial_kafka::producer::{EndError, PreparedTransaction, committed_transactions, fence, open_transactions};
+use perennial_kafka::producer::{
+    EndError, PreparedTransaction, await_commits, committed_transactions, fence, open_transactions,
+};
 use perennial_types::error_chain;
 use perennial_types::layout::{decoded, encoded};
 
@@ -190,6 +192,7 @@ impl<S> ExactlyOnceSink<S> {
     }
 
     fn read_notes(&mut self) -> Result<Notes, perennial_kafka::Error> {
+        await_commits(&mut self.cluster, COMMIT_PATIENCE, |name| self.names.is_of_operator(name))?;
         self.progress.board.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism)
     }
 
@@ -202,8 +205,12 @@ impl<S> ExactlyOnceSink<S> {
             notes.map_or_else(|error| (Notes::default(), Some(error_chain(&error))), |notes| (notes, None));
         let records = self.progress.written_since(&notes.counts);
         self.progress.catch_up(&notes.counts);
-        if let Some(since) = self.start.begin(Some(checkpoint), &notes.written) {
-            return self.refuse_doubled(records.unwrap_or_default(), since.turn.job());
+        let written: Vec<_> = notes.last.iter().map(|(written, _)| written.clone()).collect();
+        if let Some(since) = self.start.begin(Some(checkpoint), &written) {
+            // A job that has begun with an older checkpoint may not have come as far as this one, and has written other records all the same.
+            let later = notes.last.iter().filter(|(written, _)| self.start.is_since(checkpoint, written));
+            let least = later.map(|(_, records)| records).sum();
+            return self.refuse_doubled(records.unwrap_or_default().max(least), since.turn.job());
         }
         if is_start && records.is_none() {
             let why = unread.as_deref().unwrap_or("Kafka has kept no notes of that job");
@@ -252,13 +259,14 @@ impl<S> ExactlyOnceSink<S> {
         if self.progress.board.partitions == 0 {
             self.find_board();
         }
-        let (name, total) = (&prepared.transactional_id, self.progress.prepare(&prepared.transactional_id));
+        let name = &prepared.transactional_id;
+        let share = self.progress.prepare(name);
         let written =
             turn::Written { turn: self.start.history().turn.clone(), checkpoint: checkpoint.0, is_end: false };
         let Some(place) = self.progress.board.place(self.names.subtask).filter(|_| self.has_notes) else {
             return Ok(());
         };
-        match prepared.note(&mut self.cluster, NOTE_PATIENCE, &place, &format!("{total} {written}")) {
+        match prepared.note(&mut self.cluster, NOTE_PATIENCE, &place, &share.note(&written)) {
             Ok(()) => self.progress.noted(name),
             Err(source) if is_gone(&source) => {
                 return Err(KafkaError::Gone { topic: self.plan.topic.clone(), source }.into());

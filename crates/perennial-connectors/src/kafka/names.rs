@@ -48,6 +48,11 @@ impl Names {
         format!("{job}-{operator}")
     }
 
+    /// Whether a transaction is of the same operator, in any job.
+    pub(super) fn is_of_operator(&self, name: &str) -> bool {
+        name.starts_with(&self.released_by(Self::job(name)))
+    }
+
     pub(super) fn of(&self, slot: usize) -> String {
         let Self { operator, parallelism, subtask, attempt, .. } = self;
         format!("{operator}-{parallelism}-{subtask}-{attempt}-{slot}")

@@ -20,8 +20,8 @@ pub(super) type Counts = BTreeMap<u32, u64>;
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub(super) counts: Counts,
-    /// By whom.
-    pub(super) written: Vec<Written>,
+    /// Who has committed the last transaction of each subtask, and how many records it has.
+    pub(super) last: Vec<(Written, u64)>,
 }
 
 /// Where Kafka keeps the notes of a sink.
@@ -55,10 +55,9 @@ impl Board {
                 break;
             }
             for (at, text) in found {
-                let note = text.split_once(' ').and_then(|(total, by)| Some((total.parse().ok()?, by.parse().ok()?)));
-                if let (Some((total, by)), Ok(at)) = (note, u32::try_from(at)) {
+                if let (Some((total, by, records)), Ok(at)) = (Share::noted(&text), u32::try_from(at)) {
                     read.counts.insert(first + at, total);
-                    read.written.push(by);
+                    read.last.push((by, records));
                 }
             }
         }
@@ -76,6 +75,20 @@ pub(super) struct Share {
     total: u64,
     /// Whether the transaction has a note of that.
     is_noted: bool,
+}
+
+impl Share {
+    /// The text that Kafka keeps with the transaction.
+    pub(super) fn note(&self, by: &Written) -> String {
+        format!("{} {by} {}", self.total, self.records)
+    }
+
+    /// Total, writer and records of a note. The records are 0 if the note does not name them.
+    fn noted(text: &str) -> Option<(u64, Written, u64)> {
+        let mut words = text.split(' ');
+        let (total, by) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some((total, by, words.next().map_or(Ok(0), str::parse).ok()?))
+    }
 }
 
 /// What a checkpoint has of one subtask, for all subtasks that go on from it.
@@ -151,14 +164,14 @@ impl Progress {
         self.open += records as u64;
     }
 
-    /// The open transaction is whole. Returns the number for its note.
-    pub(super) fn prepare(&mut self, name: &str) -> u64 {
+    /// The open transaction is whole. Returns the numbers for its note.
+    pub(super) fn prepare(&mut self, name: &str) -> Share {
         let records = std::mem::take(&mut self.open);
         let total = self.written.entry(self.subtask).or_default();
         *total += records;
         let share = Share { subtask: self.subtask, records, total: *total, is_noted: false };
         self.prepared.insert(name.to_owned(), share);
-        share.total
+        share
     }
 
     /// The transaction has its note.
@@ -269,7 +282,7 @@ mod tests {
                 self.transactions += 1;
                 let name = format!("{}-{}", subtask.subtask, self.transactions);
                 subtask.write(*records);
-                let total = subtask.prepare(&name);
+                let total = subtask.prepare(&name).total;
                 subtask.noted(&name);
                 memos.push(subtask.memo("sink", &History::default()));
                 if commits {

@@ -187,8 +187,10 @@ fn a_snapshot_behind_which_another_job_has_written_is_refused() {
     commit_all(&mut second, &prepared);
     drop(second);
     let text = refused(open(broker, topic, &context(1, 3, 0, false), Some(&newer)));
-    assert!(text.contains("has records from after checkpoint 2 of job 0101") && text.contains("of job 0202"), "{text}");
-    assert!(text.contains("Kafka does not say how many"), "{text}");
+    assert!(
+        text.contains("has at least 5 records from after checkpoint 2 of job 0101") && text.contains("of job 0202"),
+        "{text}"
+    );
     open(broker, topic, &context(1, 3, 0, false), Some(&prepared)).unwrap();
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -20,6 +21,26 @@ pub fn open_transactions(
     cluster.persist(patience, |cluster| list(cluster, "Ongoing", &is_wanted))
 }
 
+/// Waits until Kafka has carried out the commits that it has accepted, of transactions that `is_wanted`.
+///
+/// Kafka answers a commit before it has told the partitions and groups. In between, the transaction is not listed as committed, and its
+/// [notes](super::notes()) are not there. Brokers before Kafka 3.0 do not list transactions, so nothing is waited for with them.
+pub fn await_commits(cluster: &mut Cluster, patience: Duration, is_wanted: impl Fn(&str) -> bool) -> Result<(), Error> {
+    let mut awaited: Option<Vec<String>> = None;
+    cluster.persist(patience, |cluster| {
+        // A job that still runs has a later commit under way most of the time.
+        let is_awaited = |name: &str| match &awaited {
+            Some(awaited) => awaited.iter().any(|awaited| awaited == name),
+            None => is_wanted(name),
+        };
+        let left = list(cluster, "PrepareCommit", is_awaited)?;
+        let Some(name) = awaited.insert(left).first() else { return Ok(()) };
+        let coordinator = cluster.coordinator(&Coordinated::Transaction(name.clone()))?;
+        let detail = format!("the commit of {name} is not complete");
+        coordinator.refused::<ListTransactionsRequest>(ResponseError::ConcurrentTransactions.code(), detail)
+    })
+}
+
 /// Names of the transactions that `is_wanted` and that were committed last, each with the time when it was begun: milliseconds since 1970 by the
 /// clock of its coordinator.
 pub fn committed_transactions(
@@ -27,6 +48,7 @@ pub fn committed_transactions(
     patience: Duration,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<(String, i64)>, Error> {
+    await_commits(cluster, patience, &is_wanted)?;
     let names = cluster.persist(patience, |cluster| list(cluster, "CompleteCommit", &is_wanted))?;
     let mut committed = Vec::new();
     for name in names {

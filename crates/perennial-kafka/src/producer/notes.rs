@@ -78,7 +78,8 @@ impl PreparedTransaction {
     }
 }
 
-/// The notes of a group about a topic that belong to committed transactions, by partition.
+/// The notes of a group about a topic that belong to committed transactions, by partition. Those of the last commits are there after
+/// [`await_commits`](super::await_commits).
 pub fn notes(
     cluster: &mut Cluster,
     patience: Duration,

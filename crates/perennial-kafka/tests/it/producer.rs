@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use perennial_kafka::connection::Dial;
 use perennial_kafka::producer::{
-    EndError, FlushError, NotePlace, Producer, ProducerOptions, SendError, fence, notes, open_transactions,
-    partition_of,
+    EndError, FlushError, NotePlace, Producer, ProducerOptions, SendError, await_commits, fence, notes,
+    open_transactions, partition_of,
 };
 use perennial_kafka::records::{Compression, NewRecord};
 use perennial_kafka::{Cluster, Consumer, ConsumerOptions, Event, Start};
@@ -169,10 +169,24 @@ fn a_note_belongs_to_its_transaction() {
     }
     prepare("noted-2").note(&mut cluster, PATIENCE, &place(1), "open").unwrap();
     let expect = [(0, "noted-0".to_owned()), (1, "noted-1".to_owned())].into();
-    let started = std::time::Instant::now();
-    // The coordinator of the group hears of the commit a little later.
-    while notes(&mut cluster, PATIENCE, "notes", "noted", 4).unwrap() != expect {
-        assert!(started.elapsed() < PATIENCE, "{:?}", notes(&mut cluster, PATIENCE, "notes", "noted", 4));
+    await_commits(&mut cluster, PATIENCE, |name| name.starts_with("noted-")).unwrap();
+    assert_eq!(notes(&mut cluster, PATIENCE, "notes", "noted", 4).unwrap(), expect);
+}
+
+/// The coordinator of the group hears of a commit a little later than the producer.
+#[test]
+fn the_note_of_the_last_commit_is_read() {
+    let mut cluster = cluster(broker());
+    let place = NotePlace { group: "last".to_owned(), topic: "last".to_owned(), partition: 0 };
+    let producer = Producer::start(self::cluster(broker()), ProducerOptions::default()).unwrap();
+    for round in (0..30).map(|round| format!("last-{round}")) {
+        let _nothing = producer.begin(&round);
+        write(&producer, "last", &["1"]);
+        let prepared = producer.flush().wait(PATIENCE).unwrap().unwrap();
+        prepared.note(&mut cluster, PATIENCE, &place, &round).unwrap();
+        prepared.commit(&mut cluster, PATIENCE).unwrap();
+        await_commits(&mut cluster, PATIENCE, |name| name == round).unwrap();
+        assert_eq!(notes(&mut cluster, PATIENCE, "last", "last", 1).unwrap(), [(0, round)].into());
     }
 }
 
