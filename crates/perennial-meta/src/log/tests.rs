@@ -391,6 +391,8 @@ async fn of_a_log_that_is_too_long_the_newest_half_stays() {
         append_all(&mut log, vec![entry_of(index, 1 << 20)]).await;
         log.save_committed(Some(log_id(1, index))).await.unwrap();
     }
+    // A commit reaches the disk with the next entry.
+    append_all(&mut log, vec![entry_of(120, 1 << 20)]).await;
     let bytes = log.bytes();
     assert!(bytes > 39 << 20, "{bytes} bytes");
     assert_eq!([bytes, bytes - (3 << 20)].map(|bytes_max| log.excess(bytes_max).is_some()), [false, true]);
