@@ -8,13 +8,18 @@
 //! An attempt begins with a base of its own and builds on nobody else's files.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use perennial_state::Freeze;
 use perennial_types::{Declined, SnapshotKind, StateFile};
 
-/// Files of a checkpoint of one subtask. More would be slow to restore, and never fewer in the directory.
-const FILES_MAX: usize = 10;
+/// Files that a checkpoint of one subtask may have: with a small base, and with the largest. Each file costs a restore a request, and the metadata
+/// an entry.
+const FILES: RangeInclusive<u64> = 10..=64;
+
+/// A base has a file on top for so many of its bytes. A large base costs more to write again than many files cost to restore.
+const BYTES_FOR_A_FILE: u64 = 16 << 20;
 
 /// Files of one attempt, known to its task and to the upload thread.
 #[derive(Default)]
@@ -39,7 +44,8 @@ impl Files {
     fn wants_base(&self) -> bool {
         let Some((base, changes)) = self.written.split_first() else { return self.taken == 0 || self.is_broken };
         let bytes: u64 = changes.iter().map(|file| file.bytes).sum();
-        self.is_broken || self.written.len() >= FILES_MAX || bytes > base.bytes / 2
+        let files_max = (base.bytes / BYTES_FOR_A_FILE).clamp(*FILES.start(), *FILES.end());
+        self.is_broken || self.written.len() as u64 >= files_max || bytes > base.bytes / 2
     }
 }
 
@@ -140,13 +146,20 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_built_on_a_base_until_they_are_half_of_it_or_many() {
+    fn changes_are_built_on_a_base_until_they_are_half_of_it() {
         let lineage = Arc::new(Lineage::default());
         let sizes = [100, 20, 30, 1, 100, 51, 100];
         let expected = [(true, 1), (false, 2), (false, 3), (false, 4), (true, 1), (false, 2), (true, 1)];
         assert_eq!(sizes.map(|bytes| write(&lineage, bytes)), expected);
-        assert!((2..=FILES_MAX).all(|count| write(&lineage, 0) == (false, count)));
-        assert_eq!(write(&lineage, 100), (true, 1));
+    }
+
+    #[test]
+    fn a_larger_base_has_more_files_on_top() {
+        let lineage = Arc::new(Lineage::default());
+        for (bytes, files) in [(100, 10), (320 << 20, 20), (1 << 40, 64), (100, 10)] {
+            assert_eq!(write(&lineage, bytes), (true, 1));
+            assert!((2..=files).all(|count| write(&lineage, 0) == (false, count)));
+        }
     }
 
     #[test]

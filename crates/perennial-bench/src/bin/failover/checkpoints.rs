@@ -24,10 +24,13 @@ const SMALL_PAUSE: Duration = Duration::from_millis(100);
 /// From one checkpoint of the large state to the next.
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// Time without a checkpoint before each interval.
+const BETWEEN: Duration = Duration::from_secs(2);
+
 /// Pause of the client between two commits.
 const COMMIT_PAUSE: Duration = Duration::from_millis(5);
 
-/// How many times as long a small checkpoint may take as in a directory, and a commit as without a checkpoint.
+/// How many times as long a small checkpoint may take as in a directory, and a commit as without a job.
 const TIMES_MAX: f64 = 2.0;
 
 /// The part of its records that checkpoints may cost a job.
@@ -47,8 +50,8 @@ pub(crate) struct Options {
     /// Have the checkpoints of the large state in a directory, for comparison.
     #[arg(long)]
     directory: bool,
-    /// Rounds of two intervals, one of them with a checkpoint of the large state.
-    #[arg(long, default_value_t = 10)]
+    /// Checkpoints of the large state. If 1 % changes, one of 51 has all state.
+    #[arg(long, default_value_t = 51)]
     rounds: usize,
 }
 
@@ -96,6 +99,16 @@ struct Seen {
     time: Duration,
 }
 
+impl Seen {
+    fn watch(&mut self, cluster: &Cluster, runtime: &Runtime, member: &Member, time: Duration) -> Result<()> {
+        let (began, counted) = (Instant::now(), records(cluster)?);
+        self.commits.extend(runtime.block_on(commit(member, time))?);
+        self.records += records(cluster)? - counted;
+        self.time += began.elapsed();
+        Ok(())
+    }
+}
+
 /// Commits and records in intervals with a checkpoint of a large state, and without. The job has one subtask and runs as fast as it can.
 fn large(product: &mut Product, runtime: &Runtime, options: &Options, report: &mut Report) -> Result<()> {
     let (leader, before) = agreed_leader(runtime, product)?;
@@ -117,18 +130,19 @@ fn large(product: &mut Product, runtime: &Runtime, options: &Options, report: &m
     report.information("first checkpoint of the large state", format!("{} ms", ms(completed(cluster, &job, 1)?)));
     let (mut without, mut with, mut times) = (Seen::default(), Seen::default(), Vec::new());
     for round in 0..options.rounds {
-        for (seen, checkpoint) in [(&mut without, false), (&mut with, true)] {
-            let (began, counted) = (Instant::now(), records(cluster)?);
-            if checkpoint {
-                trigger(cluster, &job)?;
+        without.watch(cluster, runtime, &member, BETWEEN)?;
+        trigger(cluster, &job)?;
+        // A checkpoint that takes longer than its interval counts to its end.
+        times.push(loop {
+            with.watch(cluster, runtime, &member, INTERVAL)?;
+            if let Some(took) = took(cluster, &job, round + 2)? {
+                break took;
             }
-            seen.commits.extend(runtime.block_on(commit(&member, INTERVAL))?);
-            (seen.records, seen.time) = (seen.records + records(cluster)? - counted, seen.time + began.elapsed());
-        }
-        times.push(completed(cluster, &job, round + 2)?);
+        });
     }
     let times = Samples::from_iter(times);
     let (bar, seen) = (format!("≤ {} s", INTERVAL.as_secs()), format!("{} ms", ms(times.longest())));
+    report.information("the next checkpoints, p50", format!("{} ms", ms(times.p50())));
     report.row("longest of the next checkpoints", bar, seen, times.longest() <= INTERVAL);
     let [alone, beside] = [&without, &with].map(|seen| seen.records as f64 / seen.time.as_secs_f64());
     let loss = 1.0 - beside / alone;
@@ -138,8 +152,8 @@ fn large(product: &mut Product, runtime: &Runtime, options: &Options, report: &m
     report.information("commits without a job", idle.to_string());
     report.information("commits without checkpoints", alone.to_string());
     report.information("commits with checkpoints", beside.to_string());
-    let times = ratio(beside.p99(), alone.p99());
-    let bar = format!("≤ {TIMES_MAX} times that without");
+    let times = ratio(beside.p99(), idle.p99());
+    let bar = format!("≤ {TIMES_MAX} times that without a job");
     report.row("p99 of commits with checkpoints", bar, format!("{times:.2} times"), times <= TIMES_MAX);
     let elections = agreed_leader(runtime, product)?.1.term - before.term;
     report.row("changes of leader", "0", elections.to_string(), elections == 0);
@@ -176,15 +190,21 @@ fn trigger(cluster: &Cluster, job: &Submission) -> Result<()> {
 /// Waits until a job has completed so many checkpoints. Returns how long the last one took.
 fn completed(cluster: &Cluster, job: &Submission, count: usize) -> Result<Duration> {
     wait_for("the checkpoint to be complete", LIMIT * 2, || {
-        let all = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
-        if all.pointer("/counts/completed").and_then(Value::as_u64) != Some(count as u64) {
+        took(cluster, job, count)?.with_context(|| {
             // Asking all the time would take a processor from the checkpoint.
             std::thread::sleep(SMALL_PAUSE);
-            anyhow::bail!("{all}");
-        }
-        let took = all.pointer("/latest/completed/end_to_end_duration").and_then(Value::as_u64);
-        took.map(Duration::from_millis).context("a checkpoint has a duration")
+            format!("checkpoint {count} is under way")
+        })
     })
+}
+
+/// How long the last checkpoint took, if a job has completed so many.
+fn took(cluster: &Cluster, job: &Submission, count: usize) -> Result<Option<Duration>> {
+    let all = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
+    let number = |path| all.pointer(path).and_then(Value::as_u64);
+    ensure!(number("/counts/failed") == Some(0), "a checkpoint has failed: {all}");
+    let took = number("/latest/completed/end_to_end_duration").map(Duration::from_millis);
+    Ok(took.filter(|_| number("/counts/completed") == Some(count as u64)))
 }
 
 fn directory(cluster: &Cluster) -> String {
