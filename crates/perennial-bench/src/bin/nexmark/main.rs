@@ -4,7 +4,6 @@
 //! This binary is all programs of the measurement but Flink and Kafka: it starts itself as a job (`nexmark job …`) and as a loop
 //! (`nexmark by-hand …`).
 
-mod by_hand;
 mod digest;
 mod event;
 mod generated;

@@ -2,6 +2,8 @@
 //!
 //! A comment with three dashes names the queries whose code follows: `length.rs` counts it.
 
+pub(crate) mod by_hand;
+
 use std::time::Duration;
 
 use perennial::prelude::*;
@@ -14,7 +16,7 @@ const TWO_SECONDS: Duration = Duration::from_secs(2);
 const DAY_MS: i64 = 86_400_000;
 
 /// The category that q3 and q20 ask for.
-pub(crate) const CATEGORY: u64 = 10;
+const CATEGORY: u64 = 10;
 
 fn with_event_time(events: &DataStream<Event>) -> DataStream<Event> {
     let strategy = WatermarkStrategy::for_bounded_out_of_orderness(Duration::from_secs(4));
@@ -41,31 +43,29 @@ fn bids(events: &DataStream<Event>) -> DataStream<Bid> {
 
 #[derive(Clone, Hash, Record, Serialize, Deserialize)]
 pub(crate) struct BidRow {
-    pub(crate) auction: u64,
-    pub(crate) bidder: u64,
-    pub(crate) price: u64,
+    auction: u64,
+    bidder: u64,
+    price: u64,
     #[record(timestamp)]
-    pub(crate) date_time: i64,
-    pub(crate) extra: String,
+    date_time: i64,
+    extra: String,
 }
 
-impl From<Bid> for BidRow {
-    fn from(Bid { auction, bidder, price, date_time, extra, .. }: Bid) -> Self {
-        Self { auction, bidder, price, date_time, extra }
-    }
+fn row(Bid { auction, bidder, price, date_time, extra, .. }: Bid) -> BidRow {
+    BidRow { auction, bidder, price, date_time, extra }
 }
 
 // --- q0
 
 pub(crate) fn q0(events: &DataStream<Event>) -> DataStream<BidRow> {
-    bids(events).map(BidRow::from)
+    bids(events).map(row)
 }
 
 // --- q1
 
 /// Prices in euros: tenths of a cent, so that they are exact.
 pub(crate) fn q1(events: &DataStream<Event>) -> DataStream<BidRow> {
-    bids(events).map(|bid| BidRow { price: bid.price * 908, ..bid.into() })
+    bids(events).map(|bid| BidRow { price: bid.price * 908, ..row(bid) })
 }
 
 // --- q2
@@ -209,7 +209,7 @@ pub(crate) fn q5(events: &DataStream<Event>) -> DataStream<(u64, u64)> {
 // --- q7
 
 pub(crate) fn q7(events: &DataStream<Event>) -> DataStream<BidRow> {
-    let bids = bids(&with_event_time(events)).map(BidRow::from).window_all(TumblingEventTimeWindows::of(TEN_SECONDS));
+    let bids = bids(&with_event_time(events)).map(row).window_all(TumblingEventTimeWindows::of(TEN_SECONDS));
     bids.aggregate(Highest(|bid: &BidRow| bid.price)).flat_map(|highest, out| out.extend(highest))
 }
 
@@ -265,12 +265,12 @@ pub(crate) struct BidsOfDay {
 
 impl BidsOfDay {
     /// None so far. The day is that since 1970.
-    pub(crate) fn new(auction: u64, day: i64) -> Self {
+    fn new(auction: u64, day: i64) -> Self {
         let day = (time::OffsetDateTime::UNIX_EPOCH + time::Duration::days(day)).date().to_string();
         Self { auction, day, min_price: u64::MAX, ..Self::default() }
     }
 
-    pub(crate) fn add(&mut self, price: u64) {
+    fn add(&mut self, price: u64) {
         self.total += 1;
         match price {
             0..10_000 => self.below_10_000 += 1,

@@ -11,11 +11,11 @@ use perennial::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::by_hand::{self, Emit, Events};
 use crate::digest::Digest;
 use crate::event::Event;
 use crate::kafka::Topic;
 use crate::queries;
+use crate::queries::by_hand::{self, Emit, Events};
 
 /// One query.
 pub(crate) struct Query {

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 
+use super::{BidRow, BidsOfDay, CATEGORY, Seller, row};
 use crate::event::{Auction, Bid, Event};
-use crate::queries::{BidRow, BidsOfDay, CATEGORY, Seller};
 
 type Map<K, V> = HashMap<K, V, RandomState>;
 
@@ -23,11 +23,11 @@ fn bids(events: Events<'_>) -> impl Iterator<Item = Bid> {
 }
 
 pub(crate) fn q0(events: Events<'_>, emit: Emit<'_, BidRow>) {
-    bids(events).map(BidRow::from).for_each(emit);
+    bids(events).map(row).for_each(emit);
 }
 
 pub(crate) fn q1(events: Events<'_>, emit: Emit<'_, BidRow>) {
-    bids(events).map(|bid| BidRow { price: bid.price * 908, ..bid.into() }).for_each(emit);
+    bids(events).map(|bid| BidRow { price: bid.price * 908, ..row(bid) }).for_each(emit);
 }
 
 pub(crate) fn q2(events: Events<'_>, emit: Emit<'_, (u64, u64)>) {
@@ -128,7 +128,7 @@ pub(crate) fn q7(events: Events<'_>, emit: Emit<'_, BidRow>) {
             highest.clear();
         }
         if bid.price >= most {
-            highest.push(bid.into());
+            highest.push(row(bid));
         }
     }
     highest.into_iter().for_each(emit);
