@@ -1,4 +1,4 @@
-<!-- What `kafka engines` and `nexmark` fetch: Flink with its connector for Kafka and its format for JSON. -->
+<!-- What `kafka engines`, `nexmark` and `large_state` fetch: Flink with its connector for Kafka, its format for JSON, and RocksDB. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>perennial</groupId>
@@ -24,6 +24,11 @@
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-json</artifactId>
+      <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-statebackend-rocksdb</artifactId>
       <version>2.2.1</version>
     </dependency>
   </dependencies>

@@ -25,7 +25,7 @@ impl Jobs {
         Self { classes: tempfile::tempdir()?, jars: jars.to_owned() }.with(files)
     }
 
-    /// The same against the jars that Maven fetches: Flink with its connector for Kafka.
+    /// The same against the jars that Maven fetches: Flink with its connector for Kafka and with RocksDB.
     pub fn fetch(files: &[(&str, &str)]) -> Result<Self> {
         let classes = tempfile::tempdir()?;
         let jars = classes.path().join("jars");

@@ -1,4 +1,4 @@
-//! A keyed count whose state is larger than its memory, beside the same job with all state in memory.
+//! A keyed count whose state is larger than its memory, beside the same job with all state in memory, and beside Flink with RocksDB.
 //!
 //! Each measurement is a process of its own with one slot, so that its memory can be seen. It first gives each key a count. Prints a table and
 //! ends with exit code 1 when a bar is missed.
@@ -7,13 +7,17 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use perennial::prelude::*;
+use perennial_bench::flink::Jobs;
 use perennial_tests::Report;
 
 /// Percent of the records that go to the hot keys, and the part of the speed in memory that has to be left.
 const BARS: [(u64, f64); 3] = [(99, 0.5), (90, 0.12), (0, 0.015)];
+
+/// Records a second, as a multiple of Flink's with RocksDB in as much memory.
+const TIMES_MIN: f64 = 5.0;
 
 /// Memory of a key and its count in a table that is full.
 const KEY_BYTES: u64 = 20;
@@ -38,6 +42,9 @@ struct Cli {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
+    /// Measures Flink too, which needs a JDK and Maven.
+    #[arg(long)]
+    flink: bool,
     /// Measures in this process, with so many percent of the records for the hot keys.
     #[arg(long, hide = true)]
     hot_records: Option<u64>,
@@ -46,12 +53,19 @@ struct Cli {
     in_memory: bool,
 }
 
+impl Cli {
+    fn keys(self) -> u64 {
+        (self.budget << 20) * self.times / KEY_BYTES
+    }
+}
+
 fn main() -> Result<ExitCode> {
     let cli = Cli::parse();
     if let Some(hot_records) = cli.hot_records {
         return count(cli, hot_records);
     }
     let mut report = Report::default();
+    let mut flink = if cli.flink { flink(cli)? } else { Vec::new() }.into_iter();
     for (hot_records, bar) in BARS {
         let ([whole, whole_pause, _], [rate, pause, memory]) =
             (measure(hot_records, true)?, measure(hot_records, false)?);
@@ -61,6 +75,11 @@ fn main() -> Result<ExitCode> {
         };
         let seen = format!("{:.1} % ({:.2} of {:.1} M records/s)", 100.0 * rate / whole, rate / 1e6, whole / 1e6);
         report.row(format!("{what}: speed"), format!("≥ {} %", bar * 100.0), seen, rate / whole >= bar);
+        if let Some(flink) = flink.next() {
+            let (bar, times) = (format!("≥ {TIMES_MIN} times"), rate / flink);
+            let seen = format!("{times:.1} times (Flink {:.2} M records/s)", flink / 1e6);
+            report.row(format!("{what}: beside Flink with RocksDB"), bar, seen, times >= TIMES_MIN);
+        }
         let (memory, most) = (memory / f64::from(1 << 20), cli.budget as f64 * 1.1);
         report.row(
             format!("{what}: most memory"),
@@ -73,6 +92,18 @@ fn main() -> Result<ExitCode> {
         }
     }
     Ok(report.finish())
+}
+
+/// Flink's records a second, for each of the bars.
+fn flink(cli: Cli) -> Result<Vec<f64>> {
+    let jobs = Jobs::fetch(&[("Peer.java", include_str!("Peer.java"))])?;
+    let numbers = [cli.budget, cli.keys(), cli.keys() * cli.hot_keys / 100, cli.seconds];
+    let numbers = numbers.into_iter().chain(BARS.map(|(hot_records, _)| hot_records));
+    let done = jobs.java("1g").arg("Peer").args(numbers.map(|number| number.to_string())).output()?;
+    let printed = String::from_utf8_lossy(&done.stdout);
+    let rates: Vec<f64> = printed.lines().filter_map(|line| line.parse().ok()).filter(|rate| *rate > 0.0).collect();
+    ensure!(rates.len() == BARS.len(), "Flink's job has failed: {printed}");
+    Ok(rates)
 }
 
 /// Records a second, the longest pause in seconds, and the most bytes that the process had.
@@ -97,7 +128,7 @@ struct Watch {
 static WATCH: Mutex<Watch> = Mutex::new(Watch { last: None, pause: Duration::ZERO, filled: None, rate: None });
 
 fn count(cli: Cli, hot_records: u64) -> Result<ExitCode> {
-    let keys = (cli.budget << 20) * cli.times / KEY_BYTES;
+    let keys = cli.keys();
     let (env, dir) = (StreamExecutionEnvironment::local(), tempfile::tempdir()?);
     env.set_parallelism(1).set_option("io.tmp.dirs", &dir.path().display().to_string());
     if !cli.in_memory {

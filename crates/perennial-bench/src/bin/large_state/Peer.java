@@ -1,0 +1,75 @@
+import org.apache.flink.api.common.functions.OpenContext;
+import org.apache.flink.api.common.functions.RichMapFunction;
+import org.apache.flink.api.common.state.ValueState;
+import org.apache.flink.api.common.state.ValueStateDescriptor;
+import org.apache.flink.api.common.typeinfo.Types;
+import org.apache.flink.configuration.Configuration;
+import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
+import org.apache.flink.streaming.api.functions.sink.v2.DiscardingSink;
+
+/**
+ * The keyed count in Flink's local cluster with one slot and RocksDB. Gives each key a count, then prints the records a second for each
+ * share of hot records.
+ *
+ * <p>Arguments: MiB of memory, keys, hot keys, seconds of each measurement, and the percents of the records that go to the hot keys.
+ */
+public final class Peer {
+    /** Records that the count has seen. Only its thread writes the number. */
+    private static volatile long counted;
+    private static volatile long hotRecords;
+
+    public static void main(String[] args) throws Exception {
+        long keys = Long.parseLong(args[1]), hotKeys = Long.parseLong(args[2]), millis = Long.parseLong(args[3]) * 1000;
+        Configuration options = new Configuration();
+        options.setString("state.backend.type", "rocksdb");
+        options.setString("taskmanager.memory.managed.size", args[0] + " mb");
+        StreamExecutionEnvironment env = StreamExecutionEnvironment.createLocalEnvironment(1, options);
+        env.fromSequence(0, Long.MAX_VALUE).map(index -> {
+            long random = mixed(index) >>> 1;
+            return index < keys ? index : random / 100 % (random % 100 < hotRecords ? hotKeys : keys);
+        }).returns(Types.LONG).keyBy(key -> key, Types.LONG).map(new Count()).sinkTo(new DiscardingSink<>());
+        var job = env.executeAsync();
+        while (counted < keys && !job.getJobExecutionResult().isDone()) {
+            Thread.sleep(500);
+        }
+        for (int at = 4; at < args.length; at++) {
+            hotRecords = Long.parseLong(args[at]);
+            // The hot keys come into the cache meanwhile.
+            Thread.sleep(millis);
+            long before = counted, start = System.nanoTime();
+            Thread.sleep(millis);
+            System.out.println((counted - before) * 1e9 / (System.nanoTime() - start));
+        }
+        job.cancel().get();
+        // The local cluster leaves threads behind.
+        System.exit(0);
+    }
+
+    /** The finalizer of SplitMix64. */
+    private static long mixed(long index) {
+        long mixed = (index ^ (index >>> 30)) * 0xbf58476d1ce4e5b9L;
+        mixed = (mixed ^ (mixed >>> 27)) * 0x94d049bb133111ebL;
+        return mixed ^ (mixed >>> 31);
+    }
+
+    private static final class Count extends RichMapFunction<Long, Long> {
+        private transient ValueState<Long> count;
+        private long records;
+
+        @Override
+        public void open(OpenContext context) {
+            count = getRuntimeContext().getState(new ValueStateDescriptor<>("count", Types.LONG));
+        }
+
+        @Override
+        public Long map(Long key) throws Exception {
+            if ((++records & 1023) == 0) {
+                counted = records;
+            }
+            Long before = count.value();
+            long now = before == null ? 1 : before + 1;
+            count.update(now);
+            return now;
+        }
+    }
+}
