@@ -86,3 +86,16 @@ fn backpressure_is_seen_where_it_comes_from() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn the_page_of_a_vertex_says_where_its_keyed_state_is() -> Result<()> {
+    let mut cluster = cluster().taskmanagers(1, 1).config("taskmanager.memory.managed.size", "1 mb").start()?;
+    let job = cluster.submit("keyed_count", 1, &["--keys", "1000000", "--rate", "100000"])?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    let path = format!("/ui/jobs/{}?v={}", job.job, vertex(&cluster, &job, "Sink")?);
+    wait_for("state in memory and on disk", LIMIT, || {
+        let (_, page) = cluster.rest_of(0, &path)?;
+        ensure!(page.contains("B in memory") && page.contains("MB on disk"), "{page}");
+        Ok(())
+    })
+}

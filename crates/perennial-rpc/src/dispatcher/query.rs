@@ -31,7 +31,7 @@ pub use bottleneck::{BACK_PRESSURED_MIN, bottleneck};
 pub use explain::{Cause, Explanation, Symptoms};
 pub use history::CheckpointHistory;
 pub use leaders::LeaderChange;
-pub use load::Load;
+pub use load::{Load, StateSize};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
 pub use stored::{StoredAt, StoredFiles};
 

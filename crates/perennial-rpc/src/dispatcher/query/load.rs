@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::metrics::NO_WATERMARK;
-use perennial_types::{ExecutionState, MetricValue, TaskMetrics};
+use perennial_types::metrics::{NO_WATERMARK, STATE_DISK_BYTES, STATE_MEMORY_BYTES};
+use perennial_types::{ExecutionState, MetricValue, OperatorId, TaskMetrics};
 use serde::{Deserialize, Serialize};
 
 use crate::dispatcher::ExecutionSummary;
@@ -27,6 +27,18 @@ pub struct Load {
     pub watermark: Option<i64>,
     /// How many are in each state.
     pub states: BTreeMap<ExecutionState, u32>,
+    /// How large the keyed state is, of the operators that have some.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub keyed: BTreeMap<OperatorId, StateSize>,
+}
+
+/// Where the keyed state of an operator is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateSize {
+    /// Estimated bytes in memory.
+    pub memory_bytes: u64,
+    /// Bytes of its files on the local disks.
+    pub disk_bytes: u64,
 }
 
 impl Load {
@@ -51,6 +63,14 @@ impl Load {
         let watermark = watermark(metrics);
         self.watermark = if self.states.is_empty() { watermark } else { self.watermark.min(watermark) };
         *self.states.entry(state).or_default() += 1;
+        for operator in metrics.operators.iter() {
+            let bytes = |name| Some(operator.own.iter().find(|own| own.name == name)?.value().as_f64() as u64);
+            if let (Some(memory), Some(disk)) = (bytes(STATE_MEMORY_BYTES), bytes(STATE_DISK_BYTES)) {
+                let size = self.keyed.entry(operator.operator).or_default();
+                size.memory_bytes = size.memory_bytes.saturating_add(memory);
+                size.disk_bytes = size.disk_bytes.saturating_add(disk);
+            }
+        }
     }
 }
 

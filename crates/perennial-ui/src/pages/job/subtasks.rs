@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
-use perennial_client::query::{JobOverview, TaskOverview};
+use perennial_client::query::{JobOverview, StateSize, TaskOverview};
 use perennial_types::JobVertex;
 
 use super::graph::lag;
@@ -35,6 +35,13 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, vertex
             (context.text("slot sharing group", "slot 共用群組")) " " (vertex.slot_sharing_group) " · "
             (context.text("operators", "運算子")) ": " (operators(vertex))
         }
+        @for (operator, size) in keyed(job, vertex) {
+            p.muted {
+                (context.text("Keyed state", "鍵控狀態")) " " (operator) ": "
+                (units::bytes(size.memory_bytes)) " " (context.text("in memory", "在記憶體")) ", "
+                (units::bytes(size.disk_bytes)) " " (context.text("on disk", "在磁碟"))
+            }
+        }
         (parts::wide(context.text("Subtasks, the busiest first", "子任務，最忙的在前"), table(context, &paged.items)))
         (paged.pager(context, view))
     } }
@@ -46,6 +53,12 @@ const LINES: usize = 20;
 /// The uids of its operators, by which their state is found.
 fn operators(vertex: &JobVertex) -> String {
     vertex.operators.iter().map(|operator| operator.uid.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// The uid of each operator that has keyed state, and how large the state is in all subtasks.
+fn keyed<'a>(job: &'a JobOverview, vertex: &'a JobVertex) -> impl Iterator<Item = (&'a str, StateSize)> {
+    let size = |id| job.vertices.iter().find_map(|vertex| vertex.load.keyed.get(id).copied());
+    vertex.operators.iter().filter_map(move |operator| Some((operator.uid.as_str(), size(&operator.id)?)))
 }
 
 fn table(context: &Context<'_>, subtasks: &[(u32, &TaskOverview)]) -> Markup {
