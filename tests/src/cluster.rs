@@ -305,6 +305,11 @@ impl Cluster {
         Ok(format!("127.0.0.1:{port}"))
     }
 
+    /// REST address of a JobManager.
+    pub fn rest_address(&self, index: usize) -> Result<String> {
+        Ok(format!("127.0.0.1:{}", self.endpoint(index)?.port))
+    }
+
     /// Starts a JobManager that joins the group, on its ports and its data.
     pub fn start_joining(&mut self, index: usize) -> Result<()> {
         self.start_jobmanager_with(index, &["jobmanager.raft.join=true"], &[])
