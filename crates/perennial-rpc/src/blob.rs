@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use perennial_base::Backoff;
 use perennial_types::{ByteSize, FileDigest};
 
 use crate::artifact::{ArtifactBytes, PutScope};
@@ -59,6 +60,16 @@ impl std::fmt::Debug for BlobContent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BlobContent").field("size", &self.size).finish_non_exhaustive()
     }
+}
+
+/// Stores the files of a checkpoint by `attempt`, and again after an error that `may_pass`. A member may die or be replaced during a transfer, and a
+/// single checkpoint that fails restarts its job by default.
+pub async fn persist<T, E, F: Future<Output = Result<T, E>>>(
+    may_pass: fn(&E) -> bool,
+    attempt: impl FnMut() -> F,
+) -> Result<T, E> {
+    const TRIES: u32 = 3;
+    Backoff::new(Duration::from_millis(250), Duration::from_secs(1)).retry(TRIES, may_pass, attempt).await
 }
 
 /// Why a file was not stored. After "checkpoint 42 has" comes [`TooFewCopies`](Self::TooFewCopies).

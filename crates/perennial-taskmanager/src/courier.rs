@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
-use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, PutBlobError};
+use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, PutBlobError, persist};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
@@ -136,7 +136,8 @@ impl Courier {
         for of in small(&named).into_iter().filter_map(|name| parcels.remove(&name)).collect::<Vec<_>>() {
             contents.insert(of.name.clone(), of.content().await?);
         }
-        let digests = self.store(job, parcels.into_values().collect(), jobmanagers).await?;
+        let store = || self.store(job, parcels.values().cloned().collect(), jobmanagers.clone());
+        let digests = persist(|declined| matches!(declined, Declined::Failed(_)), store).await?;
         for file in snapshot.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
             (file.digest, file.inline) = (digests.get(&file.name).copied(), contents.get(&file.name).cloned());
         }
@@ -415,6 +416,7 @@ impl Courier {
 }
 
 /// A file of a checkpoint on its way to the JobManagers.
+#[derive(Clone)]
 struct Parcel {
     path: PathBuf,
     name: String,

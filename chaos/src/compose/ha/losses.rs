@@ -71,7 +71,13 @@ impl Cluster {
         self.project.compose(&["up", "-d", "--no-recreate", name])?;
         self.wait_whole()?;
         let after = self.job()?;
-        Ok(restarts_in(&after)? == restarts_in(&before)? && placed_in(&after)? == placed_in(&before)?)
+        let [before, after] = [before, after].map(|job| Ok::<_, anyhow::Error>((restarts_in(&job)?, placed_in(&job)?)));
+        let (before, after) = (before?, after?);
+        if before != after {
+            let failures = self.rest(&format!("/jobs/{}/exceptions", self.job))?;
+            eprintln!("without {name}, restarts and tasks went from {before:?} to {after:?}: {failures}");
+        }
+        Ok(before == after)
     }
 
     /// Destroys the observer, and makes the other TaskManager the observer. Gives whether the job has gone on from its newest checkpoint.

@@ -273,7 +273,10 @@ impl JobMaster {
         let (checkpoint, places) = (metadata.checkpoint, self.about.places.clone());
         let blobs = self.about.blobs.clone();
         let writing = perennial_base::spawn(async move {
-            blobs.secure(checkpoints::stored_files(&metadata)).await.map_err(std::io::Error::other)?;
+            let files = checkpoints::stored_files(&metadata);
+            perennial_rpc::blob::persist(|_| true, || blobs.secure(files.clone()))
+                .await
+                .map_err(std::io::Error::other)?;
             let store = move || checkpoints::store(&places, location, metadata, started_ms);
             perennial_base::spawn_blocking(store).await.map_err(std::io::Error::other)?
         });

@@ -30,6 +30,8 @@ struct Kept {
     gets: usize,
     is_full: bool,
     is_slow: bool,
+    /// A member dies during the next transfer.
+    loses_member: bool,
 }
 
 impl Store {
@@ -67,6 +69,9 @@ impl BlobGateway for Store {
             all.extend_from_slice(&chunk.unwrap());
         }
         let mut kept = lock(&self.0);
+        if std::mem::take(&mut kept.loses_member) {
+            return Err(PutBlobError::TooFewCopies { copies: 1, needed: 2, reason: "jm-2 does not answer".to_owned() });
+        }
         if kept.is_full {
             let reason = "jm-2 has 800 mb free and keeps 1 gb".to_owned();
             return Err(PutBlobError::TooFewCopies { copies: 1, needed: 2, reason });
@@ -180,6 +185,15 @@ async fn a_file_is_sent_once_and_then_claimed_also_by_the_next_process() {
     lock(&store.0).files.clear();
     next.bring_out(report(2, &[1]), jobmanagers).await;
     assert_eq!(store.asked(), (2, 2, 0), "what the store has lost is sent again");
+}
+
+#[tokio::test]
+async fn a_member_that_dies_during_a_transfer_fails_no_checkpoint() {
+    let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+    let (courier, jobmanagers) = (Courier::new(directory.path().to_owned()), vec![store.serve().await]);
+    lock(&store.0).loses_member = true;
+    courier.bring_out(take(&courier, 3, &[]), jobmanagers).await.result.unwrap();
+    assert_eq!(store.asked(), (1, 0, 0));
 }
 
 #[tokio::test]
