@@ -130,6 +130,7 @@ fn a_misspelt_topic_fails_the_job_and_is_not_made() {
     let (env, _numbers) = numbers(broker(), "misspelt-ordres", None);
     let error = failure(TestJob::start(&env).unwrap());
     assert!(error.contains("there is no Kafka topic misspelt-ordres; did you mean misspelt-orders?"), "{error}");
+    assert!(!error.contains("cannot be restored"), "{error}");
     let error = connect(broker()).1.partitions("misspelt-ordres").unwrap_err();
     assert!(error.to_string().contains("UnknownTopicOrPartition"), "{error}");
 }
