@@ -60,7 +60,7 @@ pub use operator::{
 pub use perennial_exchange::{Counters, KeyHash, Payload, Route};
 pub use perennial_state::{ByOwned, ByRef, KeySelector};
 pub use restore::{OperatorState, Restored, StateContext};
-pub use snapshot::{Durable, SnapshotWriter};
+pub use snapshot::{Durable, Flushing, SnapshotWriter};
 pub use source::{Source, SourceOutput, SplitsHead, splits_state};
 pub use timers::{TimeDomain, Timer, Timers};
 pub use vertex::{Delivered, ExecutableJob, Head, TaskContext, VertexFactory};

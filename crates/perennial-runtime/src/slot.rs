@@ -176,10 +176,10 @@ impl SlotThread {
         self.turn(&mut Instant::now(), true).0
     }
 
-    /// Whether no sink on a thread of its own has anything to do.
+    /// Whether no sink on a thread of its own has anything to do, and no snapshot waits for a sink.
     pub(crate) fn has_idle_sinks(&self) -> bool {
-        self.leaving.iter().all(Leaving::is_idle)
-            && self.tasks.iter().all(|(_, task)| task.threads.iter().all(ChainThread::is_idle))
+        let is_idle = |task: &Task| task.threads.iter().all(ChainThread::is_idle) && !task.checkpointing.awaits_sinks();
+        self.leaving.iter().all(Leaving::is_idle) && self.tasks.iter().all(|(_, task)| is_idle(task))
     }
 
     /// Polls each task once. Returns whether any did something, and if not, when one wants to be asked again.
@@ -196,6 +196,7 @@ impl SlotThread {
             } else {
                 panics::catch(|| {
                     let polled = task.poll(before)?;
+                    task.checkpointing.poll_flushes()?;
                     if must_flush || matches!(polled, Polled::Idle(_) | Polled::Blocked) {
                         task.flush()?;
                     }

@@ -8,11 +8,14 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use perennial_state::{EntryBuffer, Freeze, Frozen, KeyedStore};
 use perennial_types::{CheckpointId, Key, OperatorId, OperatorInfo, Record, SnapshotKind};
 
-use crate::StateContext;
+use crate::{StateContext, TaskError, UserError};
 
 /// Work of a snapshot that waits for a disk: done by another thread than the slot's, before the task says that it has its
 /// part of the checkpoint.
 pub type Durable = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
+/// Says whether a flush has ended that a [`Sink`](crate::Sink) has begun. It is asked on the slot's thread and never waits. An error fails the task.
+pub type Flushing = Box<dyn FnMut() -> Result<bool, UserError> + Send>;
 
 /// Collects the state of a chain, from its head to its ends.
 pub struct SnapshotWriter {
@@ -25,6 +28,8 @@ pub struct SnapshotWriter {
     pub(crate) durable: Vec<Durable>,
     /// What ends of the chain that have threads of their own will add.
     later: Vec<Receiver<SnapshotWriter>>,
+    /// Flushes that have not ended, with the names of their sinks.
+    flushes: Vec<(String, Flushing)>,
 }
 
 /// State of one operator.
@@ -53,6 +58,7 @@ impl SnapshotWriter {
             parts: BTreeMap::new(),
             durable: Vec::new(),
             later: Vec::new(),
+            flushes: Vec::new(),
         }
     }
 
@@ -144,6 +150,22 @@ impl SnapshotWriter {
         self.later.push(part);
     }
 
+    /// The snapshot is not whole before this flush of the sink `name` has ended.
+    pub(crate) fn add_flush(&mut self, name: &str, flush: Flushing) {
+        self.flushes.push((name.to_owned(), flush));
+    }
+
+    /// Forgets the flushes that have ended.
+    pub(crate) fn poll_flushes(&mut self) -> Result<(), TaskError> {
+        self.gather();
+        while let Some((name, has_ended)) = self.flushes.last_mut()
+            && has_ended().map_err(|error| TaskError::user(name, error))?
+        {
+            self.flushes.pop();
+        }
+        Ok(())
+    }
+
     /// Takes what other threads have added. True when nothing is missing. A thread that has ended without its part has failed, and the task
     /// with it.
     pub(crate) fn gather(&mut self) -> bool {
@@ -152,12 +174,13 @@ impl SnapshotWriter {
             Ok(part) => {
                 self.parts.extend(part.parts);
                 self.durable.extend(part.durable);
+                self.flushes.extend(part.flushes);
                 false
             }
             Err(TryRecvError::Empty | TryRecvError::Disconnected) => true,
         });
         self.later = later;
-        self.later.is_empty()
+        self.later.is_empty() && self.flushes.is_empty()
     }
 
     fn part(&mut self, of: &StateContext) -> &mut SnapshotPart {

@@ -150,6 +150,16 @@ impl Checkpointing {
         &self.mailbox.presence
     }
 
+    /// Asks sinks about the flushes that snapshots wait for.
+    pub(crate) fn poll_flushes(&mut self) -> Result<(), TaskError> {
+        self.cuts.iter_mut().try_for_each(|taken| taken.writer.poll_flushes())
+    }
+
+    /// Whether a snapshot waits for a sink.
+    pub(crate) fn awaits_sinks(&self) -> bool {
+        !self.cuts.is_empty()
+    }
+
     /// The snapshots that the owner of the slot is to be given now: those that are whole, in their order.
     pub(crate) fn take_whole(&mut self) -> impl Iterator<Item = Taken> {
         let whole = self.cuts.iter_mut().map(|taken| taken.writer.gather()).take_while(|whole| *whole).count();

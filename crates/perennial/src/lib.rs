@@ -58,7 +58,7 @@ pub use perennial_runtime::operators::{
 };
 pub use perennial_runtime::windows::{AggregateFunction, JoinContext, Side, Sided, TimeWindow, WindowContext};
 pub use perennial_runtime::{
-    Counter, Durable, Gauge, KeySelector, MetricGroup, RuntimeContext, Source, SourceOutput, SourceReader,
+    Counter, Durable, Flushing, Gauge, KeySelector, MetricGroup, RuntimeContext, Source, SourceOutput, SourceReader,
     SourceStatus, SplitReader, SuppressRestarts, TaskContext, TaskError, TimeDomain, Timer, UserError, Waker,
     WatermarkGenerator,
 };

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::{ChainEvent, Counters, Output, RuntimeContext, TaskClock, TaskError, UserError};
+use crate::{ChainEvent, Counters, Flushing, Output, RuntimeContext, TaskClock, TaskError, UserError};
 
 /// Writes records somewhere outside the job: one instance per subtask. Flink's `SinkWriter`.
 ///
-/// The grammar of calls is `open (write | flush)* finish`. Each record is written at least once: a sink that keeps records back writes them
+/// The grammar of calls is `open (write | flush | begin_flush)* finish`. Each record is written at least once: a sink that keeps records back writes them
 /// out in `flush`, which a checkpoint waits for.
 ///
 /// A sink is called on the slot's thread, and while it works nothing else runs on that slot. One that waits for a server or a disk says so
@@ -40,6 +40,14 @@ pub trait Sink<T>: Send {
     /// and as often as `flush_interval` says.
     fn flush(&mut self) -> Result<(), UserError> {
         Ok(())
+    }
+
+    /// Begins the flush of a checkpoint. A sink that can take further records meanwhile returns a [`Flushing`], and wakes the task with
+    /// [`RuntimeContext::waker`] when the flush has ended. The checkpoint counts only then.
+    ///
+    /// A later [`flush`](Self::flush) has to end this one too.
+    fn begin_flush(&mut self) -> Result<Option<Flushing>, UserError> {
+        self.flush().map(|()| None)
     }
 
     /// How long records may be kept back. Without, they may wait for the next checkpoint.
@@ -74,6 +82,10 @@ impl<T> Sink<T> for Box<dyn Sink<T>> {
 
     fn flush(&mut self) -> Result<(), UserError> {
         (**self).flush()
+    }
+
+    fn begin_flush(&mut self) -> Result<Option<Flushing>, UserError> {
+        (**self).begin_flush()
     }
 
     fn flush_interval(&self) -> Option<Duration> {
@@ -155,7 +167,13 @@ impl<T: Send, S: Sink<T>> Output<T> for SinkOperator<T, S> {
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         match (event, self.flush_at_ms) {
-            (ChainEvent::Snapshot(_), _) if !self.is_finished => self.flush(),
+            (ChainEvent::Snapshot(writer), _) if !self.is_finished => {
+                self.flush_at_ms = None;
+                if let Some(flush) = self.sink.begin_flush().map_err(|error| TaskError::user(&self.name, error))? {
+                    writer.add_flush(&self.name, flush);
+                }
+                Ok(())
+            }
             (ChainEvent::Time(now_ms), Some(at)) if *now_ms >= at => self.flush(),
             (ChainEvent::Time(_), Some(at)) => {
                 self.clock.wake_at(at);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use perennial::prelude::*;
@@ -198,4 +198,64 @@ fn a_harness_returns_the_error_of_a_function() {
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
     assert_eq!(causes.last().unwrap().to_string(), "too small");
     assert!(harness.process_element(7, 0).is_err(), "it has ended");
+}
+
+/// What a test and its sink know of each other.
+#[derive(Default)]
+struct Flushes {
+    /// Records that the sink has taken since it began a flush.
+    taken_meanwhile: u64,
+    is_begun: bool,
+    /// How that flush has ended.
+    outcome: Option<Result<(), &'static str>>,
+    waker: Option<perennial::Waker>,
+}
+
+/// A sink whose flushes end when the test says so.
+struct Flushed(Arc<Mutex<Flushes>>);
+
+impl Sink<u64> for Flushed {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.0.lock().unwrap().waker = Some(context.waker());
+        Ok(())
+    }
+
+    fn write(&mut self, batch: &mut Vec<u64>) -> Result<(), UserError> {
+        let mut flushes = self.0.lock().unwrap();
+        flushes.taken_meanwhile += if flushes.is_begun { batch.len() as u64 } else { 0 };
+        Ok(())
+    }
+
+    fn begin_flush(&mut self) -> Result<Option<perennial::Flushing>, UserError> {
+        self.0.lock().unwrap().is_begun = true;
+        let flushes = Arc::clone(&self.0);
+        Ok(Some(Box::new(move || Ok(flushes.lock().unwrap().outcome.transpose()?.is_some()))))
+    }
+
+    fn is_blocking(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn records_go_on_while_a_checkpoint_waits_for_the_flush_of_a_sink() {
+    for outcome in [Ok(()), Err("the server has refused")] {
+        let (env, flushes) = (env(1), Arc::new(Mutex::new(Flushes::default())));
+        let of_sink = Arc::clone(&flushes);
+        env.generate(|number| number).rate(20_000.0).sink_to(move |_| Flushed(Arc::clone(&of_sink)));
+        let job = TestJob::start(&env).unwrap();
+        let of_server = Arc::clone(&flushes);
+        let server = std::thread::spawn(move || {
+            while of_server.lock().unwrap().taken_meanwhile < 2000 {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let mut flushes = of_server.lock().unwrap();
+            flushes.outcome = Some(outcome);
+            flushes.waker.iter().for_each(perennial::Waker::wake);
+        });
+        let checkpoint = job.checkpoint();
+        assert_eq!(flushes.lock().unwrap().outcome, Some(outcome), "the checkpoint waits for the flush");
+        assert_eq!(checkpoint.is_ok(), outcome.is_ok());
+        server.join().unwrap();
+    }
 }
