@@ -31,9 +31,9 @@ use std::time::Duration;
 
 use perennial::{
     DataStream, DataStreamSink, JobError, Record, SplitReader, Splits, StreamExecutionEnvironment, TaskContext,
-    TwoPhaseSink, UserError,
+    UserError,
 };
-use perennial_formats::{CsvRow, TextRecord, write_row};
+use perennial_formats::{CsvRow, TextRecord};
 
 use crate::sort::{Records, RecordsAndBad, Sort};
 
@@ -52,9 +52,8 @@ use find::Split;
 use monitor::FileEnumerator;
 use parts::Parts;
 use read::FileReader;
-use sink::Settings;
 use store::Store;
-use two_phase::{LineSink, TwoPhaseParts};
+use two_phase::TwoPhaseParts;
 
 /// Bytes of lines after which they are written out in the middle of a batch.
 const WRITE_BYTES: usize = 256 << 10;
@@ -187,32 +186,23 @@ impl<T: Record> FileSinks<T> for DataStream<T> {
     where
         T: TextRecord,
     {
-        write_lines(self, directory.as_ref(), T::write_text)
+        write_files(self, FileSink::text(directory).with_rolling_policy(RollingPolicy::on_checkpoint()), true)
     }
 
     fn write_as_csv(&self, directory: impl AsRef<Path>) -> DataStreamSink
     where
         T: CsvRow,
     {
-        write_lines(self, directory.as_ref(), write_row)
+        write_files(self, FileSink::csv(directory).with_rolling_policy(RollingPolicy::on_checkpoint()), true)
     }
 
     fn sink_to_files(&self, sink: FileSink<T>) -> DataStreamSink {
-        write_files(self, sink, TwoPhaseParts::new)
+        write_files(self, sink, false)
     }
 }
 
-fn write_lines<T: Record>(stream: &DataStream<T>, directory: &Path, encode: fn(&T, &mut Vec<u8>)) -> DataStreamSink {
-    let sink = FileSink::for_row_format(directory, encode).with_rolling_policy(RollingPolicy::on_checkpoint());
-    write_files(stream, sink, LineSink::new)
-}
-
-/// Writes a stream by what `open` makes of a sink for each subtask.
-fn write_files<T: Record, S: TwoPhaseSink<T> + 'static>(
-    stream: &DataStream<T>,
-    mut sink: FileSink<T>,
-    open: fn(&Settings<T>, &TaskContext) -> S,
-) -> DataStreamSink {
+/// Writes a stream to files. A sink that `may_show` its parts lets everybody see them grow in a job without checkpoints.
+fn write_files<T: Record>(stream: &DataStream<T>, mut sink: FileSink<T>, may_show: bool) -> DataStreamSink {
     (sink.store, sink.directory) =
         std::mem::take(&mut sink.store).of(stream.environment(), "File Sink", &sink.directory);
     #[cfg(feature = "s3")]
@@ -223,7 +213,9 @@ fn write_files<T: Record, S: TwoPhaseSink<T> + 'static>(
             stream.two_phase_sink_to(move |context| s3::Sink::new(&settings, &store, context)).name("File Sink")
         }
         Ok(settings) => {
-            stream.two_phase_sink_to(move |context| Ok::<_, FileError>(open(&settings, context))).name("File Sink")
+            let open =
+                move |context: &TaskContext| Ok::<_, FileError>(TwoPhaseParts::new(&settings, context, may_show));
+            stream.two_phase_sink_to(open).name("File Sink")
         }
         Err(problem) => {
             let (operator, remedy) = ("File Sink".to_owned(), "see `FileSink` and `BucketAssigner`".to_owned());

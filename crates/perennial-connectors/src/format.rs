@@ -7,18 +7,17 @@ use perennial_formats::{CsvFile, DeserializationSchema, FormatError, Framing, Se
 /// Appends the records of a message. Rows of comma-separated values come with what their file says of them.
 pub(crate) type Decode<T> = Box<dyn FnMut(&[u8], Option<&CsvFile>, &mut Vec<T>) -> Result<(), FormatError> + Send>;
 
-/// Appends the message of a record.
-pub(crate) type Encode<T> = Box<dyn FnMut(&T, &mut Vec<u8>) -> Result<(), FormatError> + Send>;
+/// Appends the message of a record, with what stands between it and the next. The flag says that it is the first of its file or request.
+pub(crate) type Encode<T> = Box<dyn FnMut(&T, bool, &mut Vec<u8>) -> Result<(), FormatError> + Send>;
 
-/// Appends the messages of a batch of records.
-#[cfg(feature = "http")]
-pub(crate) type EncodeAll<T> = Box<dyn FnMut(&[T], &mut Vec<u8>) -> Result<(), FormatError> + Send>;
+/// Makes one for each subtask, once the framing is known.
+pub(crate) type Encoder<T> = Arc<dyn Fn(Framing) -> Encode<T> + Send + Sync>;
 
 /// Makes one for each subtask.
 pub(crate) type ForEach<F> = Arc<dyn Fn() -> F + Send + Sync>;
 
 /// The task fails, whatever it does with bad records.
-fn unavailable(error: FormatError) -> FormatError {
+pub(crate) fn unavailable(error: FormatError) -> FormatError {
     FormatError::Unavailable(error.into())
 }
 
@@ -38,36 +37,29 @@ pub(crate) fn decode<T: 'static>(format: impl DeserializationSchema<T>) -> ForEa
     })
 }
 
-pub(crate) fn encode<T: 'static>(format: impl SerializationSchema<T>) -> ForEach<Encode<T>> {
-    Arc::new(move || {
+pub(crate) fn encode<T: 'static>(format: impl SerializationSchema<T>) -> Encoder<T> {
+    Arc::new(move |framing| {
         let (mut format, mut is_open) = (format.clone(), false);
-        Box::new(move |record, out| {
+        Box::new(move |record, is_first, out| {
             if !is_open {
                 format.open().map_err(unavailable)?;
                 is_open = true;
             }
-            format.serialize(record, out)
+            if is_first && framing == Framing::Rows {
+                format.serialize_header(record, out)?;
+            }
+            framing.write(out, |out| format.serialize(record, out))
         })
     })
 }
 
-/// Has messages stand one behind the other.
-pub(crate) fn framed<T: 'static>(encode: ForEach<Encode<T>>, framing: Framing) -> ForEach<Encode<T>> {
-    Arc::new(move || {
-        let mut encode = encode();
-        Box::new(move |record, out| framing.write(out, |out| encode(record, out)))
-    })
-}
+/// The format of a function that appends the bytes of a record.
+#[derive(Clone)]
+pub(crate) struct Appended<F>(pub(crate) F);
 
-/// Makes one body of a batch of records.
-#[cfg(feature = "http")]
-pub(crate) fn encode_all<T: 'static>(format: impl SerializationSchema<T>) -> ForEach<EncodeAll<T>> {
-    let (framing, each) = (format.framing(), framed(encode(format.clone()), format.framing()));
-    Arc::new(move || {
-        let (mut format, mut each) = (format.clone(), each());
-        Box::new(move |records, body| match framing {
-            Framing::Whole => format.open().map_err(unavailable).and_then(|()| format.serialize_all(records, body)),
-            _ => records.iter().try_for_each(|record| each(record, body)),
-        })
-    })
+impl<T, F: Fn(&T, &mut Vec<u8>) + Clone + Send + Sync + 'static> SerializationSchema<T> for Appended<F> {
+    fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        (self.0)(record, out);
+        Ok(())
+    }
 }

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use perennial::RuntimeContext;
+use perennial_types::error_chain;
 
 /// Waits between attempts. A server is restarted, or has a successor, in this time.
 pub(crate) const PAUSES: [Duration; 7] = [
@@ -28,12 +29,7 @@ pub(crate) fn wait(
     problem: &(dyn Error + 'static),
     task: Option<&RuntimeContext>,
 ) -> bool {
-    let mut text = problem.to_string();
-    let mut cause = problem.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
+    let text = error_chain(problem);
     tracing::warn!("{server} is tried again in {} ms: {text}", pause.as_millis());
     let has_ended = || task.is_some_and(RuntimeContext::has_ended);
     let mut left = pause;

@@ -1,43 +1,26 @@
 //! Messages from a TCP connection.
 
-use std::io::{self, Read};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::thread::{self, JoinHandle};
+mod connection;
+
+use std::io;
+use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-use perennial::{DataStream, Record, SourceReader, SourceStatus, StreamExecutionEnvironment, UserError};
+use perennial::{
+    DataStream, Record, RuntimeContext, SourceReader, SourceStatus, StreamExecutionEnvironment, UserError,
+};
 use perennial_formats::{
     CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Text,
 };
 
+use self::connection::{CONNECT_ATTEMPTS, Connection, Heard, listen};
 use crate::BadRow;
 use crate::file::explain;
 use crate::format::{Decode, ForEach, decode};
 use crate::sort::{Records, RecordsAndBad, Sort};
 
-/// Connections that are tried in a row before the task fails.
-const CONNECT_ATTEMPTS: u32 = 5;
-
-/// Pause between two of them.
-const CONNECT_PAUSE: Duration = Duration::from_millis(500);
-
-/// Longest time one of them may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often the reading thread looks whether it should stop.
-const STOP_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Batches of records between thread and task. When the task is slower, the connection's own flow control holds the sender back.
-const QUEUE_BATCHES: usize = 16;
-
-/// Bytes that are taken from a connection at a time. Their records are a batch.
-const CHUNK_BYTES: usize = 64 << 10;
-
-/// When an idle source is polled again.
-const IDLE_WAIT: Duration = Duration::from_millis(5);
+/// How long to wait for bytes before looking again. The thread wakes the task when there are some.
+const IDLE_WAIT: Duration = Duration::from_secs(60);
 
 /// Why a socket source failed.
 #[derive(Debug, thiserror::Error)]
@@ -137,75 +120,57 @@ fn read<S: Sort<Bad = BadRow>>(
     source: SocketSource<S::Record>,
     sort: S,
 ) -> DataStream<S::Output> {
-    env.from_single_source("Socket Stream", move |_| SocketReader::start(&source, sort.clone()))
+    env.from_single_source("Socket Stream", move |_| Ok::<_, UserError>(SocketReader::new(&source, sort.clone())))
 }
 
-/// Records, and how many messages were none. Without either it is the end.
-type Batch<O> = Result<(Vec<O>, u64), UserError>;
-
-/// The task's side: polls the queue.
-struct SocketReader<O> {
+/// Makes records of the bytes that a thread takes from the server.
+struct SocketReader<S: Sort> {
     address: String,
-    batches: Option<Receiver<Batch<O>>>,
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-    /// Records that were more than a poll asked for.
-    left: std::vec::IntoIter<O>,
+    framing: Framing,
+    csv: Option<CsvFormat>,
+    decode: Decode<S::Record>,
+    sort: S,
+    /// What the thread says, or why there is no thread.
+    heard: Result<Receiver<Heard>, Option<io::Error>>,
+    stream: Stream,
     bad_rows: u64,
 }
 
-impl<O: Record> SocketReader<O> {
-    fn start<S: Sort<Bad = BadRow, Output = O>>(
-        source: &SocketSource<S::Record>,
-        sort: S,
-    ) -> Result<Self, SocketError> {
-        let (sender, batches) = sync_channel(QUEUE_BATCHES);
-        let stop = Arc::new(AtomicBool::new(false));
-        let SocketSource { address, framing, csv, decode, .. } = source;
-        let mut connection = Connection {
-            address: address.clone(),
-            framing: *framing,
-            csv: csv.clone(),
-            decode: decode(),
-            sort,
-            stop: stop.clone(),
-            batches: sender,
-        };
-        let thread = thread::Builder::new()
-            .name(format!("socket {address}"))
-            .spawn(move || connection.run())
-            .map_err(SocketError::Thread)?;
-        let left = Vec::new().into_iter();
-        Ok(Self { address: address.clone(), batches: Some(batches), stop, thread: Some(thread), left, bad_rows: 0 })
-    }
+/// What has come over one connection.
+#[derive(Default)]
+struct Stream {
+    /// Ends with the reader.
+    _connection: Option<Connection>,
+    csv: Option<CsvFile>,
+    /// The beginning of a message.
+    rest: Vec<u8>,
+    /// Messages and bytes before it.
+    messages: u64,
+    offset: u64,
 }
 
-impl<O: Record> SourceReader<O> for SocketReader<O> {
-    fn poll(&mut self, out: &mut Vec<O>, max: usize) -> Result<SourceStatus, UserError> {
-        let mut room = max;
-        loop {
-            let before = out.len();
-            out.extend(self.left.by_ref().take(room));
-            room -= out.len() - before;
-            if room == 0 {
-                return Ok(SourceStatus::More);
+impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for SocketReader<S> {
+    fn set_runtime_context(&mut self, context: &RuntimeContext) {
+        self.heard = listen(self.address.clone(), context.waker()).map_err(Some);
+    }
+
+    fn poll(&mut self, out: &mut Vec<S::Output>, _max: usize) -> Result<SourceStatus, UserError> {
+        let gone = || SocketError::Gone { address: self.address.clone() };
+        let heard = self.heard.as_mut().map_err(|error| error.take().map_or_else(gone, SocketError::Thread))?;
+        match heard.try_recv() {
+            Ok(Heard::Connected(connection)) => {
+                let csv = self.csv.clone().map(CsvFile::new);
+                self.stream = Stream { _connection: Some(connection), csv, ..Stream::default() };
             }
-            let Some(batches) = &self.batches else { return Ok(SourceStatus::Finished) };
-            match batches.try_recv() {
-                Ok(batch) => {
-                    let (records, bad_rows) = batch?;
-                    if records.is_empty() && bad_rows == 0 {
-                        return Ok(SourceStatus::Finished);
-                    }
-                    self.left = records.into_iter();
-                    self.bad_rows += bad_rows;
-                }
-                Err(TryRecvError::Empty) => return Ok(SourceStatus::Wait(IDLE_WAIT)),
-                Err(TryRecvError::Disconnected) => {
-                    return Err(SocketError::Gone { address: self.address.clone() }.into());
-                }
+            Ok(Heard::Bytes(bytes)) => self.take(&bytes, out)?,
+            Ok(Heard::Closed) => return self.take(&[], out).map(|()| SourceStatus::Finished),
+            Ok(Heard::Unreachable(source)) => {
+                return Err(SocketError::Unreachable { address: self.address.clone(), source }.into());
             }
+            Err(TryRecvError::Empty) => return Ok(SourceStatus::Wait(IDLE_WAIT)),
+            Err(TryRecvError::Disconnected) => return Err(gone().into()),
         }
+        Ok(SourceStatus::More)
     }
 
     fn records_in_errors(&self) -> u64 {
@@ -213,186 +178,83 @@ impl<O: Record> SourceReader<O> for SocketReader<O> {
     }
 }
 
-impl<O> Drop for SocketReader<O> {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        // A thread that waits for room in the queue finds it gone.
-        self.batches = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
+impl<S: Sort<Bad = BadRow>> SocketReader<S> {
+    fn new(source: &SocketSource<S::Record>, sort: S) -> Self {
+        let (address, framing, decode) = (source.address.clone(), source.framing, (source.decode)());
+        let csv = source.csv.clone().filter(|_| framing == Framing::Rows);
+        Self { address, framing, csv, decode, sort, heard: Err(None), stream: Stream::default(), bad_rows: 0 }
+    }
+
+    /// Reads the messages that are complete with these bytes. Without any bytes it is the end.
+    fn take(&mut self, new: &[u8], out: &mut Vec<S::Output>) -> Result<(), UserError> {
+        let Self { address, framing, decode, sort, bad_rows, .. } = self;
+        let Stream { csv, rest, messages, offset, .. } = &mut self.stream;
+        let refused = |problem: String| SocketError::Line { address: address.clone(), problem };
+        rest.extend_from_slice(new);
+        // A long line comes in many pieces.
+        let (is_end, has_lines) = (new.is_empty(), matches!(framing, Framing::Lines | Framing::Rows));
+        if has_lines && !is_end && rest.len() <= MESSAGE_BYTES_MAX && !new.contains(&b'\n') {
+            return Ok(());
         }
-    }
-}
-
-/// The thread's side: connects, reads messages, fills the queue.
-struct Connection<S: Sort> {
-    address: String,
-    framing: Framing,
-    csv: Option<CsvFormat>,
-    decode: Decode<S::Record>,
-    sort: S,
-    stop: Arc<AtomicBool>,
-    batches: SyncSender<Batch<S::Output>>,
-}
-
-/// How reading ended.
-enum End {
-    /// The server closed the connection, or nobody reads any more.
-    Closed,
-    /// The connection broke.
-    Broken(io::Error),
-    /// What arrived is not what the job reads.
-    Malformed(UserError),
-}
-
-/// What was read of a connection.
-#[derive(Default)]
-struct Progress {
-    messages: u64,
-    bytes: u64,
-    bad_rows: u64,
-}
-
-impl<S: Sort<Bad = BadRow>> Connection<S> {
-    fn run(&mut self) {
-        let mut failures = 0;
-        let last = loop {
-            let end = match self.connect() {
-                Ok(stream) => self.read(stream, &mut failures),
-                Err(error) => End::Broken(error),
-            };
-            match end {
-                End::Closed => break Ok((Vec::new(), 0)),
-                End::Malformed(error) => break Err(error),
-                End::Broken(source) => {
-                    failures += 1;
-                    if failures == CONNECT_ATTEMPTS {
-                        break Err(SocketError::Unreachable { address: self.address.clone(), source }.into());
-                    }
-                    self.pause(CONNECT_PAUSE);
-                }
-            }
-            if self.is_stopped() {
-                return;
-            }
-        };
-        // A reader that is gone needs no last word.
-        let _ = self.batches.send(last);
-    }
-
-    fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
-
-    fn pause(&self, pause: Duration) {
-        let mut left = pause;
-        while !left.is_zero() && !self.is_stopped() {
-            let step = left.min(STOP_INTERVAL);
-            thread::sleep(step);
-            left -= step;
-        }
-    }
-
-    fn connect(&self) -> io::Result<TcpStream> {
-        let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-        for address in self.address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-                Ok(stream) => {
-                    stream.set_read_timeout(Some(STOP_INTERVAL))?;
-                    return Ok(stream);
-                }
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
-    }
-
-    fn read(&mut self, mut stream: TcpStream, failures: &mut u32) -> End {
-        let (mut buffer, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
-        let mut csv = self.csv.clone().filter(|_| self.framing == Framing::Rows).map(CsvFile::new);
-        let mut progress = Progress::default();
+        let mut bytes = rest.as_slice();
         loop {
-            let count = match stream.read(&mut chunk) {
-                Ok(count) => count,
-                Err(error) if is_timeout(&error) && self.is_stopped() => return End::Closed,
-                Err(error) if is_timeout(&error) => continue,
-                Err(error) => return End::Broken(error),
+            let at = *offset + (rest.len() - bytes.len()) as u64;
+            let message = match csv {
+                Some(csv) if !bytes.is_empty() => csv.format.next_row(&mut bytes, is_end),
+                _ => framing.next(&mut bytes, is_end).map_err(|error| refused(error.to_string()))?,
             };
-            *failures = 0;
-            let new = chunk.get(..count).unwrap_or_default();
-            buffer.extend_from_slice(new);
-            // A long line comes in many pieces.
-            let has_lines = matches!(self.framing, Framing::Lines | Framing::Rows);
-            if has_lines && count > 0 && buffer.len() <= MESSAGE_BYTES_MAX && !new.contains(&b'\n') {
+            let Some(message) = message else { break };
+            *messages += 1;
+            if !csv.as_mut().map_or(Ok(true), |csv| csv.has_record(message)).map_err(refused)? {
                 continue;
             }
-            let (mut rest, mut records, before) = (&buffer[..], Vec::new(), progress.bad_rows);
-            if let Err(error) = self.read_messages(&mut rest, count == 0, csv.as_mut(), &mut progress, &mut records) {
-                return End::Malformed(error);
-            }
-            let left = rest.len();
-            if left > MESSAGE_BYTES_MAX {
-                return End::Malformed(FramingError::TooLong.into());
-            }
-            buffer.drain(..buffer.len() - left);
-            let batch = (records, progress.bad_rows - before);
-            let is_empty = batch.0.is_empty() && batch.1 == 0;
-            if !is_empty && self.batches.send(Ok(batch)).is_err() || count == 0 {
-                return End::Closed;
-            }
-        }
-    }
-
-    /// Takes the messages that are complete off the front of `bytes`.
-    fn read_messages(
-        &mut self,
-        bytes: &mut &[u8],
-        is_end: bool,
-        mut csv: Option<&mut CsvFile>,
-        progress: &mut Progress,
-        out: &mut Vec<S::Output>,
-    ) -> Result<(), UserError> {
-        let refused = |address: &str, problem: String| SocketError::Line { address: address.to_owned(), problem };
-        loop {
-            let before = bytes.len();
-            let message = match &csv {
-                Some(csv) if !bytes.is_empty() => csv.format.next_row(bytes, is_end),
-                _ => {
-                    let next = self.framing.next(bytes, is_end);
-                    next.map_err(|error| refused(&self.address, error.to_string()))?
-                }
-            };
-            let Some(message) = message else {
-                let has_header = csv.filter(|_| is_end).map_or(Ok(()), |csv| csv.end());
-                return has_header.map_err(|problem| refused(&self.address, problem).into());
-            };
-            let offset = progress.bytes;
-            progress.bytes += (before - bytes.len()) as u64;
-            progress.messages += 1;
-            if let Some(csv) = &mut csv
-                && !csv.has_record(message).map_err(|problem| refused(&self.address, problem))?
-            {
-                continue;
-            }
-            let Self { decode, sort, .. } = self;
-            let problem = match sort.read(out, |records| decode(message, csv.as_deref(), records)) {
+            let problem = match sort.read(out, |records| decode(message, csv.as_ref(), records)) {
                 Ok(()) => continue,
                 Err(FormatError::Unavailable(error)) => return Err(error),
                 Err(FormatError::BadRecord(problem)) => problem,
             };
-            let Some(problem) = explain(&*problem, message, csv.as_deref(), offset == 0) else { continue };
-            progress.bad_rows += 1;
-            out.extend(sort.bad_record(BadRow {
-                path: self.address.clone(),
-                line: Some(progress.messages),
-                offset,
-                text: String::from_utf8_lossy(message).into_owned(),
-                problem,
-            })?);
+            let Some(problem) = explain(&*problem, message, csv.as_ref(), at == 0) else { continue };
+            *bad_rows += 1;
+            let (path, text) = (address.clone(), String::from_utf8_lossy(message).into_owned());
+            out.extend(sort.bad_record(BadRow { path, line: Some(*messages), offset: at, text, problem })?);
         }
+        if bytes.len() > MESSAGE_BYTES_MAX {
+            return Err(FramingError::TooLong.into());
+        }
+        let taken = rest.len() - bytes.len();
+        *offset += taken as u64;
+        rest.drain(..taken);
+        Ok(csv.as_ref().filter(|_| is_end).map_or(Ok(()), CsvFile::end).map_err(refused)?)
     }
 }
 
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// A quiet server costs no polls, and sees the connection end with the reader.
+    #[test]
+    fn a_reader_waits_until_it_is_woken() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let source = SocketSource::new(&server.local_addr().unwrap().to_string(), Text);
+        let mut reader = SocketReader::new(&source, Records::new(false));
+        reader.set_runtime_context(&RuntimeContext::for_tests());
+        let (mut client, mut lines) = (server.accept().unwrap().0, Vec::new());
+        client.write_all(b"one\ntw").unwrap();
+        while lines.is_empty() {
+            let _ = reader.poll(&mut lines, 10).unwrap();
+        }
+        let status = loop {
+            match reader.poll(&mut lines, 10).unwrap() {
+                SourceStatus::More => {}
+                status => break status,
+            }
+        };
+        assert_eq!((lines, status), (vec!["one".to_owned()], SourceStatus::Wait(Duration::from_secs(60))));
+        drop(reader);
+        assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
+    }
 }

@@ -203,6 +203,33 @@ fn every_format_goes_through_every_connector() {
     check("debezium", Json::new(), &orders.map(change));
 }
 
+/// Parts on a disk and in S3, and a request.
+#[test]
+fn rows_have_a_header_wherever_they_begin() {
+    let order = |id| Order { id, product: "pear".to_owned(), price: None };
+    let (format, dir, s3) = (Csv::new().with_header(), tempfile::tempdir().unwrap(), Server::start());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let network = thread::spawn(move || echo(&listener));
+    let writing = env(1);
+    let orders = writing.from_collection((0..4).map(order));
+    // A header and two rows fill a part.
+    let policy = RollingPolicy::default().with_max_part_bytes(30);
+    orders.sink_to_files(FileSink::new(dir.path(), format.clone()).with_rolling_policy(policy));
+    let sink = FileSink::new("s3://bucket/out", format.clone()).with_s3(s3.settings());
+    orders.sink_to_files(sink.with_rolling_policy(policy));
+    let sink = HttpSink::for_format(&format!("http://{address}"), format);
+    orders.sink_to_http(sink.with_batch_size(2).with_batch_interval(Duration::from_secs(3600)));
+    writing.execute("write").unwrap();
+
+    let lines = |lines: DataStream<String>| lines.execute_and_collect().unwrap().join("\n");
+    let expected = "id,product,price\n0,pear,\n1,pear,\nid,product,price\n2,pear,\n3,pear,";
+    assert_eq!(lines(env(1).read_text_file(dir.path())), expected);
+    assert_eq!(lines(env(1).read_files(FileSource::text("s3://bucket/out").with_s3(s3.settings()))), expected);
+    assert_eq!(lines(env(1).socket_text_stream(&address)), expected);
+    network.join().unwrap();
+}
+
 /// A part is a whole file at each checkpoint, and a record that has no place in it ends the job.
 #[test]
 fn parquet_files_are_finished_with_checkpoints() {

@@ -2,6 +2,8 @@
 //!
 //! Fields with a delimiter, a quote or a line break are quoted when they are written, and quoted line breaks are read back.
 
+#[cfg(feature = "csv")]
+mod fields;
 mod format;
 mod head;
 #[cfg(feature = "csv")]

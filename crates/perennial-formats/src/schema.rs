@@ -62,6 +62,13 @@ pub trait SerializationSchema<T>: Clone + Send + Sync + 'static {
         Framing::Lines
     }
 
+    /// Appends the line that stands above rows of comma-separated values, if there is one. `first` is the record of the first row.
+    #[doc(hidden)] // for the connectors of Perennial
+    fn serialize_header(&mut self, first: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        let _ = (first, out);
+        Ok(())
+    }
+
     /// Appends a single message of all records, where each message is a file.
     #[doc(hidden)]
     fn serialize_all(&mut self, records: &[T], out: &mut Vec<u8>) -> Result<(), FormatError> {

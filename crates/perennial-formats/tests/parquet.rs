@@ -100,7 +100,7 @@ fn files_of_other_programs_are_read() {
     check("spark", |time| format!("{time}Z").parse::<DateTime<Utc>>().unwrap());
 }
 
-/// `PERENNIAL_PARQUET=FILE` keeps the file for another program to look at.
+/// `PERENNIAL_PARQUET=FILE` keeps the file. `python3 data/orders.py FILE` checks that pyarrow reads the same orders from it.
 #[test]
 fn what_is_written_comes_back() {
     let schema = "message order {

@@ -1,8 +1,8 @@
 //! Writes records to partitions: each once, in their order, and in transactions where asked for.
 //!
-//! A [`Producer`] takes records without ever waiting, and its thread sends them. Records between two flushes belong
-//! together: all of them are acknowledged before a later one is sent. A transaction is such a section. What is left of it is
-//! a [`PreparedTransaction`], which any process can commit.
+//! A [`Producer`] takes records without ever waiting, and its thread sends them. Records between two flushes are a section.
+//! Flushes end in their order, each when all records of its section are acknowledged. A transaction is a section that is sent
+//! alone; other sections overlap. What is left of a transaction is a [`PreparedTransaction`], which any process can commit.
 //!
 //! ```text
 //! Producer ─ records ─► accumulator ─ batches ─► delivery ─ requests ─► a thread for each broker
@@ -32,7 +32,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use self::sender::Sender;
-use self::shared::Shared;
+use self::shared::{Flushed, Shared};
 use crate::records::NewRecord;
 use crate::{Cluster, Error};
 
@@ -128,7 +128,12 @@ impl Producer {
 
     /// Ends the section, and with it the transaction if there is one. Later records belong to no transaction.
     pub fn flush(&self) -> Flush {
-        self.end(None)
+        self.end(None, || {})
+    }
+
+    /// Does what [`Producer::flush`] does, and calls `wake` when the flush has ended, well or not. `wake` must not call the producer.
+    pub fn flush_and_wake(&self, wake: impl Fn() + Send + 'static) -> Flush {
+        self.end(None, wake)
     }
 
     /// Does what [`Producer::flush`] does, and begins a transaction for later records.
@@ -136,12 +141,12 @@ impl Producer {
     /// Whatever is open under this id is aborted when the first of these records is sent: a transaction that was prepared
     /// under it has to be committed before.
     pub fn begin(&self, transactional_id: &str) -> Flush {
-        self.end(Some(transactional_id.into()))
+        self.end(Some(transactional_id.into()), || {})
     }
 
-    fn end(&self, next: Option<Arc<str>>) -> Flush {
+    fn end(&self, next: Option<Arc<str>>, wake: impl Fn() + Send + 'static) -> Flush {
         let (sender, flushed) = sync_channel(1);
-        self.shared.flush(sender, next);
+        self.shared.flush(Flushed::new(sender, wake), next);
         Flush { flushed, shared: self.shared.clone() }
     }
 }

@@ -9,41 +9,27 @@ pub(super) type BucketOf<T> = Arc<dyn Fn(&T) -> String + Send + Sync>;
 
 /// Says which bucket a record is of: a directory below the sink's. Flink's `BucketAssigner`.
 pub struct BucketAssigner<T> {
-    kind: Kind<T>,
-}
-
-enum Kind<T> {
-    BasePath,
-    DateTime(String),
-    Function(BucketOf<T>),
+    /// What a sink works with, or what is wrong with it.
+    pub(super) buckets: Result<Buckets<T>, String>,
 }
 
 impl<T> BucketAssigner<T> {
     /// There are no buckets: all is in the sink's directory itself.
     pub fn base_path() -> Self {
-        Self { kind: Kind::BasePath }
+        Self { buckets: Ok(Buckets::BasePath) }
     }
 
     /// By the processing time at which a record is written, in UTC. The pattern is text with `yyyy`, `MM`, `dd`, `HH`, `mm` and `ss`
     /// in it, other letters between single quotes: Flink's default is `yyyy-MM-dd--HH`, a bucket an hour. `/` makes directories in
     /// directories.
     pub fn date_time(pattern: &str) -> Self {
-        Self { kind: Kind::DateTime(pattern.to_owned()) }
+        Self { buckets: DateTimePattern::parse(pattern).map(Buckets::DateTime) }
     }
 
     /// By a function of the record that gives a relative path, such as `country=de/day=1`. A path with an empty name in it, or one that
     /// begins with a dot, fails the task.
     pub fn by(function: impl Fn(&T) -> String + Send + Sync + 'static) -> Self {
-        Self { kind: Kind::Function(Arc::new(function)) }
-    }
-
-    /// What a sink works with, or what is wrong with it.
-    pub(super) fn build(self) -> Result<Buckets<T>, String> {
-        Ok(match self.kind {
-            Kind::BasePath => Buckets::BasePath,
-            Kind::DateTime(pattern) => Buckets::DateTime(DateTimePattern::parse(&pattern)?),
-            Kind::Function(function) => Buckets::Function(function),
-        })
+        Self { buckets: Ok(Buckets::Function(Arc::new(function))) }
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use perennial::Record;
+use wildmatch::WildMatch;
 
 use super::FileError;
 
@@ -164,41 +165,8 @@ pub(super) fn is_pattern(name: &str) -> bool {
 /// Whether a name is one of a pattern: `*` is any text, `?` any character. Names that begin with `.` or `_`, which directories leave out, only
 /// match patterns that begin alike.
 pub(super) fn matches(pattern: &str, name: &str) -> bool {
-    if ['.', '_'].iter().any(|hidden| name.starts_with(*hidden) && !pattern.starts_with(*hidden)) {
-        return false;
-    }
-    // Positions in the pattern that the text so far leads to.
-    let pattern: Vec<char> = pattern.chars().collect();
-    let mut reached = vec![false; pattern.len() + 1];
-    let skip_stars = |reached: &mut Vec<bool>| {
-        for (at, wanted) in pattern.iter().enumerate() {
-            if *wanted == '*' && reached.get(at) == Some(&true) {
-                set(reached, at + 1);
-            }
-        }
-    };
-    set(&mut reached, 0);
-    skip_stars(&mut reached);
-    for character in name.chars() {
-        let mut next = vec![false; pattern.len() + 1];
-        for (at, wanted) in pattern.iter().enumerate().filter(|(at, _)| reached.get(*at) == Some(&true)) {
-            match wanted {
-                '*' => set(&mut next, at),
-                '?' => set(&mut next, at + 1),
-                wanted if *wanted == character => set(&mut next, at + 1),
-                _ => {}
-            }
-        }
-        skip_stars(&mut next);
-        reached = next;
-    }
-    reached.last() == Some(&true)
-}
-
-fn set(flags: &mut [bool], at: usize) {
-    if let Some(flag) = flags.get_mut(at) {
-        *flag = true;
-    }
+    let is_hidden = ['.', '_'].iter().any(|hidden| name.starts_with(*hidden) && !pattern.starts_with(*hidden));
+    !is_hidden && WildMatch::new(pattern).matches(name)
 }
 
 #[cfg(test)]
@@ -237,6 +205,9 @@ mod tests {
             ("a*b*c", "axxcyyb", false),
             ("*", "anything", true),
             ("**", "", true),
+            ("gr??e", "größe", true),
+            ("[a]{b}\\*", "[a]{b}\\c", true),
+            ("*a", "*ba", true),
         ] {
             assert_eq!(matches(pattern, name), expect, "{pattern} {name}");
         }

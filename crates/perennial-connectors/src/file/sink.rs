@@ -14,7 +14,7 @@ use super::part::PartNames;
 use super::rolling::RollingPolicy;
 use super::store::Store;
 use super::whole::{self, Pack};
-use crate::format::{Encode, ForEach, encode, framed};
+use crate::format::{Appended, Encoder, encode};
 
 /// Writes each record once to files below a directory, in buckets, in parts that roll. Flink's `FileSink`.
 ///
@@ -43,7 +43,7 @@ use crate::format::{Encode, ForEach, encode, framed};
 pub struct FileSink<T> {
     pub(super) store: Store,
     pub(super) directory: PathBuf,
-    encode: ForEach<Encode<T>>,
+    encode: Encoder<T>,
     framing: Framing,
     buckets: BucketAssigner<T>,
     policy: RollingPolicy,
@@ -63,8 +63,10 @@ impl<T: 'static> FileSink<T> {
     {
         let (directory, framing) = (directory.as_ref(), format.framing());
         match framing {
-            Framing::Whole => Self { file: Some(whole::pack(format)), ..Self::of(directory, framing, whole::encode()) },
-            _ => Self::of(directory, framing, encode(format)),
+            Framing::Whole => {
+                Self { file: Some(whole::pack(format)), ..Self::of(directory, framing, Appended(T::encode)) }
+            }
+            _ => Self::of(directory, framing, format),
         }
     }
 
@@ -74,22 +76,15 @@ impl<T: 'static> FileSink<T> {
         encode: impl Fn(&T, &mut Vec<u8>) + Send + Sync + 'static,
     ) -> Self {
         let encode = Arc::new(encode);
-        let each = move || -> Encode<T> {
-            let encode = Arc::clone(&encode);
-            Box::new(move |record, out| {
-                encode(record, out);
-                Ok(())
-            })
-        };
         // What it appends is written as it is, also with line breaks.
-        Self::of(directory.as_ref(), Framing::Rows, Arc::new(each))
+        Self::of(directory.as_ref(), Framing::Rows, Appended(move |record: &T, out: &mut Vec<u8>| encode(record, out)))
     }
 
-    fn of(directory: &Path, framing: Framing, encode: ForEach<Encode<T>>) -> Self {
+    fn of(directory: &Path, framing: Framing, format: impl SerializationSchema<T>) -> Self {
         Self {
             store: Store::Disk,
             directory: directory.to_owned(),
-            encode,
+            encode: encode(format),
             framing,
             buckets: BucketAssigner::base_path(),
             policy: RollingPolicy::default(),
@@ -121,7 +116,7 @@ impl<T: 'static> FileSink<T> {
     where
         T: serde::Serialize + Clone,
     {
-        Self::of(directory.as_ref(), Framing::Lines, encode(perennial_formats::Json::new()))
+        Self::of(directory.as_ref(), Framing::Lines, perennial_formats::Json::new())
     }
 
     /// Says how messages stand one behind the other, if it is not as usual for the format.
@@ -176,15 +171,15 @@ impl<T: 'static> FileSink<T> {
         let packer = compression.map(Packer::Lines).or(file.map(Packer::File));
         let place = Place { directory, policy, names, packer };
         place.check()?;
-        Ok(Settings { place, encode: framed(encode, framing), buckets: buckets.build()? })
+        Ok(Settings { place, encode, framing, buckets: buckets.buckets? })
     }
 }
 
 /// A [`FileSink`] in which nothing is wrong.
 pub(super) struct Settings<T> {
     pub(super) place: Place,
-    /// Appends a record with what stands between it and the next.
-    pub(super) encode: ForEach<Encode<T>>,
+    pub(super) encode: Encoder<T>,
+    pub(super) framing: Framing,
     pub(super) buckets: Buckets<T>,
 }
 

@@ -33,9 +33,9 @@ use perennial::{
     CheckpointId, Durable, Prepared, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError,
 };
 
-pub(super) use in_sight::LineSink;
 use perennial_types::layout::{decoded, encoded};
 
+use self::in_sight::PartInSight;
 use super::bucket::{self, Buckets};
 use super::compression::Packer;
 use super::part::{Part, PartNames, attempt_of, bucket_directory};
@@ -436,27 +436,37 @@ pub(super) struct TwoPhaseParts<T> {
     encode: Encode<T>,
     buckets: Buckets<T>,
     parts: Parts,
+    /// Takes all records in place of hidden parts.
+    in_sight: Option<PartInSight>,
 }
 
 impl<T> TwoPhaseParts<T> {
     /// A sink of one subtask. Touches no disk.
-    pub(super) fn new(settings: &Settings<T>, context: &TaskContext) -> Self {
-        Self::of(settings, context.attempt.subtask, context.attempt.attempt)
+    ///
+    /// Whether a sink that `may_show` parts as they grow does so follows from the options with which the job runs: whoever built it need not know
+    /// those of the cluster.
+    pub(super) fn new(settings: &Settings<T>, context: &TaskContext, may_show: bool) -> Self {
+        let shows = may_show && context.checkpointing_interval().is_none();
+        let in_sight = shows.then(|| PartInSight::new(context.attempt.subtask, context.parallelism));
+        Self { in_sight, ..Self::of(settings, context.attempt.subtask, context.attempt.attempt) }
     }
 
     fn of(settings: &Settings<T>, subtask: u32, attempt: u32) -> Self {
-        let Settings { place, encode, buckets } = settings;
+        let Settings { place, encode, framing, buckets } = settings;
         let parts = Parts::of(place.clone(), subtask, attempt);
-        Self { encode: encode(), buckets: buckets.clone(), parts }
+        Self { encode: encode(*framing), buckets: buckets.clone(), parts, in_sight: None }
     }
 
     fn write_at(&mut self, batch: &mut Vec<T>, now_ms: i64) -> Result<(), FileError> {
-        let Self { encode, buckets, parts } = self;
+        let Self { encode, buckets, parts, in_sight } = self;
+        if let Some(part) = in_sight {
+            return part.write(parts, encode, batch);
+        }
         parts.roll_what_is_over(now_ms)?;
         buckets.assign(batch, now_ms, |bucket, record| {
             let at = parts.part_of(bucket, now_ms)?;
             if let Some(part) = parts.open.get_mut(at) {
-                encode(record, &mut part.lines)?;
+                encode(record, part.bytes == 0 && part.lines.is_empty(), &mut part.lines)?;
             }
             parts.written(at, now_ms)
         })?;
@@ -485,7 +495,10 @@ impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, FileTransaction>>) -> Result<(), UserError> {
-        self.parts.open(restored)
+        match &mut self.in_sight {
+            Some(part) => part.open(&mut self.parts, restored),
+            None => self.parts.open(restored),
+        }
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
@@ -497,7 +510,10 @@ impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
         checkpoint: CheckpointId,
         end_of_input: bool,
     ) -> Result<Option<Prepared<FileTransaction>>, UserError> {
-        self.parts.prepare(checkpoint, end_of_input).map_err(FileError::for_task)
+        match &self.in_sight {
+            Some(part) => part.prepare(&mut self.parts, checkpoint),
+            None => self.parts.prepare(checkpoint, end_of_input).map_err(FileError::for_task),
+        }
     }
 
     /// Finishes parts; one that is finished already is fine.

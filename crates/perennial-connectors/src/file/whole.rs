@@ -6,7 +6,7 @@ use std::sync::Arc;
 use perennial::Record;
 use perennial_formats::{FileRecords, FormatError, Framing, OpenFile, SeekRead, SerializationSchema};
 
-use crate::format::{Decode, Encode, ForEach};
+use crate::format::{Decode, ForEach};
 
 /// Makes a stream of a file's records: each behind its length, and behind a one. What is no record has a zero, and the cause.
 pub(super) type Open = Arc<dyn Fn(Box<dyn SeekRead>) -> io::Result<Box<dyn Read + Send>> + Send + Sync>;
@@ -59,15 +59,6 @@ pub(super) fn decode<T: Record>() -> ForEach<Decode<T>> {
             }
             Some((_, problem)) => Err(FormatError::BadRecord(String::from_utf8_lossy(problem).into())),
             None => Ok(()),
-        })
-    })
-}
-
-pub(super) fn encode<T: Record>() -> ForEach<Encode<T>> {
-    Arc::new(|| {
-        Box::new(|record, out| {
-            record.encode(out);
-            Ok(())
         })
     })
 }

@@ -8,7 +8,7 @@ use perennial_formats::{FormatError, Framing, SerializationSchema};
 use serde::Serialize;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 
-use crate::format::{ForEach, encode_all};
+use crate::format::{ForEach, encode, unavailable};
 
 /// Appends the body of a request for these records.
 pub(super) type Body<T> = Box<dyn FnMut(&[T], &mut Vec<u8>) -> Result<(), UserError> + Send>;
@@ -62,11 +62,17 @@ impl<T: 'static> HttpSink<T> {
             Framing::Rows => "text/csv; charset=utf-8",
             Framing::LengthPrefixed | Framing::Whole => "application/octet-stream",
         };
-        let encode = encode_all(format);
+        let encode = encode(format.clone());
         let each = move || -> Body<T> {
-            let mut encode = encode();
+            let (mut format, mut encode) = (format.clone(), encode(framing));
             Box::new(move |records, body| {
-                encode(records, body).map_err(|error| match error {
+                let written = match framing {
+                    Framing::Whole => {
+                        format.open().map_err(unavailable).and_then(|()| format.serialize_all(records, body))
+                    }
+                    _ => records.iter().try_for_each(|record| encode(record, body.is_empty(), body)),
+                };
+                written.map_err(|error| match error {
                     FormatError::BadRecord(problem) => SuppressRestarts(problem).into(),
                     FormatError::Unavailable(error) => error,
                 })

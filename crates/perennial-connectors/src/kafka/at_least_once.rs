@@ -1,29 +1,33 @@
 //! Records that are written as they come.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use perennial::{RuntimeContext, Sink, UserError};
+use perennial::{Flushing, RuntimeContext, Sink, UserError, Waker};
+use perennial_kafka::producer::FlushError;
 
 use super::sink::Plan;
 use super::writer::Writer;
 use super::{KafkaError, KafkaRecordSerializationSchema};
 
-/// Writes records, and waits for their acknowledgements at each checkpoint.
+/// Writes records. A checkpoint waits for their acknowledgements, and later records do not.
 pub(super) struct AtLeastOnceSink<S> {
     plan: Arc<Plan>,
     /// Until the sink is open.
     schema: Option<S>,
     writer: Option<Writer<S>>,
+    waker: Option<Waker>,
 }
 
 impl<S> AtLeastOnceSink<S> {
     pub(super) fn new(plan: Arc<Plan>, schema: S) -> Self {
-        Self { plan, schema: Some(schema), writer: None }
+        Self { plan, schema: Some(schema), writer: None, waker: None }
     }
 }
 
 impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
-    fn open(&mut self, _context: &RuntimeContext) -> Result<(), UserError> {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.waker = Some(context.waker());
         let schema = self.schema.take().ok_or("the sink is open")?;
         self.writer = Some(Writer::open(&self.plan, schema)?);
         Ok(())
@@ -43,6 +47,17 @@ impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
         let failed = |source| KafkaError::Flush { topic: self.plan.topic.clone(), source }.for_task();
         flushed.map_err(failed)?;
         Ok(())
+    }
+
+    fn begin_flush(&mut self) -> Result<Option<Flushing>, UserError> {
+        let (Some(writer), Some(waker)) = (&self.writer, self.waker.clone()) else { return Ok(None) };
+        let (flush, plan) = (writer.producer.flush_and_wake(move || waker.wake()), Arc::clone(&self.plan));
+        Ok(Some(Box::new(move || match flush.wait(Duration::ZERO) {
+            Ok(_) => Ok(true),
+            // The producer fails by itself after `delivery.timeout.ms`.
+            Err(FlushError::Timeout) => Ok(false),
+            Err(source) => Err(KafkaError::Flush { topic: plan.topic.clone(), source }.for_task()),
+        })))
     }
 
     fn is_blocking(&self) -> bool {

@@ -1,14 +1,16 @@
 //! Avro's object container files: a schema, and blocks of records behind it.
+//!
+//! The library writes them. They are read here, because the library unpacks Zstandard only with code in C.
 
-use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, Cursor, Read, Write};
+use std::io::{BufRead, BufReader, Cursor, Read};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use apache_avro::{Codec, DeflateSettings, Writer};
 use bzip2::read::BzDecoder;
+use flate2::Crc;
 use flate2::read::DeflateDecoder;
-use flate2::write::DeflateEncoder;
-use flate2::{Compression, Crc};
+use miniz_oxide::deflate::CompressionLevel;
 use ruzstd::decoding::StreamingDecoder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,7 +35,7 @@ const BLOCK_BYTES_MAX: i64 = 1 << 30;
 /// are read.
 #[derive(Debug, Clone)]
 pub struct AvroFile<T> {
-    schema: Option<(Arc<Types>, String)>,
+    schema: Option<Arc<Types>>,
     record: PhantomData<fn() -> T>,
 }
 
@@ -61,7 +63,7 @@ impl<T> AvroFile<T> {
 
     /// Writes files with this schema, which is in JSON as in a file `.avsc`.
     pub fn with_schema(self, schema: &str) -> Result<Self, FormatError> {
-        Ok(Self { schema: Some((Types::parse(schema)?, schema.to_owned())), ..self })
+        Ok(Self { schema: Some(Types::parse(schema)?), ..self })
     }
 }
 
@@ -97,45 +99,13 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
     }
 
     fn serialize_all(&mut self, records: &[T], out: &mut Vec<u8>) -> Result<(), FormatError> {
-        let (schema, text) = self.schema.as_ref().ok_or(NoSchema)?;
-        let (random, mut block, mut count) = (RandomState::new(), Vec::new(), 0);
-        // Readers that begin in the middle look for these bytes.
-        let mark = [random.hash_one(0).to_be_bytes(), random.hash_one(1).to_be_bytes()].concat();
-        out.extend_from_slice(MAGIC);
-        write_long(2, out);
-        for part in ["avro.schema", text, "avro.codec", "deflate"] {
-            write_long(part.len(), out);
-            out.extend_from_slice(part.as_bytes());
-        }
-        write_long(0, out);
-        out.extend_from_slice(&mark);
-        for (record, left) in records.iter().zip((0..records.len()).rev()) {
-            schema.write(record, &mut block)?;
-            count += 1;
-            if block.len() >= BLOCK_BYTES || left == 0 {
-                let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
-                packed.write_all(&block)?;
-                let packed = packed.finish()?;
-                write_long(count, out);
-                write_long(packed.len(), out);
-                out.extend_from_slice(&packed);
-                out.extend_from_slice(&mark);
-                block.clear();
-                count = 0;
-            }
-        }
+        let schema = &self.schema.as_ref().ok_or(NoSchema)?.schema;
+        let codec = Codec::Deflate(DeflateSettings::new(CompressionLevel::BestSpeed));
+        let mut file = Writer::builder().schema(schema).writer(out).codec(codec).block_size(BLOCK_BYTES).build()?;
+        records.iter().try_for_each(|record| file.append_ser(record).map(drop))?;
+        file.into_inner()?;
         Ok(())
     }
-}
-
-/// Appends what [`read_long`] reads.
-fn write_long(number: usize, out: &mut Vec<u8>) {
-    let mut rest = (number as u64) << 1;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
 }
 
 /// Reads so many bytes behind their length.

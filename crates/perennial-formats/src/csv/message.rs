@@ -2,17 +2,14 @@
 
 use std::marker::PhantomData;
 
-use csv::WriterBuilder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{CsvFile, CsvFormat, record};
+use super::fields::Fields;
+use super::{CsvFile, CsvFormat, CsvWriter, record};
 use crate::field_names::field_names;
 use crate::text::text;
 use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
-
-/// Bytes of a row that are written at a time. Most rows are shorter.
-const WRITTEN_BYTES: usize = 2 << 10;
 
 /// A record is a row of comma-separated values, as RFC 4180 has them, read and written by serde.
 ///
@@ -39,13 +36,19 @@ pub struct CsvError {
 #[error("a field has a delimiter or a line break, or all are empty, and there are no quotes to say so")]
 struct NeedsQuotes;
 
+/// A record of which no header can be made.
+#[derive(Debug, thiserror::Error)]
+#[error("a header needs a struct with one value in each field: take such a struct, or write without `with_header()`")]
+struct NoNames;
+
 impl<T> Csv<T> {
     /// Rows with commas between fields and `"` around text that has commas, quotes or line breaks.
     pub fn new() -> Self {
         Self { format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 }, record: PhantomData }
     }
 
-    /// The first row of each file, or of each message, names its columns. Only reading heeds it.
+    /// The first row of each file, or of each message, names its columns. A header is written into each part of a file sink and each
+    /// request of HTTP, and not into messages of Kafka.
     ///
     /// Fields are found by these names, wherever they stand. Upper case, spaces and punctuation make no difference: `Unit price` is `unit_price`.
     #[must_use]
@@ -153,25 +156,30 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
 
 impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Csv<T> {
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        let CsvFormat { delimiter, quote, comment, .. } = self.format;
-        let mut builder = WriterBuilder::new();
-        builder.has_headers(false).buffer_capacity(WRITTEN_BYTES).delimiter(delimiter).comment(comment);
-        // Where there are no quotes, line breaks show which field needs them.
-        builder.quote(quote.unwrap_or(b'\n'));
-        let start = out.len();
-        let mut writer = builder.from_writer(&mut *out);
-        writer.serialize(record)?;
-        writer.flush()?;
-        drop(writer);
-        // A message is a row, not a line.
-        out.pop();
-        let needs_quotes = quote.is_none() && out.get(start..).is_some_and(|row| row.contains(&b'\n'));
-        if needs_quotes { Err(NeedsQuotes.into()) } else { Ok(()) }
+        write(&self.format, record, out)
+    }
+
+    fn serialize_header(&mut self, first: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        if self.format.header {
+            let mut row = Vec::new();
+            let mut fields = Fields { row: CsvWriter::of(&self.format, &mut row), names: Some(Vec::new()) };
+            first.serialize(&mut fields)?;
+            let names = fields.names.filter(|names| names.len() == fields.row.count).ok_or(NoNames)?;
+            Framing::Rows.write(out, |out| write(&self.format, &names, out))?;
+        }
+        Ok(())
     }
 
     fn framing(&self) -> Framing {
         Framing::Rows
     }
+}
+
+/// Appends a row without a line break.
+fn write(format: &CsvFormat, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
+    let mut fields = Fields { row: CsvWriter::of(format, out), names: None };
+    record.serialize(&mut fields)?;
+    if fields.row.end() { Ok(()) } else { Err(NeedsQuotes.into()) }
 }
 
 #[cfg(test)]

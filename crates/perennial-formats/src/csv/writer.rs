@@ -1,51 +1,92 @@
 //! Writes rows.
 
-use super::{CsvField, CsvRow};
+use super::{CsvField, CsvFormat, CsvRow};
 
 /// What a file may begin with that is no part of its first field: a byte-order mark, and the line with which Excel names the delimiter.
-pub(super) const MARKS: [&[u8]; 2] = ["\u{feff}".as_bytes(), b"sep="];
+const MARKS: [&[u8]; 2] = ["\u{feff}".as_bytes(), b"sep="];
 
 /// Writes the fields of a row.
 pub struct CsvWriter<'a> {
+    pub(super) format: &'a CsvFormat,
     line: &'a mut Vec<u8>,
-    first: bool,
+    /// Where the row begins in `line`.
+    start: usize,
+    /// Fields written.
+    pub(super) count: usize,
+    /// Whether a field needed quotes, and the format has none.
+    lacks_quotes: bool,
 }
 
 impl<'a> CsvWriter<'a> {
     /// Writes a row at the end of `line`.
     pub fn new(line: &'a mut Vec<u8>) -> Self {
-        Self { line, first: true }
+        Self::of(&CsvFormat::RFC_4180, line)
+    }
+
+    pub(super) fn of(format: &'a CsvFormat, line: &'a mut Vec<u8>) -> Self {
+        Self { format, start: line.len(), line, count: 0, lacks_quotes: false }
     }
 
     /// Writes the next field.
     pub fn field(&mut self, value: &impl CsvField) {
-        let is_first = std::mem::take(&mut self.first);
-        if !is_first {
-            self.line.push(b',');
+        self.append(|line| value.write_field(line));
+    }
+
+    /// Writes the next field, whose text `write` appends.
+    #[inline]
+    pub(super) fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.count > 0 {
+            self.line.push(self.format.delimiter);
         }
+        self.count += 1;
         let start = self.line.len();
-        value.write_field(self.line);
-        let written = self.line.get(start..).unwrap_or_default();
-        let is_mark = is_first && MARKS.iter().any(|mark| written.starts_with(mark));
-        if is_mark || written.iter().any(|byte| b",\"\r\n".contains(byte)) {
-            let plain = self.line.split_off(start);
-            self.line.push(b'"');
-            for byte in plain {
-                if byte == b'"' {
-                    self.line.push(b'"');
-                }
-                self.line.push(byte);
-            }
-            self.line.push(b'"');
+        write(self.line);
+        if self.needs_quotes(self.line.get(start..).unwrap_or_default()) {
+            self.quote(start);
         }
+    }
+
+    #[inline]
+    fn needs_quotes(&self, field: &[u8]) -> bool {
+        let CsvFormat { delimiter, quote, comment, .. } = *self.format;
+        let special = [delimiter, b'\n', b'\r', quote.unwrap_or(delimiter), comment.unwrap_or(delimiter)];
+        // Without an early end, vector instructions look at many bytes at once.
+        let has_special =
+            field.iter().fold(false, |has, byte| special.iter().fold(has, |has, one| has | (one == byte)));
+        has_special || self.count == 1 && quote.is_some() && MARKS.iter().any(|mark| field.starts_with(mark))
+    }
+
+    /// Puts the end of the line into quotes.
+    fn quote(&mut self, start: usize) {
+        let Some(quote) = self.format.quote else {
+            self.lacks_quotes = true;
+            return;
+        };
+        let plain = self.line.split_off(start);
+        self.line.push(quote);
+        let mut from = 0;
+        for at in memchr::memchr2_iter(quote, self.format.escape.unwrap_or(quote), &plain) {
+            // The byte at `at` ends this piece and begins the next one, so it is doubled.
+            self.line.extend_from_slice(plain.get(from..=at).unwrap_or_default());
+            from = at;
+        }
+        self.line.extend_from_slice(plain.get(from..).unwrap_or_default());
+        self.line.push(quote);
+    }
+
+    /// Ends the row, without a line break. `false` if it cannot be read back, because the format has no quotes.
+    pub(super) fn end(mut self) -> bool {
+        // An empty line would be no row.
+        if self.line.len() == self.start {
+            self.quote(self.start);
+        }
+        !self.lacks_quotes
     }
 }
 
-/// Appends a record's row without a line break at its end. It is never empty: an empty line would be no row.
+/// Appends a record's row without a line break at its end.
 pub fn write_row<T: CsvRow>(record: &T, line: &mut Vec<u8>) {
-    let start = line.len();
-    record.write_row(&mut CsvWriter::new(line));
-    if line.len() == start {
-        line.extend_from_slice(b"\"\"");
-    }
+    let mut row = CsvWriter::new(line);
+    record.write_row(&mut row);
+    row.end();
 }

@@ -1,8 +1,8 @@
 //! JSON that serde_json does not read into the job's types: numbers, flags and text as other programs write them.
 
-use std::fmt;
+use std::collections::BTreeMap;
 
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, Error};
 use serde_json::value::RawValue;
 
 use crate::FormatError;
@@ -39,16 +39,6 @@ fn record<T: DeserializeOwned>(json: &RawValue) -> Result<T, FormatError> {
             record => return Ok(record?),
         }
     }
-}
-
-/// The last field of each name counts, as for most readers.
-fn without_repeated(mut fields: Vec<(String, &RawValue)>) -> Vec<(String, &RawValue)> {
-    let mut at = 0;
-    while let Some((name, _)) = fields.get(at) {
-        let is_repeated = fields.iter().skip(at + 1).any(|(later, _)| later == name);
-        if is_repeated { drop(fields.remove(at)) } else { at += 1 }
-    }
-    fields
 }
 
 /// Halves of characters that stand alone become the sign for what cannot be shown. JavaScript writes them where it has cut a text within an
@@ -96,8 +86,10 @@ fn value(json: &RawValue, depth: u8) -> serde_json::Result<Value<'static>> {
     let depth = depth.checked_sub(1).ok_or_else(|| serde_json::Error::custom("recursion limit exceeded"))?;
     Ok(match text.as_bytes().first() {
         Some(b'{') => {
-            let fields = without_repeated(serde_json::from_str::<Fields<'_>>(text)?.0).into_iter();
-            let fields = fields.map(|(name, json)| Ok((name.into(), value(json, depth)?)));
+            // The last field of each name counts, as for most readers. Their places in the text give their order.
+            let mut fields = Vec::from_iter(serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?);
+            fields.sort_unstable_by_key(|(_, json)| json.get().as_ptr());
+            let fields = fields.into_iter().map(|(name, json)| Ok((name.into(), value(json, depth)?)));
             Value::Fields(fields.collect::<serde_json::Result<_>>()?)
         }
         Some(b'[') => {
@@ -111,31 +103,4 @@ fn value(json: &RawValue, depth: u8) -> serde_json::Result<Value<'static>> {
         _ if text.parse().is_ok_and(f64::is_finite) => Value::Number(text.to_owned()),
         _ => return Err(serde_json::Error::custom("number out of range")),
     })
-}
-
-/// The fields of an object in their order, also those that are there twice.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Fields<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Fields<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Fields<'de>, A::Error> {
-                let mut fields = Vec::new();
-                while let Some(field) = object.next_entry()? {
-                    fields.push(field);
-                }
-                Ok(Fields(fields))
-            }
-        }
-
-        deserializer.deserialize_map(InOrder)
-    }
 }

@@ -1,15 +1,17 @@
-"""Writes the same orders with pyarrow, pandas, DuckDB and Spark. Needs pyarrow, pandas, duckdb, pyspark and Java."""
+"""Writes the same orders with pyarrow, pandas, DuckDB and Spark. Needs pyarrow, pandas, duckdb, pyspark and Java.
+
+With a file as its argument it writes nothing, and checks that pyarrow reads these orders from the file. That needs pyarrow alone.
+"""
 
 import datetime
 import decimal
 import pathlib
 import shutil
+import sys
 import tempfile
 
-import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
-from pyspark.sql import SparkSession
 
 here = pathlib.Path(__file__).parent
 at = datetime.datetime(2026, 12, 21, 12, 30, 0, 123456)
@@ -32,12 +34,33 @@ orders = pa.table(
         "not_read": ["?"] * 3,
     }
 )
-pq.write_table(orders, here / "pyarrow.parquet", compression="zstd", data_page_version="2.0", row_group_size=2)
-orders.to_pandas().to_parquet(here / "pandas.parquet", schema=orders.schema)
-duckdb.sql(f"COPY orders TO '{here}/duckdb.parquet' (FORMAT parquet, COMPRESSION zstd)")
-builder = SparkSession.builder.master("local").config("spark.ui.enabled", "false")
-spark = builder.config("spark.sql.session.timeZone", "UTC").getOrCreate()
-with tempfile.TemporaryDirectory() as out:
-    table = spark.read.parquet(str(here / "pandas.parquet"))
-    table.withColumn("at", table["at"].cast("timestamp")).write.mode("overwrite").parquet(out)
-    shutil.copy(next(pathlib.Path(out).glob("part-*.parquet")), here / "spark.parquet")
+
+
+def check(file):
+    found = pq.read_table(file)
+    assert found.schema.field("at").type == pa.timestamp("us", "UTC"), found.schema
+    found = found.set_column(found.column_names.index("at"), "at", found["at"].cast(pa.timestamp("us")))
+    expected = orders.drop_columns("not_read").to_pylist()
+    assert found.to_pylist() == expected, f"{found.to_pylist()}\nare not\n{expected}"
+    print(f"pyarrow {pa.__version__} reads the same {len(expected)} orders")
+
+
+def write():
+    import duckdb
+    from pyspark.sql import SparkSession
+
+    pq.write_table(orders, here / "pyarrow.parquet", compression="zstd", data_page_version="2.0", row_group_size=2)
+    orders.to_pandas().to_parquet(here / "pandas.parquet", schema=orders.schema)
+    duckdb.sql(f"COPY orders TO '{here}/duckdb.parquet' (FORMAT parquet, COMPRESSION zstd)")
+    builder = SparkSession.builder.master("local").config("spark.ui.enabled", "false")
+    spark = builder.config("spark.sql.session.timeZone", "UTC").getOrCreate()
+    with tempfile.TemporaryDirectory() as out:
+        table = spark.read.parquet(str(here / "pandas.parquet"))
+        table.withColumn("at", table["at"].cast("timestamp")).write.mode("overwrite").parquet(out)
+        shutil.copy(next(pathlib.Path(out).glob("part-*.parquet")), here / "spark.parquet")
+
+
+if len(sys.argv) > 1:
+    check(sys.argv[1])
+else:
+    write()

@@ -34,11 +34,21 @@ pub(super) struct Filled {
     is_held: bool,
 }
 
-/// Records between two flushes. They are acknowledged before those of the next section are sent.
+/// Records between two flushes.
 #[derive(Debug, Default)]
-struct Section {
-    transactional_id: Option<Arc<str>>,
-    filled: VecDeque<Filled>,
+pub(super) struct Section {
+    /// How many flushes came before.
+    pub(super) number: u64,
+    pub(super) transactional_id: Option<Arc<str>>,
+    pub(super) filled: VecDeque<Filled>,
+}
+
+impl Section {
+    /// Takes the batches that are to be sent, if there are any.
+    fn take(&mut self) -> Option<Self> {
+        let filled = (!self.filled.is_empty()).then(|| std::mem::take(&mut self.filled))?;
+        Some(Self { number: self.number, transactional_id: self.transactional_id.clone(), filled })
+    }
 }
 
 #[derive(Debug)]
@@ -60,8 +70,8 @@ pub(super) enum Work<F> {
     LookUp(Vec<Arc<str>>),
     /// Ask whether these topics have more partitions than before.
     LookAgain(Vec<Arc<str>>),
-    /// Send batches. They belong to a transaction if there is an id.
-    Send(Option<Arc<str>>, VecDeque<Filled>),
+    /// Send these batches of a section.
+    Send(Section),
     /// All records of the section are acknowledged.
     End(F),
     /// Nothing before this time, or before something changes.
@@ -120,7 +130,7 @@ impl<F> Accumulator<F> {
     /// Ends the section and begins the next one.
     pub(super) fn flush(&mut self, flush: F, next: Option<Arc<str>>) {
         self.collect(|_| true);
-        let next = Section { transactional_id: next, filled: VecDeque::new() };
+        let next = Section { number: self.open.number + 1, transactional_id: next, filled: VecDeque::new() };
         self.ended.push_back((std::mem::replace(&mut self.open, next), flush));
     }
 
@@ -173,16 +183,19 @@ impl<F> Accumulator<F> {
 
     /// What the sender does next.
     pub(super) fn next(&mut self, now: Instant, delivery: &Delivery) -> Work<F> {
-        if let Some((section, _)) = self.ended.front_mut() {
-            if !section.filled.is_empty() {
-                return Work::Send(section.transactional_id.clone(), std::mem::take(&mut section.filled));
-            }
-            if !delivery.is_empty() {
-                return Work::Wait(None);
-            }
-            if let Some((_, flush)) = self.ended.pop_front() {
-                return Work::End(flush);
-            }
+        let is_written = |(section, _): &mut (Section, F)| section.filled.is_empty() && !delivery.has(section.number);
+        if let Some((_, flush)) = self.ended.pop_front_if(is_written) {
+            return Work::End(flush);
+        }
+        // A transaction has a producer id of its own, so it is sent alone. Other records need not wait for a broker that owes an earlier flush.
+        let is_plain = |section: &Section| section.transactional_id.is_none();
+        let do_overlap = is_plain(&self.open) && self.ended.iter().all(|(section, _)| is_plain(section));
+        let mut sendable = self.ended.iter_mut().take(if do_overlap { usize::MAX } else { 1 });
+        if let Some(section) = sendable.find_map(|(section, _)| section.take()) {
+            return Work::Send(section);
+        }
+        if !self.ended.is_empty() && (!do_overlap || self.is_closed) {
+            return Work::Wait(None);
         }
         if self.is_closed {
             return Work::Stop;
@@ -205,8 +218,8 @@ impl<F> Accumulator<F> {
             batch.is_held = delivery.is_behind(&batch.place);
         }
         self.collect(|batch| is_stuck || batch.since + linger <= now && !batch.is_held);
-        if !self.open.filled.is_empty() {
-            return Work::Send(self.open.transactional_id.clone(), std::mem::take(&mut self.open.filled));
+        if let Some(section) = self.open.take() {
+            return Work::Send(section);
         }
         let growing = self.growing().filter(|batch| !batch.is_held);
         Work::Wait(growing.map(|batch| batch.since + linger).chain(self.look_again_at).min())

@@ -19,6 +19,8 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Batch {
     pub(super) place: Place,
+    /// Number of its section.
+    pub(super) section: u64,
     pub(super) bytes: Bytes,
     /// When its first record came.
     pub(super) since: Instant,
@@ -38,6 +40,8 @@ pub(super) struct Delivery {
     partitions: HashMap<Place, Partition>,
     /// Requests without an answer.
     requests: HashMap<BrokerId, usize>,
+    /// How many batches each section has here. Sections without any are left out.
+    sections: BTreeMap<u64, usize>,
 }
 
 #[derive(Debug, Default)]
@@ -68,12 +72,13 @@ impl Partition {
 
 impl Delivery {
     pub(super) fn push(&mut self, batch: Batch) {
+        *self.sections.entry(batch.section).or_default() += 1;
         self.waiting.entry(batch.place.clone()).or_default().push_back(batch);
     }
 
-    /// Whether every batch is acknowledged.
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.requests.is_empty()
+    /// Whether a batch of this section has no acknowledgement.
+    pub(super) fn has(&self, section: u64) -> bool {
+        self.sections.contains_key(&section)
     }
 
     /// Whether a partition has batches that cannot be sent yet.
@@ -114,7 +119,7 @@ impl Delivery {
     /// Takes the next requests: for each broker at most one, with at most one batch a partition and about `bytes_max` bytes.
     pub(super) fn requests(&mut self, now: Instant, bytes_max: usize) -> BTreeMap<BrokerId, Vec<Batch>> {
         let mut taken = BTreeMap::<BrokerId, (usize, Vec<Batch>)>::new();
-        let Self { waiting, partitions, requests } = self;
+        let Self { waiting, partitions, requests, .. } = self;
         waiting.retain(|place, batches| {
             let Some(partition) = partitions.get_mut(place) else { return true };
             let Some(broker) = partition.leader else { return true };
@@ -145,7 +150,13 @@ impl Delivery {
     }
 
     /// A batch is written.
-    pub(super) fn acknowledge(&mut self, place: &Place) {
+    pub(super) fn acknowledge(&mut self, Batch { place, section, .. }: &Batch) {
+        if let Some(count) = self.sections.get_mut(section) {
+            *count -= 1;
+            if *count == 0 {
+                self.sections.remove(section);
+            }
+        }
         if let Some(partition) = self.partitions.get_mut(place) {
             partition.under_way = partition.under_way.saturating_sub(1);
             (partition.is_introduced, partition.pause) = (true, None);
@@ -180,8 +191,13 @@ impl Delivery {
         std::mem::take(&mut partition.failed).into_iter().rev().for_each(|batch| batches.push_front(batch));
     }
 
-    /// Puts others in the place of all batches of a topic that are not under way.
-    pub(super) fn replace(&mut self, topic: &str, mut by: impl FnMut(Batch) -> Vec<Batch>) {
+    /// Puts its parts in the place of each batch of a topic that is not under way. A batch has at least one.
+    pub(super) fn replace(&mut self, topic: &str, mut divide: impl FnMut(Batch) -> Vec<Batch>) {
+        let mut by = |batch: Batch| {
+            let (section, parts) = (batch.section, divide(batch));
+            *self.sections.entry(section).or_default() += parts.len().saturating_sub(1);
+            parts
+        };
         for (_, batches) in self.waiting.iter_mut().filter(|(place, _)| *place.topic == *topic) {
             *batches = std::mem::take(batches).into_iter().flat_map(&mut by).collect();
         }

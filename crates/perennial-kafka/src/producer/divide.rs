@@ -72,7 +72,7 @@ fn parts(batch: &Batch, bytes_max: usize, compression: Compression) -> Option<Ve
         };
         done += records.count();
         let bytes = records.finish(stamp, compression);
-        parts.push(Batch { place: batch.place.clone(), bytes, since: batch.since, reserved: 0 });
+        parts.push(Batch { bytes, reserved: 0, ..batch.clone() });
     };
     let mut next = BatchBuilder::in_memory(Vec::new());
     for record in whole.records(&mut unpacked).ok()? {
@@ -109,7 +109,7 @@ mod tests {
                 ProducerStamp { producer_id: 7, producer_epoch: 3, base_sequence: i32::MAX - 9, transactional: true };
             let place = Place { topic: "topic".into(), partition: 1 };
             let bytes = records.finish(stamp, Compression::None);
-            let batch = Batch { place, bytes, since: Instant::now(), reserved: 10_000 };
+            let batch = Batch { place, section: 0, bytes, since: Instant::now(), reserved: 10_000 };
             let parts = divide(batch.clone(), 1000, compression);
             assert!(parts.len() > 5 && parts.iter().all(|part| part.bytes.len() <= 1000));
             assert_eq!(parts.iter().map(|part| part.reserved).sum::<usize>(), 10_000);

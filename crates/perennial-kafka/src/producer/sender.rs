@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::BrokerId;
 
-use super::accumulator::{Filled, Place, Work};
+use super::accumulator::{Filled, Place, Section, Work};
 use super::broker::{Answer, Broker, Request};
 use super::delivery::{Batch, Delivery};
 use super::divide::{Refused, divide};
@@ -57,7 +57,7 @@ impl Sender {
         loop {
             let done = match self.shared.next(&self.delivery) {
                 Next::Answers(answers) => answers.into_iter().try_for_each(|answer| self.settle(answer)),
-                Next::Work(Work::Send(transaction, filled)) => self.write(transaction, filled),
+                Next::Work(Work::Send(section)) => self.write(section),
                 Next::Work(Work::LookUp(topics)) => self.look_up(topics),
                 Next::Work(Work::LookAgain(topics)) => {
                     self.look_again(topics);
@@ -65,7 +65,7 @@ impl Sender {
                 }
                 Next::Work(Work::End(flush)) => {
                     // Nobody may wait any more.
-                    let _ = flush.send(self.prepared());
+                    let _ = flush.answer.send(self.prepared());
                     Ok(())
                 }
                 Next::Work(Work::Wait(_)) => Ok(()),
@@ -107,7 +107,8 @@ impl Sender {
         self.identity.take_if(|identity| identity.transactional_id().is_some())?.prepared()
     }
 
-    fn write(&mut self, transaction: Option<Arc<str>>, filled: VecDeque<Filled>) -> Result<(), Error> {
+    fn write(&mut self, section: Section) -> Result<(), Error> {
+        let Section { number: section, transactional_id: transaction, filled } = section;
         if self.identity.as_ref().is_none_or(|identity| identity.transactional_id() != transaction.as_ref()) {
             // The section before has ended.
             self.delivery.begin();
@@ -119,7 +120,7 @@ impl Sender {
             let stamp = identity.map_or(ProducerStamp::NONE, |identity| identity.stamp(&place, records.count()));
             let bytes = records.finish(stamp, self.options.compression);
             let bytes_max = self.limits.get(&place.topic).copied().unwrap_or(usize::MAX);
-            let batch = Batch { place, bytes, since, reserved };
+            let batch = Batch { place, section, bytes, since, reserved };
             divide(batch, bytes_max, self.options.compression).into_iter().for_each(|part| self.delivery.push(part));
         }
         Ok(())
@@ -200,7 +201,7 @@ impl Sender {
         let now = Instant::now();
         for (outcome, batch) in answer.batches {
             let Err(error) = outcome else {
-                self.delivery.acknowledge(&batch.place);
+                self.delivery.acknowledge(&batch);
                 self.shared.release(batch);
                 continue;
             };

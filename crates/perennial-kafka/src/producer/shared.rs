@@ -1,5 +1,6 @@
 //! What a producer and its thread share.
 
+use std::fmt;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,7 +13,33 @@ use crate::Error;
 use crate::records::NewRecord;
 
 /// Hears of the end of a flush.
-pub(super) type Flushed = SyncSender<Option<PreparedTransaction>>;
+#[derive(Debug)]
+pub(super) struct Flushed {
+    // First: whoever is woken finds the answer, or that none will come.
+    pub(super) answer: SyncSender<Option<PreparedTransaction>>,
+    _wake: Wake,
+}
+
+impl Flushed {
+    pub(super) fn new(answer: SyncSender<Option<PreparedTransaction>>, wake: impl Fn() + Send + 'static) -> Self {
+        Self { answer, _wake: Wake(Box::new(wake)) }
+    }
+}
+
+/// Wakes somebody when it is dropped.
+struct Wake(Box<dyn Fn() + Send>);
+
+impl Drop for Wake {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+impl fmt::Debug for Wake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Wake")
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Shared {

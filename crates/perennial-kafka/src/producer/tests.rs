@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::BrokerId;
 use proptest::prelude::*;
 
-use super::accumulator::{Accumulator, Place, Work};
+use super::accumulator::{Accumulator, Place, Section, Work};
 use super::delivery::{Batch, Delivery, REQUESTS_MAX};
 use super::{ProducerOptions, SendError};
 use crate::records::NewRecord;
@@ -27,10 +27,15 @@ fn append(accumulator: &mut Accumulator<&'static str>, partition: u32, bytes: us
 
 /// What the sender is told, in short.
 fn next(accumulator: &mut Accumulator<&'static str>, now: Instant) -> String {
-    match accumulator.next(now, &Delivery::default()) {
+    next_beside(accumulator, now, &Delivery::default())
+}
+
+/// The same while batches are on their way.
+fn next_beside(accumulator: &mut Accumulator<&'static str>, now: Instant, delivery: &Delivery) -> String {
+    match accumulator.next(now, delivery) {
         Work::LookUp(topics) => format!("look up {}", topics.join(", ")),
         Work::LookAgain(topics) => format!("look again at {}", topics.join(", ")),
-        Work::Send(id, batches) => {
+        Work::Send(Section { transactional_id: id, filled: batches, .. }) => {
             let batches = batches.iter().map(|batch| format!(" {}×{}", batch.place.partition, batch.records.count()));
             format!("send{}{}", batches.collect::<String>(), id.map_or(String::new(), |id| format!(" in {id}")))
         }
@@ -75,6 +80,26 @@ fn sections_end_in_their_order() {
 }
 
 #[test]
+fn only_a_transaction_waits_for_the_flush_before_it() {
+    let (now, mut delivery) = (Instant::now(), Delivery::default());
+    let mut accumulator = accumulator(ProducerOptions::default());
+    delivery.push(batch(0, 0, now));
+    delivery.replace("topic", |whole| vec![whole; 2]);
+    accumulator.flush("first", None);
+    append(&mut accumulator, 1, 1, now);
+    assert_eq!(next_beside(&mut accumulator, now + LINGER, &delivery), "send 1×1");
+    accumulator.flush("second", Some("a".into()));
+    append(&mut accumulator, 1, 1, now);
+    for _ in 0..2 {
+        assert_eq!(next_beside(&mut accumulator, now + LINGER, &delivery), "wait", "a part of the first is missing");
+        delivery.acknowledge(&batch(0, 0, now));
+    }
+    for expected in ["end first", "end second", "send 1×1 in a"] {
+        assert_eq!(next_beside(&mut accumulator, now + LINGER, &delivery), expected);
+    }
+}
+
+#[test]
 fn a_full_producer_says_so_and_hurries() {
     let now = Instant::now();
     let options = ProducerOptions { buffer_bytes: 200, request_bytes_max: 400, ..ProducerOptions::default() };
@@ -87,7 +112,9 @@ fn a_full_producer_says_so_and_hurries() {
     assert!(matches!(append(Some(2), 1), Err(SendError::NoPartition { partition: 2, count: 2, .. })));
     append(None, 300).unwrap();
     assert!(matches!(append(None, 1), Err(SendError::Full)));
-    let Work::Send(_, batches) = accumulator.next(now, &Delivery::default()) else { panic!("no time to linger") };
+    let Work::Send(Section { filled: batches, .. }) = accumulator.next(now, &Delivery::default()) else {
+        panic!("no time to linger")
+    };
     assert!(matches!(
         accumulator.topic("topic").unwrap().append(None, &NewRecord::default(), || now),
         Err(SendError::Full)
@@ -155,7 +182,7 @@ fn a_broker_that_hangs_gets_no_more_than_its_share_of_records_without_a_key() {
     for now in (0..2000).map(|ms| start + Duration::from_millis(ms)) {
         let record = NewRecord { value: Some(&[0; 100]), ..NewRecord::default() };
         accumulator.topic("topic").unwrap().append(None, &record, || now).unwrap();
-        if let Work::Send(_, batches) = accumulator.next(now, &delivery) {
+        if let Work::Send(Section { filled: batches, .. }) = accumulator.next(now, &delivery) {
             let others = batches.iter().filter(|batch| batch.place.partition == 1);
             sent += others.map(|batch| batch.records.count()).sum::<u32>();
         }
@@ -165,7 +192,7 @@ fn a_broker_that_hangs_gets_no_more_than_its_share_of_records_without_a_key() {
 
 fn batch(partition: i32, number: usize, now: Instant) -> Batch {
     let place = Place { topic: "topic".into(), partition };
-    Batch { place, bytes: vec![0; number % 4 + 1].into(), since: now, reserved: number }
+    Batch { place, section: 0, bytes: vec![0; number % 4 + 1].into(), since: now, reserved: number }
 }
 
 /// Looks up the leaders: partitions are led by the brokers 0 and 1 in turn.
@@ -188,7 +215,7 @@ fn a_broker_that_hangs_holds_up_no_other() {
             sent[broker.0 as usize] += 1;
             if broker.0 == 1 {
                 delivery.answered(broker);
-                batches.iter().for_each(|batch| delivery.acknowledge(&batch.place));
+                batches.iter().for_each(|batch| delivery.acknowledge(batch));
             }
         }
     }
@@ -212,7 +239,7 @@ proptest! {
         let mut written = BTreeMap::<i32, Vec<usize>>::new();
         let mut under_way = BTreeMap::<BrokerId, VecDeque<Vec<Batch>>>::new();
         let mut fates = fates.into_iter();
-        while !delivery.is_empty() {
+        while delivery.has(0) {
             now += Duration::from_secs(2);
             lead(&mut delivery, now);
             loop {
@@ -243,7 +270,7 @@ proptest! {
                         log.push(batch.reserved);
                     }
                     if !is_lost && log.contains(&batch.reserved) {
-                        delivery.acknowledge(&batch.place);
+                        delivery.acknowledge(&batch);
                     } else {
                         delivery.fail(batch, now);
                     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use perennial_kafka::connection::Dial;
-use perennial_kafka::producer::{Producer, ProducerOptions, SendError};
+use perennial_kafka::producer::{FlushError, Producer, ProducerOptions, SendError};
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::{Consumer, ConsumerOptions, Event, Start};
 
@@ -42,6 +42,24 @@ fn a_broker_that_hangs_holds_up_no_records_for_others() {
     }
     wait_for(|| fake.count(1) == COUNT && fake.count(2) == COUNT);
     assert_eq!(fake.count(0), 1);
+}
+
+#[test]
+fn a_flush_that_waits_for_a_broker_holds_up_no_records_for_others() {
+    let fake = Fake::with_brokers(3);
+    let producer = Producer::start(fake.cluster_by(Dial::default()), ProducerOptions::default()).unwrap();
+    let (wake, woken) = std::sync::mpsc::channel();
+    send(&producer, Some(0), None);
+    let flush = producer.flush_and_wake(move || _ = wake.send(()));
+    woken.recv_timeout(PATIENCE).unwrap();
+    flush.wait(Duration::ZERO).unwrap();
+
+    fake.hang(0);
+    send(&producer, Some(0), None);
+    let flush = producer.flush();
+    (1..3).for_each(|partition| send(&producer, Some(partition), None));
+    wait_for(|| fake.count(1) == 1 && fake.count(2) == 1);
+    assert!(matches!(flush.wait(Duration::ZERO), Err(FlushError::Timeout)));
 }
 
 /// Who tells a group how far it is does not wait for it.

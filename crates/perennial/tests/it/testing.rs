@@ -214,6 +214,7 @@ struct Flushes {
 /// A sink whose flushes end when the test says so.
 struct Flushed(Arc<Mutex<Flushes>>);
 
+#[expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 impl Sink<u64> for Flushed {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.0.lock().unwrap().waker = Some(context.waker());

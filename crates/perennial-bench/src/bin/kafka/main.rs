@@ -1,4 +1,4 @@
-//! Reading, writing and jobs with Apache Kafka: beside rdkafka, beside Flink, and while processes are killed.
+//! Reading, writing and jobs with Apache Kafka: beside rdkafka, beside Flink, and while processes are killed or hang.
 //!
 //! Every part starts a broker of its own; both sides of a comparison use it in turns. What is measured runs in processes of
 //! its own, and only their processor time counts. Ends with exit code 1 when a bar is missed.
@@ -6,6 +6,7 @@
 mod client;
 mod clients;
 mod engines;
+mod hang;
 mod jobs;
 mod load;
 mod results;
@@ -34,6 +35,8 @@ enum What {
     Engines(engines::Options),
     /// How soon committed results are there, and how long none come when processes are killed.
     Results(results::Options),
+    /// How many records two brokers get while a third one hangs.
+    Hang(hang::Options),
     /// Reads or writes with the client.
     #[command(hide = true)]
     Client(client::Task),
@@ -55,6 +58,7 @@ fn main() -> Result<ExitCode> {
         What::Clients(options) => clients::run(&options)?,
         What::Engines(options) => engines::run(&options)?,
         What::Results(options) => results::run(&options)?,
+        What::Hang(options) => hang::run(&options)?,
         What::Client(task) => return client::run(&task),
         What::Job { arguments } => return Ok(jobs::run(&arguments)),
     };

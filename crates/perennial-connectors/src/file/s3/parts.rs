@@ -115,19 +115,19 @@ impl Parts {
         self.end_if(|part| policy.is_over(now_ms, part.begun_ms, part.written_ms))
     }
 
-    /// Writes a line: `encode` appends it.
+    /// Writes a line: `encode` appends it, and is told whether it is the first of its part.
     pub(super) fn write(
         &mut self,
         bucket: &str,
         now_ms: i64,
-        encode: impl FnOnce(&mut Vec<u8>) -> Result<(), FileError>,
+        encode: impl FnOnce(bool, &mut Vec<u8>) -> Result<(), FileError>,
     ) -> Result<(), FileError> {
         let at = match self.open.iter().position(|part| part.bucket == bucket) {
             Some(at) => at,
             None => self.begin(bucket, now_ms)?,
         };
         let Some(part) = self.open.get_mut(at) else { return Ok(()) };
-        encode(&mut part.lines)?;
+        encode(part.bytes() == 0, &mut part.lines)?;
         part.written_ms = now_ms;
         if part.lines.len() >= self.place.packer.as_ref().map_or(WRITE_BYTES, Packer::piece_bytes) {
             part.pack(self.place.packer.as_ref()).map_err(FileError::S3)?;

@@ -75,8 +75,8 @@ impl<T> Sink<T> {
         store: &Store,
         context: &TaskContext,
     ) -> Result<Self, FileError> {
-        let Settings { place, encode, buckets } = settings;
-        let (encode, buckets, place) = (encode(), buckets.clone(), place.clone());
+        let Settings { place, encode, framing, buckets } = settings;
+        let (encode, buckets, place) = (encode(*framing), buckets.clone(), place.clone());
         let settings = if let Store::S3(settings) = store.in_task(context) { settings } else { None };
         let (subtask, attempt) = (context.attempt.subtask, context.attempt.attempt);
         let (start, notes) = (Start::default(), String::new());
@@ -210,7 +210,9 @@ impl<T> TwoPhaseSink<T> for Sink<T> {
         let Self { encode, buckets, parts, .. } = self;
         let (parts, now_ms) = (parts.as_mut().ok_or(NOT_OPEN)?, now_ms());
         parts.end_what_is_over(now_ms)?;
-        let write = |bucket: &str, record: &T| parts.write(bucket, now_ms, |lines| Ok(encode(record, lines)?));
+        let write = |bucket: &str, record: &T| {
+            parts.write(bucket, now_ms, |is_first, lines| Ok(encode(record, is_first, lines)?))
+        };
         buckets.assign(batch, now_ms, write).map_err(FileError::for_task)
     }
 

@@ -43,7 +43,7 @@ pub(super) fn transaction(bytes: &[u8]) -> Option<FileTransaction> {
 mod tests {
     use perennial::TwoPhaseSink;
 
-    use super::super::{LineSink, TwoPhaseParts};
+    use super::super::TwoPhaseParts;
     use super::*;
 
     /// From a savepoint of commit 0459bb9: two parts are finished, and one goes on.
@@ -54,7 +54,7 @@ mod tests {
         \x01\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x08\0\0\0bucket=0\x1c\x02\0\0\0\0\0\0";
 
     #[test]
-    fn both_sinks_read_a_transaction_of_the_first_release() {
+    fn a_transaction_of_the_first_release_is_read() {
         assert!(decoded::<FileTransaction>(WRITTEN).is_err());
         let part = |checkpoint, counter| Part {
             subtask: 0,
@@ -64,11 +64,10 @@ mod tests {
             bucket: "bucket=0".to_owned(),
             newest: 0,
         };
-        for read in [TwoPhaseParts::<u64>::former_transaction, LineSink::<u64>::former_transaction] {
-            let FileTransaction { directory, finished, going_on, .. } = read(WRITTEN).unwrap();
-            assert_eq!(directory, "/tmp/out");
-            assert_eq!(finished, [part(1, 0), part(2, 0)]);
-            assert_eq!(going_on, [(part(2, 1), 540)]);
-        }
+        let FileTransaction { directory, finished, going_on, .. } =
+            TwoPhaseParts::<u64>::former_transaction(WRITTEN).unwrap();
+        assert_eq!(directory, "/tmp/out");
+        assert_eq!(finished, [part(1, 0), part(2, 0)]);
+        assert_eq!(going_on, [(part(2, 1), 540)]);
     }
 }

@@ -73,7 +73,59 @@ fn without_quotes_only_plain_fields_are_written() {
     }
 }
 
+fn written<T: Serialize + Clone + 'static>(mut format: Csv<T>, records: &[T]) -> Result<String, String> {
+    let mut out = Vec::new();
+    let mut write = || {
+        format.serialize_header(&records[0], &mut out)?;
+        records.iter().try_for_each(|record| Framing::Rows.write(&mut out, |out| format.serialize(record, out)))
+    };
+    write().map_err(|error| error.to_string())?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+#[test]
+fn a_header_has_the_names_of_the_fields() {
+    #[derive(Clone, Serialize)]
+    struct Line {
+        #[serde(rename = "a;b", skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+        counts: Vec<u8>,
+    }
+    let (format, line) = (|| Csv::new().with_header().with_delimiter(b';'), |note, counts| Line { note, counts });
+    let lines = [line(None, vec![1]), line(Some(2), vec![3])];
+    assert_eq!(written(format(), &lines).unwrap(), "\"a;b\";counts\n;1\n2;3\n");
+    assert!(written(format(), &[line(None, vec![1, 2])]).unwrap_err().starts_with("a header needs a struct"));
+    assert!(written(Csv::new().with_header(), &[(1, 2)]).unwrap_err().starts_with("a header needs a struct"));
+}
+
+/// What a reader would take for a byte-order mark, for Excel's line, or for an escape.
+#[test]
+fn text_that_means_something_to_readers_is_written_as_text() {
+    let text = |text: &str| written(Csv::new().with_escape(b'\\'), &[(text.to_owned(),)]).unwrap();
+    assert_eq!(text("sep=;"), "\"sep=;\"\n");
+    for field in ["\u{feff}a", "a,\\", "\\\"\\\\", "a\\"] {
+        assert_eq!(read(Csv::new().with_escape(b'\\'), text(field).as_bytes()), Ok(vec![(field.to_owned(),)]));
+    }
+}
+
 proptest! {
+    /// Readers of topics know rows as this library writes them.
+    #[test]
+    fn rows_are_written_as_the_crate_csv_writes_them(
+        alone in "[a,\"#\r\n ]{0,4}",
+        rest: (i128, Option<f32>, f64, bool, char, Vec<u8>),
+    ) {
+        fn both<T: Serialize + Clone + 'static>(record: T) -> (String, String) {
+            let mut theirs = csv::WriterBuilder::new().has_headers(false).comment(Some(b'#')).from_writer(Vec::new());
+            theirs.serialize(&record).unwrap();
+            let theirs = String::from_utf8(theirs.into_inner().unwrap()).unwrap();
+            (written(Csv::new().with_comment(b'#'), &[record]).unwrap(), theirs)
+        }
+        for (ours, theirs) in [both((alone.clone(),)), both((alone, rest))] {
+            prop_assert_eq!(ours, theirs);
+        }
+    }
+
     #[test]
     fn records_round_trip(rows: Vec<(u64, String, Option<f64>, bool)>) {
         let (mut format, mut message, mut out) = (Csv::new(), Vec::new(), Vec::new());
