@@ -3,6 +3,8 @@
 # shellcheck shell=bash disable=SC2154 # of the binary
 dir=$(mktemp -d)
 processes=()
+# Options that say where checkpoints lie. Without any, the cluster keeps them.
+storage=(-D "execution.checkpointing.dir=$dir/checkpoints")
 finish() {
   local code=$?
   for process in "${processes[@]}"; do kill -KILL "$process" 2>/dev/null || true; done
@@ -33,7 +35,7 @@ print(*[x.getsockname()[1] for x in s])' $((2 * jobmanagers)))
   done
   options=(-D "jobmanager.raft.peers=${peers:1}" -D "client.endpoints=${endpoints:1}" -D rest.bind-address=127.0.0.1
     -D jobmanager.bind-host=127.0.0.1 -D taskmanager.bind-host=127.0.0.1
-    -D taskmanager.host=127.0.0.1 -D taskmanager.numberOfTaskSlots=4 -D "execution.checkpointing.dir=$dir/checkpoints" "${@:3}")
+    -D taskmanager.host=127.0.0.1 -D taskmanager.numberOfTaskSlots=4 "${storage[@]}" "${@:3}")
   for ((number = 1; number <= jobmanagers; number++)); do
     start jobmanager "jm-$number" -D "rest.port=${rests[number - 1]}"
   done
