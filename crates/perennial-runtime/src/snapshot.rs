@@ -14,7 +14,7 @@ use crate::{StateContext, TaskError, UserError};
 /// part of the checkpoint.
 pub type Durable = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
-/// Says whether a flush has ended that a [`Sink`](crate::Sink) has begun. It is asked on the slot's thread and never waits. An error fails the task.
+/// Says whether a flush has ended that a sink has begun. It is asked on the slot's thread and never waits. An error fails the task.
 pub type Flushing = Box<dyn FnMut() -> Result<bool, UserError> + Send>;
 
 /// Collects the state of a chain, from its head to its ends.
