@@ -336,6 +336,11 @@ impl OperatorMetrics {
     pub fn own_values(&self) -> impl Iterator<Item = (&str, MetricValue)> {
         self.own.iter().map(|metric| (metric.name.as_str(), metric.value()))
     }
+
+    /// The value of such a metric.
+    pub fn own_value(&self, name: &str) -> Option<f64> {
+        self.own.iter().find(|metric| metric.name == name).map(|metric| metric.value().as_f64())
+    }
 }
 
 #[cfg(test)]

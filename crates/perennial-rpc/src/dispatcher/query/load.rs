@@ -64,7 +64,7 @@ impl Load {
         self.watermark = if self.states.is_empty() { watermark } else { self.watermark.min(watermark) };
         *self.states.entry(state).or_default() += 1;
         for operator in metrics.operators.iter() {
-            let bytes = |name| Some(operator.own.iter().find(|own| own.name == name)?.value().as_f64() as u64);
+            let bytes = |name| operator.own_value(name).map(|bytes| bytes as u64);
             if let (Some(memory), Some(disk)) = (bytes(STATE_MEMORY_BYTES), bytes(STATE_DISK_BYTES)) {
                 let size = self.keyed.entry(operator.operator).or_default();
                 size.memory_bytes = size.memory_bytes.saturating_add(memory);

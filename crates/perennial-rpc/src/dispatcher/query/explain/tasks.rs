@@ -109,7 +109,7 @@ impl<'a> Vertex<'a> {
 
 /// What the code of an operator measures under this name; 0 where it does not.
 pub(super) fn own(operator: &OperatorMetrics, name: &str) -> f64 {
-    operator.own.iter().find(|metric| metric.name == name).map_or(0.0, |metric| metric.value().as_f64())
+    operator.own_value(name).unwrap_or_default()
 }
 
 /// `Subtask 1 of x`, `Subtasks 1, 2 and 5 more of x`.
