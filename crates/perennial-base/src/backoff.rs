@@ -31,23 +31,6 @@ impl Backoff {
     pub fn reset(&mut self) {
         self.step = self.first;
     }
-
-    /// Tries at most so often, with waits in between, until there is no error that `may_pass`. Gives the last result.
-    pub async fn retry<T, E, F: Future<Output = Result<T, E>>>(
-        mut self,
-        tries: u32,
-        may_pass: fn(&E) -> bool,
-        mut attempt: impl FnMut() -> F,
-    ) -> Result<T, E> {
-        for _ in 1..tries {
-            match attempt().await {
-                Err(error) if may_pass(&error) => {}
-                result => return result,
-            }
-            tokio::time::sleep(self.next_wait()).await;
-        }
-        attempt().await
-    }
 }
 
 /// A random number in `0.0..1.0`. The standard library seeds every hasher differently, which is random enough here.

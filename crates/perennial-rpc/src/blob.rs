@@ -66,10 +66,18 @@ impl std::fmt::Debug for BlobContent {
 /// single checkpoint that fails restarts its job by default.
 pub async fn persist<T, E, F: Future<Output = Result<T, E>>>(
     may_pass: fn(&E) -> bool,
-    attempt: impl FnMut() -> F,
+    mut attempt: impl FnMut() -> F,
 ) -> Result<T, E> {
     const TRIES: u32 = 3;
-    Backoff::new(Duration::from_millis(250), Duration::from_secs(1)).retry(TRIES, may_pass, attempt).await
+    let mut backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
+    for _ in 1..TRIES {
+        match attempt().await {
+            Err(error) if may_pass(&error) => {}
+            result => return result,
+        }
+        tokio::time::sleep(backoff.next_wait()).await;
+    }
+    attempt().await
 }
 
 /// Why a file was not stored. After "checkpoint 42 has" comes [`TooFewCopies`](Self::TooFewCopies).
