@@ -157,6 +157,7 @@ impl<S> Writer<S> {
     }
 
     /// Why a record was not taken that comes so many records after those that are counted.
+    #[cold]
     fn problem(&self, topic: &str, source: SendError, key: Option<&[u8]>, taken: usize) -> KafkaError {
         let topic = topic.to_owned();
         match source {

@@ -280,10 +280,8 @@ impl TopicIntake<'_> {
                     let batch = growing.get(partition as usize).and_then(Option::as_ref);
                     batch.is_some_and(|batch| has_room(batch) && !batch.is_held)
                 };
-                // A broker that hangs may not fill the buffer: its partitions leave half of their shares to others.
-                let share = self.options.buffer_bytes / growing.len().max(1);
                 let waiting = |partition: u32| ended.get(partition as usize).copied().unwrap_or_default();
-                sticky.partition(bytes, goes_on, waiting, share / 2)
+                sticky.partition(bytes, goes_on, waiting, self.options.buffer_bytes)
             }
         });
         let count = growing.len() as u32;

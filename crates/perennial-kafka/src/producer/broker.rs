@@ -142,7 +142,12 @@ impl Talk {
         let Some(Request { batches, .. }) = self.sent.pop_front() else { return Ok(()) };
         let judge = |batch: Batch| (outcome(connection, &answer, &batch.place).map_err(Some), batch);
         let batches = batches.into_iter().map(judge).collect();
-        self.shared.answer(Answer { broker: self.id, requests: 1, batches, is_last: false });
+        let answer = Answer { broker: self.id, requests: 1, batches, is_last: false };
+        // The broker has enough to do, and a later answer wakes the producer's thread.
+        match self.sent.len() > REQUESTS_MAX / 2 {
+            true => self.shared.leave(answer),
+            false => self.shared.answer(answer),
+        }
         Ok(())
     }
 

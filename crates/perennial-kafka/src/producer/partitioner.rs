@@ -47,24 +47,31 @@ impl Sticky {
     }
 
     /// The partition of the next record. `goes_on` says whether a partition has a batch with room for it, and `waiting` how many bytes wait
-    /// for its broker: a broker that hangs gets no more than `waiting_max`, or than others have.
-    #[inline]
+    /// for its broker, of at most `buffer_bytes` for all.
+    #[inline(always)]
     pub(super) fn partition(
         &mut self,
         record_bytes: usize,
         goes_on: impl FnOnce(u32) -> bool,
         waiting: impl Fn(u32) -> usize,
-        waiting_max: usize,
+        buffer_bytes: usize,
     ) -> u32 {
         if self.bytes >= SHARE_BYTES && !goes_on(self.partition) {
-            let count = self.count.max(1);
-            let others = (1..=count).map(|step| (self.partition + step) % count);
-            let next = others.clone().find(|partition| waiting(*partition) <= waiting_max);
-            let next = next.or_else(|| others.min_by_key(|partition| waiting(*partition)));
-            (self.partition, self.bytes) = (next.unwrap_or_default(), 0);
+            self.move_on(waiting, buffer_bytes);
         }
         self.bytes += record_bytes;
         self.partition
+    }
+
+    /// A broker that hangs may not fill the buffer: its partitions leave half of their shares to others.
+    #[cold]
+    fn move_on(&mut self, waiting: impl Fn(u32) -> usize, buffer_bytes: usize) {
+        let count = self.count.max(1);
+        let waiting_max = buffer_bytes / count as usize / 2;
+        let others = (1..=count).map(|step| (self.partition + step) % count);
+        let next = others.clone().find(|partition| waiting(*partition) <= waiting_max);
+        let next = next.or_else(|| others.min_by_key(|partition| waiting(*partition)));
+        (self.partition, self.bytes) = (next.unwrap_or_default(), 0);
     }
 }
 
@@ -97,7 +104,7 @@ mod tests {
         assert_eq!(choose(&[false; 7]), [2, 2, 0, 0, 1, 1, 2], "small batches");
         assert_eq!(choose(&[true, true, true, false, true]), [2, 2, 2, 0, 0], "a large one");
         let mut choose =
-            |waiting: [usize; 3]| sticky.partition(SHARE_BYTES, |_| false, |partition| waiting[partition as usize], 5);
+            |waiting: [usize; 3]| sticky.partition(SHARE_BYTES, |_| false, |partition| waiting[partition as usize], 30);
         assert_eq!([choose([0; 3]), choose([0, 9, 9]), choose([9, 6, 0]), choose([9, 7, 8])], [1, 0, 2, 1]);
     }
 }

@@ -102,8 +102,13 @@ impl Shared {
 
     /// Tells the producer's thread what a broker says.
     pub(super) fn answer(&self, answer: Answer) {
-        self.state().answers.push(answer);
+        self.leave(answer);
         self.news.notify_one();
+    }
+
+    /// Leaves an answer for the producer's thread, without waking it.
+    pub(super) fn leave(&self, answer: Answer) {
+        self.state().answers.push(answer);
     }
 
     /// Waits for the next thing to do.
