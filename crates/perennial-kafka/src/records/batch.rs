@@ -121,7 +121,7 @@ impl<'a> Batch<'a> {
         const SHORT: &str = "it is shorter than its header";
         let mut cursor = Cursor(bytes.get(CHECKED_FROM - 4..).ok_or(SHORT)?);
         let checksum = u32::from_be_bytes(cursor.array().ok_or(SHORT)?);
-        if crc32c::crc32c(cursor.0) != checksum {
+        if crc_fast::crc32_iscsi(cursor.0) != checksum {
             return Err("its checksum is wrong");
         }
         let attributes = i16::from_be_bytes(cursor.array().ok_or(SHORT)?);

@@ -128,28 +128,28 @@ impl BatchBuilder {
         let packed = compression.pack(&self.memory, HEADER_BYTES).filter(|packed| packed.len() < self.end);
         let (mut bytes, compression) = packed.map_or((self.memory, Compression::None), |packed| (packed, compression));
         let transactional = if stamp.transactional { TRANSACTIONAL } else { 0 };
-        let mut checked = Vec::with_capacity(HEADER_BYTES - CHECKED_FROM);
-        checked.extend((compression.attributes() | transactional).to_be_bytes());
-        checked.extend((self.count.saturating_sub(1) as i32).to_be_bytes());
-        checked.extend(self.base_timestamp.to_be_bytes());
-        checked.extend(self.max_timestamp.to_be_bytes());
-        checked.extend(stamp.producer_id.to_be_bytes());
-        checked.extend(stamp.producer_epoch.to_be_bytes());
-        checked.extend(stamp.base_sequence.to_be_bytes());
-        checked.extend((self.count as i32).to_be_bytes());
-        let records = bytes.get(HEADER_BYTES..).unwrap_or_default();
-        let checksum = crc32c::crc32c_append(crc32c::crc32c(&checked), records);
-
-        // The broker gives the first offset and the leader's epoch.
+        // The broker gives the first offset and the leader's epoch. The checksum follows when all behind it is there.
         let mut header = Vec::with_capacity(HEADER_BYTES);
         header.extend(0i64.to_be_bytes());
         header.extend(((bytes.len() - PREFIX_BYTES) as i32).to_be_bytes());
         header.extend((-1i32).to_be_bytes());
         header.extend(MAGIC.to_be_bytes());
-        header.extend(checksum.to_be_bytes());
-        header.extend(checked);
+        header.extend(0u32.to_be_bytes());
+        header.extend((compression.attributes() | transactional).to_be_bytes());
+        header.extend((self.count.saturating_sub(1) as i32).to_be_bytes());
+        header.extend(self.base_timestamp.to_be_bytes());
+        header.extend(self.max_timestamp.to_be_bytes());
+        header.extend(stamp.producer_id.to_be_bytes());
+        header.extend(stamp.producer_epoch.to_be_bytes());
+        header.extend(stamp.base_sequence.to_be_bytes());
+        header.extend((self.count as i32).to_be_bytes());
         for (to, from) in bytes.iter_mut().zip(header) {
             *to = from;
+        }
+        if let Some((front, checked)) = bytes.split_at_mut_checked(CHECKED_FROM)
+            && let Some(checksum) = front.last_chunk_mut()
+        {
+            *checksum = crc_fast::crc32_iscsi(checked).to_be_bytes();
         }
         bytes.into()
     }
