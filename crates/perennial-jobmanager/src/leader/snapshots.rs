@@ -69,6 +69,8 @@ impl Leader {
         let coming = || Unavailable::Store { reason: format!("job {job} is coming to its end") };
         let master = self.masters.get(job).ok_or_else(coming)?;
         let configured = || master.about.checkpointing.savepoint_directory.clone();
+        // A new leader learns in its first moments whether the cluster keeps snapshots itself.
+        self.cluster_places.known().await;
         let is_kept = master.about.is_for_cluster(&self.sessions);
         let in_cluster = || is_kept.then(|| Home::CLUSTER.to_owned());
         let directory =
