@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
 use perennial_base::{BoxFuture, OnError, ProcessMeter, TaskGroup};
-use perennial_meta::{MetaStore, RaftRole};
+use perennial_meta::{LeadershipView, MetaStore, RaftRole};
 use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -95,9 +95,11 @@ impl JobManagerMetrics {
             let help = "1 for what this JobManager is in the group, 0 for the others.";
             all.add_own("raft_role", help, Kind::Gauge, &none.with("role", name), is_it);
         }
-        let term = self.meta.leadership().borrow().epoch.0;
+        let LeadershipView { epoch, serving, .. } = *self.meta.leadership().borrow();
+        let help = "1 while this JobManager leads and a majority answers it.";
+        all.add_own("raft_serving", help, Kind::Gauge, &none, MetricValue::Flag(serving.is_some()));
         let gauges = [
-            ("raft_term", "Term that this JobManager is in: the leader's epoch.", term),
+            ("raft_term", "Term that this JobManager is in: the leader's epoch.", epoch.0),
             ("raft_last_log_index", "Index of the last entry of its log.", standing.last_log),
             ("raft_commit_index", "Index of the last entry it knows to be on a majority.", standing.committed),
             ("raft_applied_index", "Index of the last entry it has applied.", self.meta.state().applied()),
