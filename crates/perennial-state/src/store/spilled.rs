@@ -6,7 +6,7 @@
 //!     └───────── fetched ◄───────────────────── runs, newest first ◄───────────────────────────┘
 //! ```
 //! No table ever grows, and no record marks its entry as used: an entry that is still in the old table was not used for a long time. The
-//! old table is written and emptied beside the task, and is the next young one.
+//! old table is written beside the task. It gives keys back until the young one is nearly full, and is then emptied to be the next young one.
 
 use std::io;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ struct Generation<K, V> {
 enum Old<K, V> {
     /// Its entries move to the young table when they are used.
     Kept(Generation<K, V>),
-    /// It is being written, and is only read meanwhile.
+    /// It is written, or being written, and is only read.
     Evicted(Arc<Generation<K, V>>),
     /// It is in the runs. This is the next young table.
     Spare(Background<KeyedTable<K, V>>),
@@ -115,13 +115,14 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     }
                     self.evict(means)?;
                 }
-                Old::Evicted(_) => {
+                Old::Evicted(old) => {
+                    let is_oversized = old.table.len() > most + most / 4 || !old.table.suits(most);
                     let patience = match is_full {
                         true => Patience::Endless,
                         false if part_left(8) && wanted > 0 => Patience::Moment,
                         false => Patience::None,
                     };
-                    if !self.runs.has_evicted(patience)? {
+                    if !self.runs.has_evicted(patience)? || !(is_full || part_left(32) || is_oversized) {
                         break;
                     }
                     self.recycle(most)?;
