@@ -18,7 +18,8 @@ pub(crate) fn record(input: &DeriveInput) -> Result<TokenStream> {
     let (body, texts) = match &input.data {
         Data::Struct(data) => {
             let (encoding, timestamp) = (record_struct(&data.fields), shape::timestamp(&data.fields)?);
-            (quote!(#encoding #timestamp), owned_texts(data.fields.iter()))
+            let parts = state_parts(&data.fields);
+            (quote!(#encoding #timestamp #parts), owned_texts(data.fields.iter()))
         }
         Data::Enum(data) => {
             (record_enum(&input.ident, data)?, owned_texts(data.variants.iter().flat_map(|variant| &variant.fields)))
@@ -93,6 +94,24 @@ fn owned_texts<'a>(fields: impl Iterator<Item = &'a syn::Field>) -> TokenStream 
             #(#sums)*
             texts
         };
+    }
+}
+
+/// The collections of all fields that can lie in pages.
+fn state_parts(fields: &Fields) -> TokenStream {
+    let private = private();
+    let counts = members(fields).map(|(_, ty)| quote_spanned! {ty.span()=> <#ty as #private::Record>::STATE_PARTS });
+    let parts = members(fields).map(|(member, ty)| {
+        quote_spanned! {ty.span()=> <#ty as #private::Record>::state_parts(&mut self.#member, each); }
+    });
+    quote! {
+        const STATE_PARTS: usize = 0 #(+ #counts)*;
+
+        #[inline]
+        fn state_parts(&mut self, each: &mut dyn ::core::ops::FnMut(&mut dyn #private::StatePart)) {
+            let _ = &each;
+            #(#parts)*
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use perennial_exchange::ExchangeError;
-use perennial_state::{KeyedStore, StateFileError};
+use perennial_state::{KeyedStore, Pages, StateFileError};
 use perennial_types::layout::Unreadable;
 use perennial_types::{CheckpointId, DecodeError, Key, Record};
 
@@ -154,6 +154,17 @@ impl ChainEvent<'_> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// The same for the values of a job's function, and the pages of their large collections.
+    pub(crate) fn values<K: Key, V: Record>(
+        &mut self,
+        of: &StateContext,
+        values: &mut KeyedStore<K, V>,
+        pages: &Pages,
+    ) -> Result<(), TaskError> {
+        self.keyed(of, crate::keyed::STATE, values)?;
+        pages.store().map_or(Ok(()), |mut pages| self.keyed(of, &Pages::name::<V>(), &mut pages))
     }
 
     /// The same for a state that lies in several stores, which come with the numbers of their parts, in any order but always the

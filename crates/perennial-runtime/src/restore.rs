@@ -1,6 +1,7 @@
 //! What operators are given back of a checkpoint.
 
 mod keyed;
+mod pages;
 
 use std::sync::Arc;
 

@@ -27,7 +27,8 @@
 //! files are the state.
 //!
 //! In version 4 a state may name runs (`run.rs`), which are files of the same checkpoint. The runs that the newest file names lie below all
-//! entries and removed keys of these files. A file that names no run is written in version 1 or 3.
+//! entries and removed keys of these files. Large collections of a value may lie in a state `pages of N` (`pages.rs`). A file without
+//! runs and pages is written in version 1 or 3.
 
 pub(crate) mod packing;
 mod read;

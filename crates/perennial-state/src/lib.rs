@@ -12,6 +12,7 @@ mod format;
 mod kept;
 mod memory;
 mod metadata;
+mod pages;
 mod run;
 mod selector;
 mod spill_directory;
@@ -33,6 +34,7 @@ pub use metadata::{
     EncodedMetadata, METADATA_FILE, METADATA_VERSION, MetadataError, check_files, encode_metadata, metadata_file,
     read_metadata, write_metadata,
 };
+pub use pages::{PageStore, Pages};
 pub use run::{Run, read_runs};
 pub use selector::{ByOwned, ByRef, KeySelector};
 pub use spill_directory::SpillDirectory;

@@ -263,6 +263,11 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.look(0)
     }
 
+    /// Values have become much smaller than the store has learnt.
+    pub(crate) fn forget_sizes(&mut self) {
+        self.sizes.forget();
+    }
+
     /// Whether the table has all entries.
     #[inline(always)]
     fn is_table(&self) -> bool {

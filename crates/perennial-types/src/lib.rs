@@ -24,6 +24,7 @@ pub mod layout;
 mod location;
 mod manifest;
 pub mod metrics;
+pub mod pages;
 mod record;
 mod rescale;
 mod snapshot_request;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::layout::{Shape, Types, type_name};
+use crate::pages::StatePart;
 
 #[cfg(feature = "serde")]
 pub use foreign::Serde;
@@ -57,6 +58,14 @@ pub trait Record: Clone + Send + Sync + 'static {
     /// Exchanges copy such records for another thread, and move all others.
     #[doc(hidden)]
     const OWNED_TEXTS: Option<usize> = if Self::FIXED_BYTES.is_some() { Some(0) } else { None };
+
+    /// The number of collections that can lie in pages: itself, or among its fields.
+    #[doc(hidden)]
+    const STATE_PARTS: usize = 0;
+
+    /// Hands out these collections.
+    #[doc(hidden)]
+    fn state_parts(&mut self, _each: &mut dyn FnMut(&mut dyn StatePart)) {}
 
     /// Appends the encoding.
     fn encode(&self, out: &mut Vec<u8>);
@@ -399,6 +408,13 @@ macro_rules! tuple {
                 $(let texts = add_fixed(texts, $name::OWNED_TEXTS);)*
                 texts
             };
+
+            const STATE_PARTS: usize = 0 $(+ $name::STATE_PARTS)*;
+
+            #[inline]
+            fn state_parts(&mut self, _each: &mut dyn FnMut(&mut dyn StatePart)) {
+                $(self.$field.state_parts(_each);)*
+            }
 
             #[inline(always)]
             fn encode(&self, out: &mut Vec<u8>) {

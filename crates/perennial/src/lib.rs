@@ -124,6 +124,7 @@ pub mod prelude {
 #[doc(hidden)]
 pub mod __private {
     pub use perennial_types::layout::{DefaultOf, FieldOf, NoDefault, Shape, Types, encoded};
+    pub use perennial_types::pages::StatePart;
     pub use perennial_types::{DecodeError, Key, Record, add_fixed, combine, fixed_or_zero};
 }
 

@@ -3,11 +3,19 @@
 //! A process function has one state value per key. These are its usual parts; they compose as tuples, or as the fields
 //! of a struct that derives `Record` and `Default`.
 
-use std::collections::BTreeMap;
+mod list;
+mod map;
+mod paged_map;
+#[cfg(test)]
+mod paged_tests;
+mod pages;
 
 use perennial_runtime::windows::AggregateFunction;
 use perennial_types::layout::{Shape, Types};
 use perennial_types::{DecodeError, Record};
+
+pub use list::ListState;
+pub use map::MapState;
 
 /// One value, or none. Flink's `ValueState`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,53 +46,6 @@ impl<T> ValueState<T> {
     /// Removes the value.
     pub fn clear(&mut self) {
         self.0 = None;
-    }
-}
-
-/// A list. Flink's `ListState`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListState<T>(Vec<T>);
-
-impl<T> Default for ListState<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
-
-impl<T> ListState<T> {
-    /// Appends a value.
-    pub fn add(&mut self, value: T) {
-        self.0.push(value);
-    }
-
-    /// Appends values.
-    pub fn add_all(&mut self, values: impl IntoIterator<Item = T>) {
-        self.0.extend(values);
-    }
-
-    /// The values, in the order they were added.
-    pub fn get(&self) -> &[T] {
-        &self.0
-    }
-
-    /// The values, to be changed in place.
-    pub fn get_mut(&mut self) -> &mut Vec<T> {
-        &mut self.0
-    }
-
-    /// Replaces all values.
-    pub fn update(&mut self, values: Vec<T>) {
-        self.0 = values;
-    }
-
-    /// Removes all values and gives them.
-    pub fn take(&mut self) -> Vec<T> {
-        std::mem::take(&mut self.0)
-    }
-
-    /// Removes all values.
-    pub fn clear(&mut self) {
-        self.0 = Vec::new();
     }
 }
 
@@ -159,86 +120,14 @@ impl<A: Record> AggregatingState<A> {
     }
 }
 
-/// A map, in the order of its keys. Flink's `MapState`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MapState<K, V>(BTreeMap<K, V>);
-
-impl<K, V> Default for MapState<K, V> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<K: Ord, V> MapState<K, V> {
-    /// The value of a key.
-    pub fn get(&self, key: &K) -> Option<&V> {
-        self.0.get(key)
-    }
-
-    /// The value of a key, to be changed in place.
-    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.0.get_mut(key)
-    }
-
-    /// Sets the value of a key and gives the one it had.
-    pub fn put(&mut self, key: K, value: V) -> Option<V> {
-        self.0.insert(key, value)
-    }
-
-    /// The value of a key, made first when there is none.
-    pub fn get_or_insert_with(&mut self, key: K, value: impl FnOnce() -> V) -> &mut V {
-        self.0.entry(key).or_insert_with(value)
-    }
-
-    /// Removes a key and gives its value.
-    pub fn remove(&mut self, key: &K) -> Option<V> {
-        self.0.remove(key)
-    }
-
-    /// Whether the key has a value.
-    pub fn contains(&self, key: &K) -> bool {
-        self.0.contains_key(key)
-    }
-
-    /// Keys and values.
-    pub fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.0.iter()
-    }
-
-    /// Keys.
-    pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.0.keys()
-    }
-
-    /// Values.
-    pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.0.values()
-    }
-
-    /// Number of entries.
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether there is no entry.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Removes all entries.
-    pub fn clear(&mut self) {
-        self.0.clear();
-    }
-}
-
 /// A state is stored as what it holds.
 macro_rules! stored_as_content {
-    ($($state:ident<$($parameter:ident: $bound:path),*> as $content:ty),*) => { $(
-        impl<$($parameter: $bound + Record),*> Record for $state<$($parameter),*> {
+    ($($state:ident),*) => { $(
+        impl<T: Record> Record for $state<T> {
             const FIXED_BYTES: Option<usize> = None;
 
             fn shape(types: &mut Types) -> Shape {
-                <$content>::shape(types)
+                Option::<T>::shape(types)
             }
 
             fn encode(&self, out: &mut Vec<u8>) {
@@ -251,13 +140,7 @@ macro_rules! stored_as_content {
         }
     )* };
 }
-stored_as_content!(
-    ValueState<T: Record> as Option<T>,
-    ListState<T: Record> as Vec<T>,
-    ReducingState<T: Record> as Option<T>,
-    AggregatingState<A: Record> as Option<A>,
-    MapState<K: Ord, V: Record> as BTreeMap<K, V>
-);
+stored_as_content!(ValueState, ReducingState, AggregatingState);
 
 #[cfg(test)]
 mod tests {

@@ -1,13 +1,12 @@
 //! What operators with keyed state and timers have in common, be it with one input or two.
 
-use perennial_state::{KeySelector, KeyedStore};
+use perennial_state::{KeySelector, KeyedStore, Pages};
 use perennial_types::{Key, Record};
 
 use super::collector::{Collector, SideOutputs};
 use super::keyed_context::{KeyContext, KeyState};
 use super::ttl::{StateTtlConfig, Ttl};
 use crate::batch::flush_records;
-use crate::keyed::STATE;
 use crate::timers::{TimeDomain, Timer, Timers};
 use crate::{ChainEvent, Output, StateContext, TaskClock, TaskError, UserError};
 
@@ -15,6 +14,7 @@ use crate::{ChainEvent, Output, StateContext, TaskClock, TaskError, UserError};
 pub(super) struct KeyedCore<K, S, U> {
     of: StateContext,
     table: KeyedStore<K, S>,
+    pages: Pages,
     timers: Timers<K>,
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
@@ -33,10 +33,10 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let (table, timers) = (of.take_store(STATE)?, Timers::restore(&mut of)?);
+        let ((table, pages), timers) = (of.take_values()?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
         let (watermark, results) = (i64::MIN, Vec::new());
-        let core = Self { of, table, timers, ttl, clock, watermark, results, sides, next };
+        let core = Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next };
         core.ask_for_time();
         Ok(core)
     }
@@ -44,6 +44,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     /// A batch begins: all that belongs to its keys is at hand from now on.
     pub(super) fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
         self.table.begin(batch, selector)?;
+        self.pages.follow(&mut self.table);
         self.timers.begin(batch, selector)?;
         self.ttl.as_mut().map_or(Ok(()), |ttl| ttl.begin(batch, selector))
     }
@@ -57,8 +58,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         timestamp: Option<i64>,
         call: impl FnOnce(&mut KeyContext<'_, K>, T, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
-        let Self { of, table, timers, ttl, clock, watermark, results, sides, next } = self;
+        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next } = self;
         let (key, value, is_made) = table.entry(&record, selector, |_| S::default());
+        pages.begin(key, value);
         let mut is_new = is_made;
         if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key)) {
             *value = S::default();
@@ -68,7 +70,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers };
         call(&mut context, record, &mut state, &mut Collector::new(results, sides))
             .map_err(|error| TaskError::user(&of.name, error))?;
-        if state.is_absent(is_new) {
+        let (is_absent, is_written) = (state.is_absent(is_new), state.is_written());
+        pages.end((!is_absent).then_some(value))?;
+        if is_absent {
             let key = key.clone();
             if is_made {
                 table.unmake(&key)
@@ -77,7 +81,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             }
             ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
         } else if let Some(ttl) = ttl {
-            ttl.was_used(key, state.is_written());
+            ttl.was_used(key, is_written);
         }
         if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
     }
@@ -110,7 +114,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         ) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
         self.ttl.iter_mut().for_each(Ttl::read_clock);
-        let Self { of, table, timers, ttl, clock, watermark, results, sides, next } = self;
+        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next } = self;
         while let Some((timer, key)) = timers.pop(domain, until)? {
             table.load(&key)?;
             ttl.as_mut().map_or(Ok(()), |ttl| ttl.load(&key))?;
@@ -119,6 +123,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                 is_new = true;
                 S::default()
             });
+            pages.begin(&key, value);
             let is_made = is_new;
             if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(&key)) {
                 *value = S::default();
@@ -129,7 +134,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             let mut context = KeyContext { key: &key, timestamp, watermark: *watermark, clock, timers };
             call(timer, &mut context, &mut state, &mut Collector::new(results, sides))
                 .map_err(|error| TaskError::user(&of.name, error))?;
-            if state.is_absent(is_new) {
+            let (is_absent, is_written) = (state.is_absent(is_new), state.is_written());
+            pages.end((!is_absent).then_some(value))?;
+            if is_absent {
                 if is_made {
                     table.unmake(&key)
                 } else {
@@ -137,7 +144,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                 }
                 ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
             } else if let Some(ttl) = ttl {
-                ttl.was_used(&key, state.is_written());
+                ttl.was_used(&key, is_written);
             }
             if results.len() >= flush_records::<U>() {
                 next.push(results)?;
@@ -149,7 +156,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     /// A batch has ended: passes on what was emitted.
     pub(super) fn end(&mut self) -> Result<(), TaskError> {
         if let Some(ttl) = &mut self.ttl {
-            ttl.end(&mut self.table)?;
+            ttl.end(&mut self.table, &mut self.pages)?;
         }
         self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
         self.flush()
@@ -186,9 +193,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             _ => {}
         }
         if let Some(ttl) = &mut self.ttl {
-            ttl.control(&self.of, event, &mut self.table)?;
+            ttl.control(&self.of, event, &mut self.table, &mut self.pages)?;
         }
-        event.keyed(&self.of, STATE, &mut self.table)?;
+        event.values(&self.of, &mut self.table, &self.pages)?;
         self.timers.control(&self.of, event)?;
         self.sides.control(event)?;
         self.next.control(event)

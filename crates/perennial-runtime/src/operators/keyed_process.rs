@@ -1,11 +1,10 @@
 //! Functions over the state of a key, with everything an output can be: many records, side outputs, a last word at the end.
 
-use perennial_state::{KeySelector, KeyedStore};
+use perennial_state::{KeySelector, KeyedStore, Pages};
 use perennial_types::Record;
 
 use super::collector::{Collector, SideOutputs, collect_each};
 use crate::batch::flush_records;
-use crate::keyed::STATE;
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError};
 
 /// Calls `process` for each record with the state of its key, and `end` for each key when the input has ended.
@@ -18,6 +17,7 @@ pub struct KeyedFunction<T, Sel: KeySelector<T>, S, I, F, E, U> {
     process: F,
     end: E,
     state: KeyedStore<Sel::Key, S>,
+    pages: Pages,
     results: Vec<U>,
     sides: SideOutputs,
     next: Box<dyn Output<U>>,
@@ -39,8 +39,8 @@ where
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let state = of.take_store(STATE)?;
-        Ok(Self { of, selector, init, process, end, state, results: Vec::new(), sides, next })
+        let (state, pages) = of.take_values()?;
+        Ok(Self { of, selector, init, process, end, state, pages, results: Vec::new(), sides, next })
     }
 }
 
@@ -55,24 +55,29 @@ where
     E: FnMut(&Sel::Key, &S, &mut Collector<'_, U>) -> Result<(), UserError> + Send,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
-        let Self { of: StateContext { name, .. }, selector, init, process, state, results, sides, next, .. } = self;
+        let Self { of: StateContext { name, .. }, selector, init, process, state, pages, results, sides, next, .. } =
+            self;
         state.begin(batch, selector)?;
+        pages.follow(state);
         collect_each(name, batch.drain(..), (results, sides, &mut **next), |record, out| {
             let (key, value, _) = state.entry(&record, selector, &mut *init);
-            process(key, record, value, out)
+            pages.begin(key, value);
+            process(key, record, value, out)?;
+            pages.end(Some(value)).map_err(UserError::from)
         })
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.of, STATE, &mut self.state)?;
+        event.values(&self.of, &mut self.state, &self.pages)?;
         self.sides.control(event)?;
         self.next.control(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        let Self { of: StateContext { name, .. }, end, state, results, sides, next, .. } = self;
+        let Self { of: StateContext { name, .. }, end, state, pages, results, sides, next, .. } = self;
         state.scan(|key, value| {
-            end(key, value, &mut Collector::new(results, sides)).map_err(|error| TaskError::user(name, error))?;
+            let ended = pages.read(key, value, |value| end(key, value, &mut Collector::new(results, sides)));
+            ended.map_err(|error| TaskError::user(name, error))?;
             if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
         })?;
         if !results.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_state::{KeySelector, KeyedStore, TimeQueue};
+use perennial_state::{KeySelector, KeyedStore, Pages, TimeQueue};
 use perennial_types::{Key, Record};
 
 use crate::{ChainEvent, StateContext, TaskClock, TaskError};
@@ -133,7 +133,7 @@ impl<K: Key> Ttl<K> {
     }
 
     /// Removes expired keys, some at a time.
-    fn sweep<S: Record>(&mut self, values: &mut KeyedStore<K, S>) -> Result<(), TaskError> {
+    fn sweep<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
         for _ in 0..SWEEP_MAX {
             let Some((due, key)) = self.queue.pop(self.now_ms)? else { break };
             self.load(&key)?;
@@ -144,7 +144,7 @@ impl<K: Key> Ttl<K> {
             let expires = used.saturating_add(self.ttl_ms);
             if expires <= self.now_ms {
                 self.used.remove(&key);
-                values.set(key, None)?;
+                pages.remove(values, key)?;
             } else {
                 *own = expires;
                 self.queue.push(expires, &key);
@@ -154,8 +154,8 @@ impl<K: Key> Ttl<K> {
     }
 
     /// A batch has ended.
-    pub(super) fn end<S: Record>(&mut self, values: &mut KeyedStore<K, S>) -> Result<(), TaskError> {
-        self.sweep(values)?;
+    pub(super) fn end<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
+        self.sweep(values, pages)?;
         self.ask_for_time();
         Ok(())
     }
@@ -167,15 +167,16 @@ impl<K: Key> Ttl<K> {
         of: &StateContext,
         event: &mut ChainEvent<'_>,
         values: &mut KeyedStore<K, S>,
+        pages: &mut Pages,
     ) -> Result<(), TaskError> {
         match event {
             ChainEvent::Snapshot(_) => {
                 self.read_clock();
-                self.sweep(values)?;
+                self.sweep(values, pages)?;
             }
             ChainEvent::Time(now_ms) => {
                 self.now_ms = *now_ms;
-                self.end(values)?;
+                self.end(values, pages)?;
             }
             _ => {}
         }
@@ -216,13 +217,13 @@ mod tests {
             }
             values.set(99, Some(7)).unwrap();
             ttl.was_used(&99, true);
-            ttl.end(&mut values).unwrap();
+            ttl.end(&mut values, &mut Pages::new(&of.home, None)).unwrap();
             assert!(ttl.queue.len() < 2_500, "{} entries at {now_ms}", ttl.queue.len());
         }
         assert_eq!((len(&values), len(&ttl.used)), (11, 11));
         clock.set(20_200);
         ttl.read_clock();
-        ttl.end(&mut values).unwrap();
+        ttl.end(&mut values, &mut Pages::new(&of.home, None)).unwrap();
         assert_eq!((len(&values), len(&ttl.used), ttl.queue.len()), (0, 0, 0));
     }
 }

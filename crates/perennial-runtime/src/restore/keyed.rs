@@ -8,16 +8,17 @@ use perennial_types::{Key, KeyGroupRange, Record};
 
 use super::{OperatorState, Restored, StateContext};
 use crate::TaskError;
+use crate::keyed::STATE;
 
 /// A file, what it says of one state, and how that is read.
-struct StateOfFile<'a> {
+pub(super) struct StateOfFile<'a> {
     file: &'a StateFileReader,
-    header: &'a StateHeader,
-    conversion: Option<Conversion>,
+    pub(super) header: &'a StateHeader,
+    pub(super) conversion: Option<Conversion>,
 }
 
 /// Where restored entries go. Their values are `V` in the files.
-trait Target<K, V> {
+pub(super) trait Target<K, V> {
     fn expect(&mut self, entries: u64, bytes: u64);
 
     /// Takes runs as they are, or gives them back to be read.
@@ -73,8 +74,16 @@ impl<K: Key, V: Record> Target<K, (i64, V)> for Parts<'_, K, V> {
 }
 
 impl StateContext {
-    /// Its keyed state of this name: what the checkpoint has of it, else an empty store.
+    /// Its keyed state of this name: what the checkpoint has of it, else an empty store. All collections in it are whole.
     pub fn take_store<K: Key, V: Record>(&mut self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
+        match self.pages_name().filter(|_| name == STATE) {
+            Some(pages) => self.joined(pages),
+            None => self.store(name),
+        }
+    }
+
+    /// A state as its files have it.
+    pub(super) fn store<K: Key, V: Record>(&self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
         let mut store = KeyedStore::new(&self.home);
         self.restore(name, &mut store)?;
         Ok(store)
@@ -108,7 +117,7 @@ impl StateContext {
         Ok(())
     }
 
-    fn restore_subtask<K: Key, V: Record>(
+    pub(super) fn restore_subtask<K: Key, V: Record>(
         &self,
         state: &OperatorState,
         files: &[StateOfFile<'_>],
@@ -167,7 +176,11 @@ impl StateContext {
     }
 
     /// The files of a state, those of each subtask that wrote it by themselves: the newest that has all of it, and those after it.
-    fn files_of<'a>(&self, state: &'a OperatorState, name: &str) -> Result<Vec<Vec<StateOfFile<'a>>>, TaskError> {
+    pub(super) fn files_of<'a>(
+        &self,
+        state: &'a OperatorState,
+        name: &str,
+    ) -> Result<Vec<Vec<StateOfFile<'a>>>, TaskError> {
         let mut all = Vec::new();
         for subtask in state.files.chunk_by(|one, next| one.header().subtask == next.header().subtask) {
             let of_file = |file| Some((file, StateFileReader::header(file).state(state.taken.id, name)?));

@@ -103,8 +103,8 @@ pub fn write_state_file(
         blocks.extend(entries.blocks);
         blocks.extend(removed.blocks);
     }
-    let has_runs = header.states.iter().any(|state| !state.runs.is_empty());
-    let version = if has_runs { STATE_FILE_VERSION } else { order.version() };
+    let is_on_disk = header.states.iter().any(|state| !state.runs.is_empty() || crate::Pages::is_name(&state.name));
+    let version = if is_on_disk { STATE_FILE_VERSION } else { order.version() };
     let seam = encode_header(&header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
     let (mut payload, mut ended) = (None, false);

@@ -51,6 +51,12 @@ impl Sizes {
         self.note(sizes, table.len());
     }
 
+    /// The next look takes new samples, and they alone count.
+    pub(super) fn forget(&mut self) {
+        self.samples.clear();
+        self.due = self.records;
+    }
+
     fn note(&mut self, sizes: Vec<u64>, entries: usize) {
         // Large values are encoded less often, so sampling costs a record a few bytes.
         self.due = self.records + (self.records / 4).clamp(PAUSE_MIN, PAUSE_MAX).max(sizes.iter().sum::<u64>() / 4);

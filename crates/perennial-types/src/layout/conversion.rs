@@ -7,6 +7,7 @@ use std::fmt;
 
 use super::{Code, Field, Layout, MigrateValue, Migration, Shape, TypeLayout, Variant};
 use crate::DecodeError;
+use crate::pages::{PageList, PageReader};
 use crate::record::take;
 
 /// How values that were written in one layout become values of another.
@@ -101,6 +102,11 @@ impl Conversion {
         let value = pairing.step(&written.shape, &now.shape)?;
         let types = pairing.steps.into_iter().map(|step| step.unwrap_or(Step::Each(Vec::new()))).collect();
         Ok(Some(Self { written: written.types.clone(), value, types }))
+    }
+
+    /// Values stay as they are.
+    pub fn as_written(written: &Layout) -> Self {
+        Self { written: written.types.clone(), value: Step::Copy(written.shape.clone()), types: Vec::new() }
     }
 
     /// Converts the value at the front of `input`, and moves `input` past it.
@@ -228,11 +234,7 @@ impl Pairing<'_> {
         };
         let written = Layout { shape: written.clone(), types: self.written.types.clone() };
         let conversion = Conversion::new(&written, &migration.from, None)?;
-        let as_written = || Conversion {
-            value: Step::Copy(written.shape.clone()),
-            written: written.types.clone(),
-            types: Vec::new(),
-        };
+        let as_written = || Conversion::as_written(&written);
         Ok(Step::Migrate(Box::new(conversion.unwrap_or_else(as_written)), migration.migrate.clone()))
     }
 
@@ -402,6 +404,42 @@ fn unknown(layout: &Layout) -> Option<&str> {
     within(&layout.shape).or_else(|| fields.map(|field| &field.shape).find_map(within))
 }
 
+impl Layout {
+    /// A value of this layout with the elements of its pages in place of their lists.
+    pub fn joined(&self, mut value: &[u8], pages: &dyn PageReader) -> Result<Vec<u8>, DecodeError> {
+        let mut whole = Vec::new();
+        self.join(&self.shape, pages, &mut value, &mut whole).map(|()| whole)
+    }
+
+    /// Only fields of structs and tuples have pages.
+    fn join(
+        &self,
+        shape: &Shape,
+        pages: &dyn PageReader,
+        input: &mut &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), DecodeError> {
+        match shape {
+            Shape::Kept(shape) => return self.join(shape, pages, input, out),
+            Shape::Tuple(shapes) => return shapes.iter().try_for_each(|shape| self.join(shape, pages, input, out)),
+            Shape::Type(at) if let Some(TypeLayout::Struct { fields, .. }) = self.types.get(*at) => {
+                return fields.iter().try_for_each(|field| self.join(&field.shape, pages, input, out));
+            }
+            Shape::List(_) | Shape::Map(_) if let Some((list, _)) = PageList::decode_head(input)? => {
+                let pages: Option<Vec<_>> = list.ids().map(|page| pages.read(page)).collect();
+                let pages = pages.ok_or(DecodeError::Invalid("collection with all its pages"))?;
+                let mut pieces: Vec<&[u8]> = pages.iter().map(|page| &*page.0).collect();
+                pieces.push(value(&self.types, shape, input)?);
+                let count: Result<u64, _> = pieces.iter_mut().map(|piece| take(piece, 4).map(number)).sum();
+                out.extend(u32::try_from(count?).unwrap_or(u32::MAX).to_le_bytes());
+                pieces.iter().for_each(|elements| out.extend_from_slice(elements));
+            }
+            _ => out.extend_from_slice(value(&self.types, shape, input)?),
+        }
+        Ok(())
+    }
+}
+
 /// Takes a value off the front of `input`.
 fn value<'a>(types: &[TypeLayout], shape: &Shape, input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let whole = *input;
@@ -424,6 +462,7 @@ fn skip(types: &[TypeLayout], shape: &Shape, input: &mut &[u8]) -> Result<(), De
             }
         }
         Shape::List(value) | Shape::Set(value) => {
+            PageList::decode_head(input)?;
             let count = number(take(input, 4)?) as usize;
             match size(value) {
                 Some(size) => drop(take(input, count.saturating_mul(size))?),
@@ -431,6 +470,7 @@ fn skip(types: &[TypeLayout], shape: &Shape, input: &mut &[u8]) -> Result<(), De
             }
         }
         Shape::Map(entry) => {
+            PageList::decode_head(input)?;
             for _ in 0..number(take(input, 4)?) {
                 skip(types, &entry.0, input)?;
                 skip(types, &entry.1, input)?;

@@ -8,6 +8,7 @@ mod async_wait;
 mod broadcast;
 mod derive;
 mod joins;
+mod large_collections;
 mod local;
 mod memory;
 mod recovery;

@@ -1,5 +1,7 @@
 //! A keyed count whose state is larger than its memory, beside the same job with all state in memory, and beside Flink with RocksDB.
 //!
+//! And a `put` into large maps on disk, beside a `put` into small ones.
+//!
 //! Each measurement is a process of its own with one slot, so that its memory can be seen. It first gives each key a count. Prints a table and
 //! ends with exit code 1 when a bar is missed.
 
@@ -10,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use perennial::prelude::*;
+use perennial::state::MapState;
 use perennial_bench::flink::Jobs;
 use perennial_tests::Report;
 
@@ -18,6 +21,10 @@ const BARS: [(u64, f64); 3] = [(99, 0.5), (90, 0.12), (0, 0.015)];
 
 /// Records a second, as a multiple of Flink's with RocksDB in as much memory.
 const TIMES_MIN: f64 = 5.0;
+
+/// Entries of a small map and of a large one, and how many times as long a `put` into the large one may take.
+const MAP_ENTRIES: [u64; 2] = [10, 1_000_000];
+const PUT_TIMES_MAX: f64 = 3.0;
 
 /// Memory of a key and its count in a table that is full.
 const KEY_BYTES: u64 = 20;
@@ -48,6 +55,9 @@ struct Cli {
     /// Measures in this process, with so many percent of the records for the hot keys.
     #[arg(long, hide = true)]
     hot_records: Option<u64>,
+    /// Has that job put its numbers into maps of so many entries.
+    #[arg(long, hide = true)]
+    map_entries: Option<u64>,
     /// Gives that job all the memory it wants.
     #[arg(long, hide = true)]
     in_memory: bool,
@@ -68,7 +78,7 @@ fn main() -> Result<ExitCode> {
     let mut flink = if cli.flink { flink(cli)? } else { Vec::new() }.into_iter();
     for (hot_records, bar) in BARS {
         let ([whole, whole_pause, _], [rate, pause, memory]) =
-            (measure(hot_records, true)?, measure(hot_records, false)?);
+            (measure(hot_records, Some("--in-memory"))?, measure(hot_records, None)?);
         let what = match hot_records {
             0 => "all keys alike".to_owned(),
             _ => format!("{hot_records} % of the records to {} % of the keys", cli.hot_keys),
@@ -91,6 +101,11 @@ fn main() -> Result<ExitCode> {
             report.timed(format!("{what}: longest pause{how}"), PAUSE_MAX, Duration::from_secs_f64(pause));
         }
     }
+    let [small, large] = MAP_ENTRIES.map(|entries| measure(0, Some(&format!("--map-entries={entries}"))));
+    let ([small, ..], [large, ..]) = (small?, large?);
+    let seen = format!("{:.1} times ({:.1} and {:.1} µs)", small / large, 1e6 / large, 1e6 / small);
+    let what = format!("a put into maps of {1} entries, beside maps of {0}", MAP_ENTRIES[0], MAP_ENTRIES[1]);
+    report.row(what, format!("≤ {PUT_TIMES_MAX} times"), seen, small / large <= PUT_TIMES_MAX);
     Ok(report.finish())
 }
 
@@ -107,10 +122,10 @@ fn flink(cli: Cli) -> Result<Vec<f64>> {
 }
 
 /// Records a second, the longest pause in seconds, and the most bytes that the process had.
-fn measure(hot_records: u64, in_memory: bool) -> Result<[f64; 3]> {
+fn measure(hot_records: u64, flag: Option<&str>) -> Result<[f64; 3]> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(std::env::args_os().skip(1)).arg(format!("--hot-records={hot_records}"));
-    let done = command.args(in_memory.then_some("--in-memory")).stderr(Stdio::inherit()).output()?;
+    let done = command.args(flag).stderr(Stdio::inherit()).output()?;
     let printed = String::from_utf8_lossy(&done.stdout);
     let figures: Vec<f64> = printed.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();
     figures.try_into().ok().with_context(|| format!("the job has failed: {printed}"))
@@ -142,7 +157,16 @@ fn count(cli: Cli, hot_records: u64) -> Result<ExitCode> {
         let among = if random % 100 < hot_records { keys * cli.hot_keys / 100 } else { keys };
         if index < keys { index } else { ((u128::from(random) * u128::from(among)) >> 64) as u64 }
     });
-    records.key_by(|key| *key).count().discard();
+    if let Some(entries) = cli.map_entries {
+        let maps = records.key_by(move |number| number / entries);
+        let put = maps.process(move |_, number, map: &mut MapState<u64, u64>, _: &mut Collector<'_, ()>| {
+            map.put(number % entries, number);
+            Ok::<_, UserError>(())
+        });
+        put.discard();
+    } else {
+        records.key_by(|key| *key).count().discard();
+    }
     let job = perennial::testing::TestJob::start(&env)?;
     let mut memory = 0;
     loop {
