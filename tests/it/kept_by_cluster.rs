@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, send_signal, wait_for};
+use perennial_tests::{Cluster, Submission, needs, send_signal, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -161,6 +161,10 @@ fn savepoints_are_kept_copied_and_brought_to_another_cluster() -> Result<()> {
         Ok(())
     })?;
 
+    if !rustix::process::geteuid().is_root() {
+        needs::leave_out("root, to hide a directory");
+        return Ok(());
+    }
     // For this JobManager another directory lies over the one with the copy.
     let mut second = build().prepare()?;
     let (nothing, script) = (tempfile::tempdir()?, "mount --bind \"$0\" \"$1\" && shift && exec \"$@\"");
