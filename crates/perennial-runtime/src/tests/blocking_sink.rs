@@ -7,6 +7,8 @@ use super::*;
 
 /// Writes only while it is let, and counts what it has written.
 struct Gated {
+    /// Tells of each batch that has come to the gate.
+    arrived: Sender<()>,
     let_through: Arc<Mutex<Receiver<()>>>,
     written: Arc<Mutex<Vec<u64>>>,
     of: StateContext,
@@ -14,6 +16,7 @@ struct Gated {
 
 impl Output<u64> for Gated {
     fn push(&mut self, batch: &mut Vec<u64>) -> Result<(), TaskError> {
+        let _ = self.arrived.send(());
         // Once nobody holds the gate it stands open.
         let _ = self.let_through.lock().unwrap().recv();
         self.written.lock().unwrap().append(batch);
@@ -33,25 +36,32 @@ impl Output<u64> for Gated {
     }
 }
 
-/// Numbers below an end, written by a sink of each subtask that waits at a gate.
-fn gated(end: u64, written: &Arc<Mutex<Vec<u64>>>) -> (ExecutableJob, Sender<()>) {
-    let (gate, let_through) = channel();
+/// Numbers below an end, written by a sink of each subtask that waits at a gate. Returns the gate, and what arrives there.
+fn gated(end: u64, written: &Arc<Mutex<Vec<u64>>>) -> (ExecutableJob, Sender<()>, Receiver<()>) {
+    let ((gate, let_through), (arrived, arrivals)) = (channel(), channel());
     let (let_through, written) = (Arc::new(Mutex::new(let_through)), Arc::clone(written));
     let mut job = job(end, &Arc::default());
     job.vertices[1] = Arc::new(Factory(move |builder: &mut TaskBuilder| {
         let of = builder.state_of(&operator("gated"), "gated")?;
-        let sink = Gated { let_through: Arc::clone(&let_through), written: Arc::clone(&written), of };
+        let sink = Gated {
+            arrived: arrived.clone(),
+            let_through: Arc::clone(&let_through),
+            written: Arc::clone(&written),
+            of,
+        };
         let sink = builder.on_own_thread("gated", move |_| Ok(Box::new(sink)))?;
         Ok(Box::new(InputHead::new(sink)) as Box<dyn Head>)
     }));
-    (job, gate)
+    (job, gate, arrivals)
 }
 
 #[test]
 fn a_sink_that_blocks_holds_up_its_stream_and_nothing_else() {
     let written = Arc::default();
-    let (job, gate) = gated(100_000, &written);
+    let (job, gate, arrivals) = gated(100_000, &written);
     let running = start(&job, &BTreeMap::new());
+    // A barrier in front of a sink's first record would pass.
+    (0..PARALLELISM).for_each(|_| arrivals.recv_timeout(PATIENCE).expect("each sink gets records"));
     // The slots are free: they take commands, and sources take their part of the checkpoint.
     running.post(TaskCommand::Trigger(barrier(1)));
     let mut taken = Vec::new();
@@ -73,7 +83,7 @@ fn a_sink_that_blocks_holds_up_its_stream_and_nothing_else() {
 #[test]
 fn a_snapshot_has_what_a_thread_adds_when_it_comes_to_it() {
     let written = Arc::default();
-    let (job, gate) = gated(u64::MAX, &written);
+    let (job, gate, _) = gated(u64::MAX, &written);
     let running = start(&job, &BTreeMap::new());
     drop(gate);
     let taken = running.checkpoint(1);
