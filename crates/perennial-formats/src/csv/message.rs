@@ -114,7 +114,7 @@ impl<T> Default for Csv<T> {
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> {
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
         let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
-        let (mut rest, before) = (text(message)?.as_bytes(), out.len());
+        let (whole, mut rest, before) = (text(message)?, message, out.len());
         let names = if self.format.header { field_names::<T>() } else { &[] };
         let mut file = CsvFile::of_message(CsvFormat { names, ..self.format.clone() });
         let mut read = || -> Result<(), String> {
@@ -123,7 +123,9 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
                 if row.is_empty() || !file.has_record(row)? {
                     continue;
                 }
-                match record::read(str::from_utf8(row).unwrap_or_default(), &file) {
+                // The row is a part of the message, whose text is checked.
+                let start = row.as_ptr().addr() - whole.as_ptr().addr();
+                match record::read(whole.get(start..start + row.len()).unwrap_or_default(), &file) {
                     Ok(record) => out.push(record),
                     Err(_) if file.format.is_blank(row) => {}
                     Err(error) => return Err(file.format.explain(&*error, row, false)),

@@ -6,6 +6,9 @@ use perennial_types::CsvField;
 
 use super::{Columns, CsvFormat, CsvRowError};
 
+/// Most fields are no longer, and a loop finds their end sooner than vector instructions.
+const SHORT_BYTES: usize = 24;
+
 /// Reads the fields of a row.
 pub struct CsvReader<'a> {
     format: &'a CsvFormat,
@@ -167,8 +170,8 @@ fn take_plain<'a>(format: &CsvFormat, rest: &mut Option<&'a str>) -> Option<&'a 
 
 #[inline]
 fn take_unquoted<'a>(format: &CsvFormat, row: &'a str, rest: &mut Option<&'a str>) -> &'a str {
-    // Fields are short: a loop finds their end sooner than vector instructions.
-    let end = row.bytes().position(|byte| byte == format.delimiter);
+    let end = row.bytes().take(SHORT_BYTES).position(|byte| byte == format.delimiter);
+    let end = end.or_else(|| Some(SHORT_BYTES + memchr::memchr(format.delimiter, row.as_bytes().get(SHORT_BYTES..)?)?));
     // A delimiter is ASCII, so both sides of it are text.
     *rest = end.and_then(|end| row.get(end + 1..));
     end.map_or(row, |end| row.get(..end).unwrap_or_default())
