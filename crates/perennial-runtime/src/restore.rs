@@ -1,7 +1,7 @@
 //! What operators are given back of a checkpoint.
 
 mod keyed;
-mod pages;
+pub(crate) mod pages;
 
 use std::sync::Arc;
 

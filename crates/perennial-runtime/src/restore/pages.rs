@@ -57,7 +57,7 @@ impl StateContext {
 
 /// A value as it was written. It is decoded only where its end is known.
 #[derive(Clone)]
-struct Written(Vec<u8>);
+pub(crate) struct Written(pub(crate) Vec<u8>);
 
 impl Record for Written {
     const FIXED_BYTES: Option<usize> = None;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::{DecodeError, Record};
 use proptest::prelude::*;
 
 use super::{Event, Notes, context, event_time, restored, restored_after};
 use crate::operators::{Collector, OutputTag, SideOutputs};
+use crate::restore::pages::Written;
 use crate::windows::{
     AllOf, CountOf, EventTimeTrigger, PaneOperator, Panes, TimeWindow, WindowContext, WindowOperator, WindowSetup,
     Windows,
@@ -99,22 +99,6 @@ pub(super) fn emit(
     Ok(())
 }
 
-/// A value of any type.
-#[derive(Clone)]
-struct Rest(Vec<u8>);
-
-impl Record for Rest {
-    const FIXED_BYTES: Option<usize> = None;
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0);
-    }
-
-    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self(std::mem::take(input).to_vec()))
-    }
-}
-
 /// Windows fire in the order of their ends; within a window keys come in no order, and panes out of it.
 pub(super) fn settled(mut fired: Vec<Fired>) -> Vec<Fired> {
     fired.iter_mut().for_each(|(_, _, numbers)| numbers.sort_unstable());
@@ -188,7 +172,7 @@ proptest! {
         let mut left = 0;
         restored(&mut *windows, |mut of| {
             left += of.take_parts::<u8, Vec<Event>>("panes").unwrap().len();
-            left += of.take_entries::<u8, Rest>("windows").unwrap().len();
+            left += of.take_entries::<u8, Written>("windows").unwrap().len();
         });
         prop_assert_eq!(left, 0, "windows that are over are forgotten");
     }
