@@ -3,6 +3,7 @@
 mod application;
 mod back_in_time;
 mod bad_input;
+mod chaos;
 mod checkpoint_files;
 mod checkpoint_store;
 mod checkpoints;

@@ -17,8 +17,8 @@ use std::pin::{Pin, pin};
 
 use anyhow::Context;
 use perennial_base::telemetry;
+use perennial_cluster::PARENT_VARIABLE;
 use perennial_commands::args::{Global, Process};
-use perennial_commands::demo::PARENT_VARIABLE;
 use perennial_commands::{Exit, Failure, settings};
 use perennial_types::Configuration;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};

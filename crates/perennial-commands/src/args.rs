@@ -3,6 +3,7 @@
 #![expect(missing_docs, reason = "a field that is a group of options has no help of its own")]
 
 mod access;
+mod chaos;
 mod cluster;
 mod demo;
 mod jobs;
@@ -18,6 +19,7 @@ use crate::job_name::JobName;
 use crate::words::with_ours;
 
 pub use access::{TlsCommand, TokenCommand};
+pub use chaos::{ChaosBackend, ChaosCommand, ChaosRun};
 pub use cluster::{
     AutopilotCommand, DebugCommand, EndpointCommand, JobManager, LogCommand, MaintenanceCommand, MemberCommand,
     RaftCommand, RecoverCommand, SnapshotCommand, Status, TaskManagersCommand,
@@ -33,6 +35,7 @@ const EXIT_CODES: &str = "Exit codes:
   4 not allowed, or unusable certificates   5 not found
   6 refused                                 7 timed out; the cluster may still finish it
   8 the job ended FAILED                    9 the cluster answers, but is not well (status)
+  10 a scenario was inconclusive (chaos)    11 a scenario could not be carried out (chaos)
   130 interrupted";
 
 /// Distributed stream processing with Flink's architecture. JobManagers form a Raft group: jobs keep running when one
@@ -104,6 +107,11 @@ pub enum Command {
     /// What reads and writes the files of the metadata.
     #[command(flatten)]
     Metadata(MetadataCommand),
+    /// Break a cluster under a job, and report whether records were lost, doubled or late
+    Chaos {
+        #[command(subcommand)]
+        command: ChaosCommand,
+    },
 }
 
 /// The processes of a cluster.

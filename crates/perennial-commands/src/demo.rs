@@ -29,10 +29,6 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use cluster::Cluster;
 
-/// Variable that names the process a JobManager or TaskManager ends with. The demonstration sets it, so that nothing stays
-/// behind when it is killed.
-pub const PARENT_VARIABLE: &str = "PERENNIAL_PARENT_PID";
-
 /// How often the state of the job is shown.
 const SHOW_INTERVAL: Duration = Duration::from_secs(1);
 

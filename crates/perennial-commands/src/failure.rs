@@ -32,6 +32,10 @@ pub enum Exit {
     JobFailed = 8,
     /// The cluster answers, but is not well.
     Degraded = 9,
+    /// A scenario has shown nothing: its job never ran steadily, a fault hit nobody, or the scenario was skipped.
+    Inconclusive = 10,
+    /// A scenario could not be carried out.
+    Harness = 11,
     /// Ctrl-C.
     Interrupted = 130,
 }

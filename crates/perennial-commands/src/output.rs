@@ -81,7 +81,7 @@ impl<W: Write> Drop for Progress<W> {
 }
 
 /// A table without lines, its columns two spaces apart: readable, and easy to cut with other tools.
-pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
     let mut widths = [0; N];
     for row in &rows {
@@ -104,7 +104,7 @@ pub(crate) fn date(ms: u64) -> String {
 }
 
 /// A count with separated thousands: `1,234,567`.
-pub(crate) fn thousands(count: u64) -> String {
+pub fn thousands(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {

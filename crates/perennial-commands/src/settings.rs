@@ -138,7 +138,7 @@ pub(crate) fn client_log(config: &Configuration) -> Result<(), Failure> {
 }
 
 /// Says who this process is to those it dials, as `security.ssl.*` has it.
-pub(crate) fn identify_client(config: &Configuration) -> Result<(), Failure> {
+pub fn identify_client(config: &Configuration) -> Result<(), Failure> {
     identify(config, Members::of_client(config)?, token(config)?, ShownCertificates::default());
     Ok(())
 }

@@ -43,6 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_types::config::options;
+use perennial_types::planted::Bug;
 use perennial_types::{
     CheckpointId, Configuration, Declined, ExecutionAttemptId, RequestId, SnapshotKind, SnapshotRequest, TaskManagerId,
 };
@@ -186,10 +187,12 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// The checkpoints of a job, as far as the log knows them.
-    pub fn new(settings: Settings, record: CheckpointRecord) -> Self {
+    pub fn new(mut settings: Settings, mut record: CheckpointRecord) -> Self {
+        settings.interval.take_if(|_| Bug::TakeOverStopsCheckpoints.is_planted() && record.counter > 0);
+        record.completed.take_if(|_| Bug::TakeOverForgetsCheckpoint.is_planted());
         Self {
             settings,
-            counter: record.counter,
+            counter: if Bug::TakeOverResetsNumbers.is_planted() { 0 } else { record.counter },
             pending: BTreeMap::new(),
             left: record.in_flight,
             is_last: record.completed.as_ref().is_some_and(|newest| newest.is_last()),

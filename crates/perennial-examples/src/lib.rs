@@ -19,6 +19,7 @@ pub mod running_sums;
 pub mod slow_sink;
 pub mod stubborn;
 pub mod trivial;
+pub mod verified_sums;
 pub mod window_count;
 pub mod wordcount;
 
@@ -31,6 +32,7 @@ pub fn registry() -> JobRegistry {
         .job("keyed_count", keyed_count::build)
         .job("exactly_once", exactly_once::build)
         .job("running_sums", running_sums::build)
+        .job("verified_sums", verified_sums::build)
         .job("event_timers", event_timers::build)
         .job("broadcast_rules", broadcast_rules::build)
         .job("window_count", window_count::build)

@@ -18,6 +18,7 @@ use perennial_rpc::dispatcher::{
 use perennial_rpc::group::Node;
 use perennial_rpc::taskmanager::{Inquiry, look};
 use perennial_rpc::transport;
+use perennial_types::planted::Bug;
 use perennial_types::{JobId, JobManagerId, Parallelism, RequestId};
 use tokio::sync::watch;
 
@@ -386,6 +387,12 @@ impl DispatcherGateway for DispatcherHandle {
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
         if let Some(answer) = self.local.answer(&query) {
             return answer;
+        }
+        if Bug::FollowerAnswersReads.is_planted()
+            && let Query::Job(query::Job(job)) = query
+            && let Some(Ok(Answer::AppliedJob(applied))) = self.local.answer(&query::AppliedJob(job).into())
+        {
+            return Ok(Answer::Job(applied.value));
         }
         if let Query::Inspect(query::Inspect(Node::JobManager(who), inquiry)) = query {
             return self.inspect(&who, inquiry).await;

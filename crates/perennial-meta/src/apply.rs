@@ -8,6 +8,7 @@ mod rescale;
 mod snapshot_request;
 mod upload;
 
+use perennial_types::planted::Bug;
 use perennial_types::{ExecutionAttemptId, JobExceptions, JobId, JobStatus, LeaderEpoch, RequestId};
 
 use crate::command::{Command, Outcome};
@@ -163,7 +164,9 @@ fn submit(
     planned: kv::job_graph::PlannedGraph,
     restored: Option<CompletedCheckpoint>,
 ) -> Applied {
-    if let Some(job) = read::<kv::request::Request>(view, &head.request)? {
+    if let Some(job) = read::<kv::request::Request>(view, &head.request)?
+        && !Bug::RequestIdForgotten.is_planted()
+    {
         return Ok((Outcome::SameRequest(job), Vec::new()));
     }
     if read::<kv::job::Job>(view, &head.job)?.is_some() {

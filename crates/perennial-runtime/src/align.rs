@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_exchange::{Barrier, Guarantee};
 use perennial_types::CheckpointId;
+use perennial_types::planted::Bug;
 
 /// Aborted checkpoints that are remembered. Their late barriers are few; of older ones none is on its way any more.
 const ABORTED_MAX: usize = 64;
@@ -30,7 +31,7 @@ struct Alignment {
 
 impl Alignment {
     fn blocks(&self) -> bool {
-        self.barrier.guarantee == Guarantee::ExactlyOnce
+        self.barrier.guarantee == Guarantee::ExactlyOnce && !Bug::BarriersNotAligned.is_planted()
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use perennial_exchange::Counters;
 use perennial_types::layout::{StateLayout, encoded};
+use perennial_types::planted::Bug;
 use perennial_types::{CheckpointId, Record};
 
 use crate::batch::batch_records;
@@ -121,7 +122,7 @@ impl<T: Send + 'static, S: Source<T>> SplitsHead<T, S> {
     ) -> Result<Self, TaskError> {
         let list = if source.divides_all() { of.take_union_list() } else { of.take_list() };
         let decode = |list: Vec<Vec<u8>>| list.iter().map(|bytes| of.decode(SPLITS, bytes)).collect();
-        let restored = list.map(decode).transpose()?;
+        let restored = list.filter(|_| !Bug::SourceForgetsPosition.is_planted()).map(decode).transpose()?;
         source.open(context, restored).map_err(|error| TaskError::user(&of.name, error))?;
         let (taken, output) = (CheckpointId(0), SourceOutput::new(0));
         Ok(Self { of, source, taken, output, from: None, counters, first })

@@ -25,6 +25,8 @@ mod location;
 mod manifest;
 pub mod metrics;
 pub mod pages;
+#[doc(hidden)]
+pub mod planted;
 mod record;
 mod rescale;
 mod snapshot_request;

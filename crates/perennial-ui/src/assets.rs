@@ -9,7 +9,8 @@ use axum::routing::get;
 
 use crate::Ui;
 
-const STYLE: &str = include_str!("assets/style.css");
+/// The style sheet of all pages.
+pub const STYLE: &str = include_str!("assets/style.css");
 const SCRIPT: &str = include_str!("assets/script.js");
 const SUBMIT: &str = include_str!("assets/submit.js");
 

@@ -13,6 +13,7 @@ use perennial_types::{Configuration, JobId, VertexId, first_page};
 use tokio::sync::OnceCell;
 
 use crate::Ui;
+use crate::faults::Faults;
 use crate::history::History;
 use crate::rest::Rest;
 
@@ -29,6 +30,7 @@ pub(crate) struct Context<'a> {
     /// A history server has none.
     pub(crate) has_cluster: bool,
     pub(crate) history: &'a History,
+    pub(crate) faults: &'a Faults,
     pub(crate) language: Language,
     /// Where links of the page begin.
     pub(crate) base: String,
@@ -46,6 +48,7 @@ impl<'a> Context<'a> {
             config: &ui.config,
             has_cluster: ui.has_cluster,
             history: &ui.history,
+            faults: &ui.faults,
             language: reader.language,
             base: reader.base.clone(),
             jobs: OnceCell::new(),

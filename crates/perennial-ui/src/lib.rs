@@ -16,6 +16,8 @@
 mod actions;
 mod assets;
 mod context;
+pub mod drawing;
+pub mod faults;
 mod graph;
 mod history;
 mod layout;
@@ -55,6 +57,7 @@ struct Ui {
     config: Configuration,
     streams: stream::Streams,
     history: history::History,
+    faults: faults::Faults,
     /// A history server has archives of jobs, and no cluster.
     has_cluster: bool,
 }
@@ -68,8 +71,8 @@ impl Ui {
         has_cluster: bool,
     ) -> Arc<Self> {
         let (rest, config) = (rest::Rest::new(rest), config.clone());
-        let (members, streams, history) = Default::default();
-        Arc::new(Self { gateway, group, rest, members, config, streams, history, has_cluster })
+        let (members, streams, history, faults) = Default::default();
+        Arc::new(Self { gateway, group, rest, members, config, streams, history, faults, has_cluster })
     }
 }
 
@@ -104,7 +107,8 @@ pub fn router(
 ) -> Router {
     let ui = Ui::new(gateway, group, rest, config, true);
     perennial_base::spawn(history::keep(Arc::downgrade(&ui)));
-    let routes = pages_and_assets().merge(login::routes()).merge(actions::routes()).with_state(ui);
+    let routes =
+        pages_and_assets().merge(login::routes()).merge(actions::routes()).merge(faults::routes()).with_state(ui);
     protect::guard(routes, config)
 }
 

@@ -18,7 +18,7 @@ const FILES: [(&str, &str); 7] = [
     ("src/lib.rs", include_str!("../../template/src/lib.rs")),
     ("src/main.rs", include_str!("../../template/src/main.rs")),
     ("tests/counts.rs", include_str!("../../template/tests/counts.rs")),
-    (".gitignore", "/target\n"),
+    (".gitignore", "/chaos-runs\n/target\n"),
 ];
 
 /// Writes the crate with the sources that it is compiled from: whoever is given it has all that it needs.

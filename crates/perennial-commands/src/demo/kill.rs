@@ -46,7 +46,7 @@ pub(super) struct Before {
     pub(super) leader: Leader,
     attempts: Vec<Attempt>,
     restarts: u32,
-    executors: Vec<i32>,
+    executors: Vec<u32>,
     seen: Seen,
     from_ms: u64,
     killed_ms: u64,

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use perennial::prelude::*;
+use perennial::testing::Verifier;
 use perennial_connectors::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,14 @@ pub fn count(visits: &DataStream<Visit>) -> DataStream<Count> {
             Ok::<_, UserError>(())
         })
         .uid("windows")
+}
+
+/// The job `chaos` counts made-up visits while `perennial chaos run --job .` kills processes under it.
+pub fn chaos(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
+    let verifier = Verifier::new(args)?;
+    let visits = verifier.source(env, |number| Visit { page: format!("/page/{}", number % 10), time_ms: number as i64 });
+    verifier.sink(&count(&visits));
+    Ok(())
 }
 
 /// The job `visits` makes input to try the other one with: `--brokers HOST:PORT --rate N --count N`.

@@ -1,8 +1,8 @@
 use std::process::ExitCode;
 
-use NAME::{counts, visits};
+use NAME::{chaos, counts, visits};
 use perennial::prelude::*;
 
 fn main() -> ExitCode {
-    JobRegistry::new().job("counts", counts).job("visits", visits).run()
+    JobRegistry::new().job("counts", counts).job("visits", visits).job("chaos", chaos).run()
 }

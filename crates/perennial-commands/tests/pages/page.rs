@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 /// Pages beside those of `docs`.
-const BESIDE_DOCS: [&str; 4] = ["README.md", "chaos/README.md", "crates/README.md", "deploy/README.md"];
+const BESIDE_DOCS: [&str; 4] = ["README.md", "crates/README.md", "deploy/README.md", "stress/README.md"];
 
 /// A page of the manual.
 #[derive(Debug)]

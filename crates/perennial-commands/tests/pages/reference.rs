@@ -10,7 +10,7 @@ const SUBJECTS: [(&str, &[&str]); 6] = [
         "Jobs",
         &["new", "run", "list", "job", "exceptions", "cancel", "stop", "savepoint", "checkpoint", "rescale", "info"],
     ),
-    ("Processes", &["jobmanager", "taskmanager", "standalone-job", "history-server", "demo"]),
+    ("Processes", &["jobmanager", "taskmanager", "standalone-job", "history-server", "demo", "chaos"]),
     ("The cluster", &["status", "health", "tm", "log", "debug"]),
     ("The JobManager group", &["member", "maintenance", "raft", "endpoint", "snapshot", "recover"]),
     ("Security", &["tls", "token"]),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use perennial_types::planted::Bug;
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
 use super::{Command, Effect, ExecutorState, Host, Job, Phase, Stage, Step};
@@ -15,9 +16,12 @@ impl Job {
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
+        let is_forgotten = Bug::TakeOverRestartsJobs.is_planted() && self.stage(taskmanager) == Some(&Stage::Unknown);
+        let executor = executor.filter(|_| !is_forgotten);
         let Some(host) = self.hosts.get_mut(taskmanager) else {
             // It is not part of the job: a leftover of an earlier placement, whose tasks run elsewhere or soon will.
-            if executor.is_some() && !matches!(self.phase, Phase::Ended { .. }) {
+            if executor.is_some() && !matches!(self.phase, Phase::Ended { .. }) && !Bug::ReplacedTasksRunOn.is_planted()
+            {
                 self.send(taskmanager, Command::StopExecutor, out);
             }
             return;

@@ -18,6 +18,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use perennial_base::DiskGate;
+use perennial_types::planted::Bug;
 
 use super::Flush;
 use super::record::Place;
@@ -149,7 +150,9 @@ impl Writer {
     fn sync(&self) -> io::Result<()> {
         self.progress.syncs.fetch_add(1, Ordering::Relaxed);
         let began = Instant::now();
-        self.file.sync_data()?;
+        if !Bug::LogSkipsSync.is_planted() {
+            self.file.sync_data()?;
+        }
         self.progress.gate.log_synced(began.elapsed());
         Ok(())
     }

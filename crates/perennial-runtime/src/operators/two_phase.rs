@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use perennial_types::layout::{StateLayout, TRANSACTIONS, encoded};
+use perennial_types::planted::Bug;
 use perennial_types::{CheckpointId, JobOrigin, PreparedOutput, Record, SnapshotKind};
 
 use crate::{ChainEvent, Counters, Durable, Output, Restored, RuntimeContext, StateContext, TaskError, UserError};
@@ -158,7 +159,7 @@ impl<T, S: TwoPhaseSink<T>> TwoPhaseOperator<T, S> {
             restored
                 .push(state.decode(TRANSACTIONS, &bytes).or_else(|error| S::former_transaction(&bytes).ok_or(error))?);
         }
-        if is_committed {
+        if is_committed || Bug::SinkForgetsTransactions.is_planted() {
             // What they name may be out of reach by now, with the output of another cluster.
             restored.clear();
         }
@@ -230,6 +231,9 @@ impl<T: Send, S: TwoPhaseSink<T>> Output<T> for TwoPhaseOperator<T, S> {
                 if let Some(Prepared { transaction, durable }) = prepared {
                     writer.durable(durable);
                     self.prepared.entry(checkpoint).or_default().push(transaction);
+                }
+                if Bug::SinkCommitsEarly.is_planted() {
+                    self.commit(checkpoint)?;
                 }
                 writer.union_list(&self.state, self.sink.note().into_iter().collect());
                 writer.uncommitted(&self.state, self.prepared.values().flatten().map(encoded).collect());

@@ -5,6 +5,7 @@ use perennial_rpc::taskmanager::{
     Action, Command, CommandAnswer, CommandDone, CommandError, Deploy, FromTaskManager, NotifyCheckpoint,
     StartExecutor, StreamId,
 };
+use perennial_types::planted::Bug;
 use perennial_types::{ExecutionAttemptId, Fence, JobId};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -48,7 +49,7 @@ impl Owner {
     pub(super) fn command(&mut self, stream: StreamId, command: Command) {
         let Command { fence, id, job, .. } = command;
         let reply = ReplyTo { stream, id };
-        if !self.fence.admit(fence) {
+        if !self.fence.admit(fence) && !Bug::FenceIgnored.is_planted() {
             self.stale_commands += 1;
             let (seen, jobmanager) = (self.fence, self.address(stream));
             warn!(%job, jobmanager, %fence, %seen, total = self.stale_commands, "command of a deposed leader refused");

@@ -1,4 +1,4 @@
-//! Tests of jobs and of their parts, in the test's own process.
+//! Tests of jobs and of their parts, in the test's own process or under `perennial chaos`.
 //!
 //! | To test | Use |
 //! | --- | --- |
@@ -6,12 +6,14 @@
 //! | a function, by single records, watermarks and times | [`Harness`] |
 //! | late records in a whole job | [`records`] |
 //! | checkpoints, failures, savepoints | [`TestJob`] |
+//! | a job on a real cluster whose processes are killed | [`Verifier`] and `perennial chaos` |
 
 mod harness;
 mod records;
 #[doc(hidden)]
 pub mod stepped;
 mod test_job;
+mod verifier;
 
 use std::sync::Arc;
 
@@ -21,6 +23,10 @@ use perennial_types::config::options;
 pub use harness::Harness;
 pub use records::{TestRecords, records};
 pub use test_job::TestJob;
+pub use verifier::Verifier;
+#[doc(hidden)]
+pub use verifier::wire;
+pub use verifier::wire::PARTITIONS;
 
 use crate::{JobError, StreamExecutionEnvironment};
 

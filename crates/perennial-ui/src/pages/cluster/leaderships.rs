@@ -4,14 +4,16 @@ use maud::{Markup, html};
 use perennial_client::LeadershipSummary;
 use perennial_types::JobManagerId;
 
-use super::reigns::{Axis, gaps, mark, reigns};
+use super::reigns::{Reign, gaps, reigns};
 use super::survey::Survey;
 use crate::context::Context;
+use crate::drawing::{Axis, Band, lane};
+use crate::faults::Fault;
 use crate::pages::View;
 use crate::{link, units};
 
-/// Width from which on a leadership has its epoch written on it, in percent.
-const NAMED: f64 = 9.0;
+/// The newest faults that are listed in words.
+const FAULTS_LISTED: usize = 5;
 
 /// How far back the strip goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +60,7 @@ impl Span {
 pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_first: &[LeadershipSummary]) -> Markup {
     let now_ms = perennial_base::unix_ms();
     let span = Span::of(view);
-    let axis = Axis::new(span.ms(), now_ms);
+    let axis = Axis::until(now_ms, span.ms());
     let is_led = survey.best.leader.is_some();
     let lost_ms = (!is_led).then(|| now_ms.saturating_sub(survey.best.age_ms.unwrap_or_default()));
     let mut shown = reigns(newest_first, lost_ms);
@@ -70,7 +72,29 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
             leaders.push(reign.leader);
         }
     }
-    let gaps: Vec<(f64, f64)> = gaps(&shown).map(|(from, to)| mark(axis, from, to)).collect();
+    let bands = |leader: JobManagerId| -> Vec<Band> {
+        let led = |reign: &Reign| Band {
+            from_ms: reign.from_ms,
+            until_ms: reign.until_ms.unwrap_or(u64::MAX),
+            tone: "good",
+            label: format!("epoch {}", reign.epoch),
+            title: format!("{} · epoch {} · {} UTC", survey.name(leader), reign.epoch, units::utc(reign.from_ms)),
+        };
+        let title = context.text("nobody leads", "沒有 leader");
+        let gap = |(from_ms, until_ms)| Band {
+            from_ms,
+            until_ms,
+            tone: "bad",
+            label: String::new(),
+            title: title.to_owned(),
+        };
+        shown.iter().filter(|reign| reign.leader == leader).map(led).chain(gaps(&shown).map(gap)).collect()
+    };
+    let fault = |Fault { what, from_ms, until_ms }| {
+        let title = format!("{} UTC · {what}", units::utc(from_ms));
+        Band { from_ms, until_ms, tone: "warn", label: what, title }
+    };
+    let faults: Vec<Band> = context.faults.since(axis.from_ms).into_iter().map(fault).collect();
     let label = format!("{}: {}", context.text("Leaderships in this time", "這段時間的 leader 任期"), shown.len());
     html! {
         div.row.apart {
@@ -82,29 +106,16 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
             }
         }
         div.lanes role="img" aria-label=(label) {
-            @for leader in leaders {
-                span { (survey.name(leader)) }
-                svg.lane width="100%" height="20" {
-                    rect.sunk width="100%" height="20" rx="4" {}
-                    @for reign in shown.iter().filter(|reign| reign.leader == leader) {
-                        @let (x, width) = mark(axis, reign.from_ms, reign.until_ms.unwrap_or(u64::MAX));
-                        svg x={ (format!("{x:.2}")) "%" } width={ (format!("{width:.2}")) "%" } height="20" {
-                            rect.good width="100%" height="20" rx="4" {}
-                            @if width > NAMED { text.on x="8" y="14" { "epoch " (reign.epoch) } }
-                            title { (survey.name(leader)) " · " "epoch " (reign.epoch) " · " (units::utc(reign.from_ms)) " UTC" }
-                        }
-                    }
-                    @for (x, width) in &gaps {
-                        rect.bad x={ (format!("{x:.2}")) "%" } width={ (format!("{width:.2}")) "%" } height="20" {}
-                    }
-                }
-            }
+            @for leader in leaders { (lane(axis, &survey.name(leader), &bands(leader))) }
+            @if !faults.is_empty() { (lane(axis, context.text("faults", "故障"), &faults)) }
             span {}
             div.axis { span { "−" (span.label(context)) } span { (context.text("now", "現在")) } }
         }
         p.muted.marks {
             span.mark.good {} (context.text("leads", "領導中")) " "
             span.mark.bad {} (context.text("nobody leads (drawn wider than it was)", "沒有 leader（畫得比實際寬）"))
+            @if !faults.is_empty() { " " span.mark.warn {} (context.text("injected by perennial chaos", "由 perennial chaos 注入")) }
         }
+        @if !faults.is_empty() { ul.plain { @for fault in faults.iter().rev().take(FAULTS_LISTED) { li { (fault.title) } } } }
     }
 }

@@ -1,30 +1,7 @@
-//! When which leadership began and ended, and where that is on an axis of time.
+//! When which leadership began and ended.
 
 use perennial_client::LeadershipSummary;
 use perennial_types::{JobManagerId, LeaderEpoch};
-
-/// Times on an axis that ends about now.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Axis {
-    pub(super) from_ms: u64,
-    span_ms: u64,
-}
-
-/// Steps of the axis. It moves on only by whole ones, so that a quiet strip is not sent anew every second.
-const STEPS: u64 = 300;
-
-impl Axis {
-    pub(super) fn new(span_ms: u64, now_ms: u64) -> Self {
-        let step = span_ms / STEPS;
-        let end = now_ms.div_ceil(step) * step;
-        Self { from_ms: end.saturating_sub(span_ms), span_ms }
-    }
-
-    /// Where a time is, in percent of the width.
-    fn percent(self, ms: u64) -> f64 {
-        100.0 * ms.saturating_sub(self.from_ms).min(self.span_ms) as f64 / self.span_ms as f64
-    }
-}
 
 /// One leadership between two times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,16 +24,6 @@ pub(super) fn reigns(newest_first: &[LeadershipSummary], lost_ms: Option<u64>) -
         Reign { leader, epoch, from_ms: at_ms, until_ms }
     };
     newest_first.iter().map(reign).collect()
-}
-
-/// The narrowest mark, in percent: half a second is less than a pixel of an hour.
-const NARROWEST: f64 = 0.3;
-
-/// Place and width of a time, in percent.
-pub(super) fn mark(axis: Axis, from_ms: u64, until_ms: u64) -> (f64, f64) {
-    let (from, until) = (axis.percent(from_ms), axis.percent(until_ms));
-    let width = (until - from).max(NARROWEST);
-    (from.min(100.0 - width), width)
 }
 
 /// Times between two leaderships, and after the last one if nobody leads.
@@ -101,14 +68,5 @@ mod tests {
     fn an_end_before_the_beginning_is_a_matter_of_clocks() {
         let reigns = reigns(&[led(2, 500, Some(90)), led(1, 100, None)], None);
         assert_eq!(reigns[1].until_ms, Some(100));
-    }
-
-    #[test]
-    fn the_axis_ends_now_and_moves_by_steps() {
-        let axis = Axis::new(3_600_000, 7_200_001);
-        assert_eq!(axis.from_ms, 7_212_000 - 3_600_000);
-        assert_eq!(Axis::new(3_600_000, 7_211_999).from_ms, axis.from_ms);
-        assert_eq!([0, 7_212_000 - 1_800_000, u64::MAX].map(|ms| axis.percent(ms)), [0.0, 50.0, 100.0]);
-        assert_eq!(mark(axis, u64::MAX, u64::MAX), (99.7, 0.3), "what has just begun is seen");
     }
 }

@@ -4,12 +4,9 @@ use maud::{Markup, html};
 use perennial_types::JobId;
 
 use crate::context::Context;
+use crate::drawing::{Axis, VIEW_BOX};
 use crate::history::{INTERVAL, Point};
 use crate::units;
-
-/// Size of a drawing: it is stretched.
-const WIDTH: u64 = 1000;
-const HEIGHT: f32 = 100.0;
 
 pub(super) fn card(context: &Context<'_>, job: JobId) -> Markup {
     let points = context.history.of(job);
@@ -56,7 +53,7 @@ fn drawing(
     Some(html! { div.card {
         h2 { (name) }
         div.big { (text(now)) }
-        svg.spark viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label={ (name) ": " (label) } {
+        svg.spark viewBox=(VIEW_BOX) preserveAspectRatio="none" role="img" aria-label={ (name) ": " (label) } {
             @for line in lines(&known, most) { polyline points=(line) {} }
         }
         div.muted { (context.text("last", "最近")) " " (units::duration(end_ms.saturating_sub(start_ms))) ", " (label) }
@@ -68,12 +65,9 @@ fn lines(known: &[(u64, f32)], most: f32) -> Vec<String> {
     let time = |one: Option<&(u64, f32)>| one.map_or(0, |(at_ms, _)| *at_ms);
     let (start, end) = (time(known.first()), time(known.last()));
     let gap = 3 * u64::try_from(INTERVAL.as_millis()).unwrap_or(u64::MAX);
-    let place = |(at_ms, value): &(u64, f32)| {
-        let x = WIDTH * at_ms.saturating_sub(start) / end.saturating_sub(start).max(1);
-        format!("{x},{:.0}", HEIGHT - value / most.max(f32::MIN_POSITIVE) * (HEIGHT - 4.0) - 2.0)
-    };
+    let axis = Axis { from_ms: start, span_ms: end.saturating_sub(start) };
     let parts = known.chunk_by(|(one, _), (next, _)| next.saturating_sub(*one) < gap);
-    parts.map(|part| part.iter().map(place).collect::<Vec<_>>().join(" ")).collect()
+    parts.map(|part| axis.points(part, most)).collect()
 }
 
 #[cfg(test)]

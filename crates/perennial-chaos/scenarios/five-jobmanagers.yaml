@@ -1,0 +1,13 @@
+about: Two of five JobManagers are lost, the leader among them; then the next leader is cut off
+cluster: {jobmanagers: 5}
+steps:
+  - kill leader,follower
+  - wait 2 checkpoints
+  - heal
+  - let old = leader
+  - let friend = follower
+  - cut $old from jobmanagers
+  - cut $friend from jobmanagers
+  - wait leader except $old
+  - wait 2 checkpoints
+expect: {restarts: 0, elections: 2.., processing-pause: 200ms, late: 1s}

@@ -1,0 +1,9 @@
+about: Every process gets SIGHUP, as from logrotate, and SIGQUIT, as from somebody who knows Java
+needs: [processes]
+steps:
+  - let all = jobmanagers,taskmanagers
+  - do kill -HUP $all_pid
+  - wait 2 checkpoints
+  - do kill -QUIT $all_pid
+  - wait 2 checkpoints
+expect: {restarts: 0, elections: 0, processing-pause: 200ms}

@@ -1,0 +1,6 @@
+about: A machine is paused until its tasks were replaced, and wakes with them
+steps:
+  - pause machine for 10s
+  - wait restart
+  - wait 2 checkpoints
+expect: {restarts: 1, elections: 0, processing-pause: 7s}

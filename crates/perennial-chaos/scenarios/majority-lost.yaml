@@ -1,0 +1,5 @@
+about: Two of three JobManagers are away for 5 s
+tier: quick
+steps:
+  - kill leader,follower for 5s
+expect: {restarts: 0, elections: 1.., processing-pause: 200ms, late: 1s}

@@ -1,0 +1,7 @@
+about: A TaskManager is paused until its tasks were replaced; its executors run on
+finds: [ReplacedTasksRunOn]
+steps:
+  - pause taskmanager for 10s
+  - wait restart
+  - wait 2 checkpoints
+expect: {restarts: 1, elections: 0, processing-pause: 6s}

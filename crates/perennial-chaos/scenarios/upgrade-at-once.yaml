@@ -1,0 +1,18 @@
+about: All processes of a release are killed, and today's start on their directories; one old member comes back and leads
+cluster: {released: true, slots: 4}
+load: {files: checkpoint}
+steps:
+  - kill all
+  - use today
+  - start jm-1,jm-2,machines
+  - wait 5 checkpoints
+  - sh perennial job get -o json $FILES_JOB >kept && ! grep cluster:/ kept
+  - use released
+  - heal
+  - until perennial raft transfer-leader jm-3
+  - wait 5 checkpoints
+  - use today
+  - stop jm-3 for 0s
+  - heal
+  - until perennial job get -o json $FILES_JOB | grep cluster:/
+expect: {restarts: 1}

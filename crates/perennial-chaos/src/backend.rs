@@ -1,0 +1,84 @@
+//! Where the cluster of a run is, and how its processes are reached.
+
+mod driver;
+mod processes;
+
+use std::fmt;
+
+use anyhow::{Context, Result};
+
+pub(crate) use self::driver::{Driver, Script};
+pub(crate) use self::processes::Processes;
+use crate::evidence::Stop;
+
+/// Something that a fault can hit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Node {
+    pub(crate) kind: Kind,
+    /// The name that the cluster has for the JobManager or TaskManager.
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    JobManager,
+    /// Its process alone.
+    TaskManager,
+    /// A TaskManager with its executors.
+    Machine,
+    /// The executors of a TaskManager.
+    Executor,
+}
+
+/// What every backend can do to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Act {
+    Kill,
+    Stop,
+    Start,
+    Pause,
+    Resume,
+}
+
+pub(crate) enum Backend {
+    Processes(Box<Processes>),
+    Driver(Driver),
+}
+
+impl Backend {
+    /// REST addresses of the JobManagers.
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        match self {
+            Self::Processes(processes) => processes.cluster.endpoints().split(',').map(str::to_owned).collect(),
+            Self::Driver(driver) => driver.endpoints.clone(),
+        }
+    }
+
+    pub(crate) fn act(&mut self, act: Act, node: &Node) -> Result<(), Stop> {
+        match self {
+            Self::Processes(processes) => processes.act(act, node),
+            Self::Driver(driver) => Ok(driver.act(act, node)?),
+        }
+    }
+
+    /// For faults that only processes of this machine can have. A scenario with such faults is skipped elsewhere.
+    pub(crate) fn processes(&mut self) -> Result<&mut Processes> {
+        let processes = if let Self::Processes(processes) = self { Some(&mut **processes) } else { None };
+        processes.context("this step needs the backend proc")
+    }
+}
+
+impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            Kind::JobManager | Kind::TaskManager => f.write_str(&self.name),
+            Kind::Machine => write!(f, "the machine of {}", self.name),
+            Kind::Executor => write!(f, "the executor on {}", self.name),
+        }
+    }
+}
+
+/// The word for it in scenarios and for drivers.
+pub(crate) fn word(of: impl fmt::Debug) -> String {
+    format!("{of:?}").to_lowercase()
+}

@@ -1,0 +1,147 @@
+//! A cluster of processes on this machine. It has every kind of fault.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use perennial_cluster::{Clocks, Cluster, ClusterBuilder, Disk, Process, send_signal, stand_still, usage_of, wait_for};
+use rustix::process::Signal;
+
+use super::{Act, Kind, Node};
+use crate::evidence::Stop;
+use crate::scenario::{Fault, Scenario};
+
+/// Time for a process to end, and for a disk to be free.
+const END_LIMIT: Duration = Duration::from_secs(30);
+
+/// Size of a machine's disk. The images are sparse.
+const DISK_MB: u64 = 2048;
+
+/// The directory whose files arm crash points.
+const POINTS: &str = "crash-points";
+
+pub(crate) struct Processes {
+    pub(crate) cluster: Cluster,
+    /// Declared after the cluster: its processes are gone before the disks are unmounted.
+    disks: Vec<(String, Disk)>,
+    wrapper: Vec<String>,
+}
+
+impl Processes {
+    /// Makes directories and disks, and starts nothing. `$DIR` in an option stands for `directory`.
+    pub(crate) fn prepare(scenario: &Scenario, binary: &Path, directory: &Path) -> Result<Self> {
+        let setup = &scenario.file.cluster;
+        let mut builder = ClusterBuilder::new(binary).directory(directory).attended();
+        builder = builder.jobmanagers(setup.jobmanagers.into()).taskmanagers(setup.taskmanagers.into(), setup.slots);
+        for (key, value) in &setup.options {
+            builder = builder.config(key, &value.replace("$DIR", &directory.to_string_lossy()));
+        }
+        if scenario.faults().any(|fault| matches!(fault, Fault::Network { .. })) {
+            builder = builder.proxied();
+        }
+        if scenario.faults().any(|fault| matches!(fault, Fault::Skew(..))) {
+            builder = builder.clocks(Clocks::compile(directory)?);
+        }
+        if scenario.faults().any(|fault| *fault == Fault::Crash) {
+            builder = builder.environment("PERENNIAL_CRASH_POINTS", &directory.join(POINTS));
+        }
+        let named = |role: &'static str, count: u8| (1..=count).map(move |number| format!("{role}-{number}"));
+        let machines = named("jm", setup.jobmanagers).chain(named("tm", setup.taskmanagers)).filter(|_| setup.disks);
+        let disks = machines.map(|name| Disk::create(directory, &name, DISK_MB).map(|disk| (name, disk)));
+        Ok(Self { disks: disks.collect::<Result<_>>()?, cluster: builder.prepare()?, wrapper: setup.wrapper.clone() })
+    }
+
+    pub(crate) fn start(&mut self) -> Result<()> {
+        (0..self.cluster.jobmanager_count())
+            .try_for_each(|index| self.cluster.start_jobmanager_under(index, &self.wrapper))?;
+        (0..self.cluster.taskmanager_count()).try_for_each(|index| self.cluster.start_taskmanager(index))
+    }
+
+    pub(super) fn act(&mut self, act: Act, node: &Node) -> Result<(), Stop> {
+        let index = index_of(node)?;
+        let signal = |pids: Vec<u32>, signal| pids.into_iter().for_each(|pid| _ = send_signal(pid, signal));
+        match (act, node.kind) {
+            (Act::Pause, _) => signal(self.pids(node)?, Signal::STOP),
+            (Act::Resume, _) => signal(self.pids(node)?, Signal::CONT),
+            (Act::Kill, Kind::Executor) => signal(self.pids(node)?, Signal::KILL),
+            (Act::Stop, Kind::Executor) => signal(self.pids(node)?, Signal::TERM),
+            (Act::Kill, Kind::Machine) => self.cluster.kill_whole_taskmanager(index)?,
+            (Act::Kill, _) => _ = self.take(node)?.kill()?,
+            (Act::Stop, _) => {
+                let mut process = self.take(node)?;
+                let status = process.terminate(END_LIMIT).map_err(|error| Stop::Failed(format!("{error:#}")))?;
+                if !status.success() {
+                    return Err(Stop::Failed(format!(
+                        "{node} ended with {status} after SIGTERM: {}",
+                        process.end_of_log(1)
+                    )));
+                }
+            }
+            (Act::Start, Kind::JobManager) => self.cluster.start_jobmanager_under(index, &self.wrapper)?,
+            (Act::Start, Kind::Executor) => {}
+            (Act::Start, _) => self.cluster.start_taskmanager(index)?,
+        }
+        Ok(())
+    }
+
+    /// Takes a process out of the cluster, whose end is then no surprise.
+    pub(crate) fn take(&mut self, node: &Node) -> Result<Process> {
+        match node.kind {
+            Kind::JobManager => self.cluster.take_jobmanager(index_of(node)?),
+            _ => self.cluster.take_taskmanager(index_of(node)?),
+        }
+    }
+
+    /// The processes of a node that run.
+    pub(crate) fn pids(&self, node: &Node) -> Result<Vec<u32>> {
+        let own = self.cluster.processes().find(|process| process.name() == node.name).map(Process::pid);
+        let has_executors = matches!(node.kind, Kind::Machine | Kind::Executor);
+        let executors = if has_executors { self.cluster.executors_on(index_of(node)?) } else { Vec::new() };
+        Ok(own.filter(|_| node.kind != Kind::Executor).into_iter().chain(executors).collect())
+    }
+
+    /// REST and RPC address of a JobManager.
+    pub(crate) fn addresses(&self, node: &Node) -> Option<[String; 2]> {
+        let index = index_of(node).ok().filter(|_| node.kind == Kind::JobManager)?;
+        Some([self.cluster.rest_address(index).ok()?, self.cluster.rpc_address(index).ok()?])
+    }
+
+    /// Ends these machines at one moment. Each disk keeps only what was synced.
+    pub(crate) fn power_off(&mut self, nodes: &[Node]) -> Result<(), Stop> {
+        let is_hit = |name: &str| nodes.iter().any(|node| node.name == name);
+        nodes.iter().try_for_each(|node| self.act(Act::Pause, node))?;
+        stand_still(&self.cluster.processes().filter(|process| is_hit(process.name())).collect::<Vec<_>>())?;
+        let copies = self.disks.iter_mut().filter(|(name, _)| is_hit(name)).map(|(_, disk)| disk.copy());
+        let copies: Vec<PathBuf> = copies.collect::<Result<_>>()?;
+        nodes.iter().try_for_each(|node| self.act(Act::Kill, node))?;
+        for ((_, disk), copy) in self.disks.iter_mut().filter(|(name, _)| is_hit(name)).zip(copies) {
+            // An executor holds its files until it has ended.
+            wait_for("the disk to be free", END_LIMIT, || disk.replace(copy.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// The JobManager that reaches this point for the n-th time aborts.
+    pub(crate) fn arm(&self, point: &str, nth: u64) -> Result<()> {
+        ensure!(!point.contains('/'), "`{point}` is no crash point");
+        let points = self.cluster.dir().join(POINTS);
+        fs::create_dir_all(&points)?;
+        // In one step: a JobManager that reads half a number takes the point for not armed.
+        fs::write(points.join(".draft"), nth.to_string())?;
+        Ok(fs::rename(points.join(".draft"), points.join(point))?)
+    }
+
+    /// Resident memory in KiB of TaskManagers and executors.
+    pub(crate) fn memory(&self) -> Vec<(String, u64)> {
+        let taskmanagers = self.cluster.processes().filter(|process| process.name().starts_with("tm-"));
+        let taskmanagers = taskmanagers.map(|process| (process.name(), process.pid()));
+        let all = taskmanagers.chain(self.cluster.executors().into_iter().map(|pid| ("executor", pid)));
+        all.filter_map(|(name, pid)| Some((format!("{name} (pid {pid})"), usage_of(pid).ok()?.rss_kib))).collect()
+    }
+}
+
+fn index_of(node: &Node) -> Result<usize> {
+    let number = node.name.rsplit_once('-').and_then(|(_, number)| number.parse::<usize>().ok());
+    number.and_then(|number| number.checked_sub(1)).with_context(|| format!("there is no {}", node.name))
+}

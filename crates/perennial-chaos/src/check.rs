@@ -1,0 +1,127 @@
+//! From evidence to a verdict. Everything here is a pure function.
+
+mod bounds;
+mod metadata;
+mod output;
+mod recovery;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::fmt;
+
+use serde::Serialize;
+
+pub(crate) use self::output::{are_same_lines, parts};
+pub(crate) use self::timeline::{Effect, Timeline};
+use crate::evidence::{Evidence, Phase, Stop, What};
+
+/// The best comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum Verdict {
+    Pass,
+    Skipped,
+    Inconclusive,
+    Harness,
+    Fail,
+}
+
+/// What one check has found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Finding {
+    /// What has to hold.
+    pub(crate) rule: String,
+    /// What was looked at, with its count.
+    pub(crate) seen: String,
+    pub(crate) outcome: Outcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Outcome {
+    Holds,
+    /// With the first witness.
+    Broken(String),
+    /// The run has not shown what the check is about.
+    Untested,
+    /// A bound of time is missed in a run that does not judge times.
+    Untimed,
+}
+
+/// The verdict of a run, with its reasons.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Judgement {
+    pub(crate) verdict: Verdict,
+    /// The first witness of a failure, or why there is no pass.
+    pub(crate) reason: String,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) faults: Vec<Effect>,
+}
+
+impl Finding {
+    /// A check that has looked at nothing is untested.
+    fn new(rule: impl Into<String>, count: usize, what: &str, witness: Option<String>) -> Self {
+        let outcome = witness.map_or(if count == 0 { Outcome::Untested } else { Outcome::Holds }, Outcome::Broken);
+        Self {
+            rule: rule.into(),
+            seen: format!("{} {what}", perennial_commands::output::thousands(count as u64)),
+            outcome,
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_uppercase())
+    }
+}
+
+impl Outcome {
+    /// The answer to "does it hold?".
+    pub(crate) fn word(&self) -> &'static str {
+        match self {
+            Self::Holds => "yes",
+            Self::Broken(_) => "NO",
+            Self::Untested => "not shown",
+            Self::Untimed => "no, not judged",
+        }
+    }
+}
+
+pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
+    let faults = timeline.effects();
+    let is_whole = evidence.began(Phase::Finished).is_some();
+    let mut findings = Vec::new();
+    if evidence.began(Phase::Faults).is_some() {
+        findings.extend(output::findings(evidence, timeline));
+        findings.extend(metadata::findings(evidence, timeline));
+        findings.extend(recovery::findings(evidence, timeline, is_whole));
+    }
+    if is_whole {
+        findings.extend(bounds::findings(evidence, timeline, &faults));
+    }
+    let stop =
+        evidence.events.iter().find_map(|event| if let What::Stopped(stop) = &event.what { Some(stop) } else { None });
+    let broken = findings
+        .iter()
+        .find_map(|finding| if let Outcome::Broken(witness) = &finding.outcome { Some(witness) } else { None });
+    let untested = findings.iter().find(|finding| finding.outcome == Outcome::Untested);
+    let (verdict, reason) = match (broken, stop, untested) {
+        (Some(why), ..) | (_, Some(Stop::Failed(why)), _) => (Verdict::Fail, why.clone()),
+        (_, Some(Stop::Harness(why)), _) => (Verdict::Harness, why.clone()),
+        (_, Some(Stop::Skipped(why)), _) => (Verdict::Skipped, why.clone()),
+        (_, Some(Stop::Inconclusive(why)), _) => (Verdict::Inconclusive, why.clone()),
+        _ if !is_whole || evidence.expected.is_none() => {
+            (Verdict::Harness, "the evidence ends before the run".to_owned())
+        }
+        (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("not shown: {rule} ({seen})")),
+        _ => (Verdict::Pass, String::new()),
+    };
+    Judgement { verdict, reason, findings, faults }
+}
+
+/// A time of the run, for a witness.
+fn at(us: u64) -> String {
+    format!("{:.3} s", us as f64 / 1e6)
+}

@@ -1,0 +1,83 @@
+//! What a scenario expects beside the invariants.
+
+use std::collections::BTreeMap;
+
+use super::{Effect, Finding, Outcome, Timeline};
+use crate::evidence::{Evidence, What};
+
+/// Growth of a process that still counts as flat: a tenth, or what an allocator keeps at hand.
+const GROWTH_KIB: u64 = 8 << 10;
+
+pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[Effect]) -> Vec<Finding> {
+    let expect = &evidence.scenario.file.expect;
+    let missed = |witness: String| if evidence.run.is_timed { Outcome::Broken(witness) } else { Outcome::Untimed };
+    let mut findings = Vec::new();
+    if let Some(count) = expect.restarts {
+        let seen = timeline.restarts.len() as u64;
+        let outcome = match seen {
+            _ if seen > count.most => Outcome::Broken(format!("the job has restarted {seen} times, not {count}")),
+            _ if seen < count.least => Outcome::Untested,
+            _ => Outcome::Holds,
+        };
+        findings.push(Finding { rule: format!("restarts: {count}"), seen: seen.to_string(), outcome });
+    }
+    if let Some(count) = expect.elections {
+        let seen = timeline.elections().count() as u64;
+        let outcome = match seen {
+            // An overloaded machine loses leaders by itself.
+            _ if seen > count.most => missed(format!("the leader has changed {seen} times, not {count}")),
+            _ if seen < count.least => Outcome::Untested,
+            _ => Outcome::Holds,
+        };
+        findings.push(Finding { rule: format!("changes of leader: {count}"), seen: seen.to_string(), outcome });
+    }
+    type Measure = fn(&Effect) -> u64;
+    let times: [(_, &str, Measure); 4] = [
+        (expect.failover, "the next leader", |effect| effect.failover_ms.unwrap_or_default()),
+        (expect.processing_pause, "a pause of processing", |effect| effect.processing_pause_ms),
+        (expect.output_pause, "a pause of output", |effect| effect.output_pause_ms),
+        (expect.late, "a record's wait for the job", |effect| effect.waited_ms),
+    ];
+    for (bound, what, measure) in times {
+        let Some((bound, worst)) = bound.zip(effects.iter().max_by_key(|effect| measure(effect))) else { continue };
+        let (ms, most) = (measure(worst), bound.most_ms);
+        let outcome = if ms <= most {
+            Outcome::Holds
+        } else {
+            missed(format!("{what} takes {ms} ms, not {most}, after {}", worst.fault))
+        };
+        findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen: format!("{ms} ms"), outcome });
+    }
+    if let Some(most) = expect.tries {
+        let requests = evidence
+            .events
+            .iter()
+            .filter_map(|event| if let What::Request(request) = &event.what { Some(request) } else { None });
+        let tries = requests.map(|request| request.tries).max().unwrap_or_default();
+        let outcome =
+            if tries <= most { Outcome::Holds } else { missed(format!("a request needs {tries} tries, not {most}")) };
+        findings.push(Finding {
+            rule: format!("a request needs at most {most} tries"),
+            seen: tries.to_string(),
+            outcome,
+        });
+    }
+    findings.extend(expect.flat_memory.then(|| flat_memory(evidence, timeline)));
+    findings
+}
+
+fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
+    let (mut before, mut count, mut witness) = (BTreeMap::new(), 0, None);
+    for event in evidence.events.iter().take_while(|event| event.us < timeline.until_us) {
+        let What::Memory { process, kib } = &event.what else { continue };
+        if timeline.faults.first().is_none_or(|first| event.us < first.from_us) {
+            before.insert(process, *kib);
+        } else if let Some(before) = before.get(process) {
+            count += 1;
+            let has_grown = *kib > before + GROWTH_KIB.max(before / 10);
+            witness = witness
+                .or(has_grown.then(|| format!("{process} has grown from {} MB to {} MB", before >> 10, kib >> 10)));
+        }
+    }
+    Finding::new("TaskManagers and executors grow by at most 10 % or 8 MB", count, "samples", witness)
+}

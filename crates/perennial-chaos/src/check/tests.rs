@@ -1,0 +1,161 @@
+//! A run that passes, and what each change of its evidence does to the verdict.
+
+use perennial::testing::wire::{End, Slice, Task};
+use perennial_examples::running_sums::number_of;
+use perennial_types::JobStatus;
+
+use super::*;
+use crate::evidence::{Answer, Event, Life, Part, Request, Run};
+use crate::scenario::Scenario;
+
+fn task(end: End, attempt: u32, restored: Option<u64>) -> What {
+    What::Opened(Task { end, job: "j".into(), operator: format!("{end:?}"), subtask: 0, attempt, restored })
+}
+
+fn view(member: &str, epoch: u64, leader: &str) -> What {
+    What::View { member: member.into(), cluster: "c".into(), epoch, leader: Some(leader.into()) }
+}
+
+fn job(restarts: u32, placement: &str) -> What {
+    What::Job { job: "j".into(), status: JobStatus::Running, restarts, placement: vec![placement.into()] }
+}
+
+fn request(began_ms: u64, answer: Answer) -> What {
+    What::Request(Request { began_us: began_ms * 1000, tries: 1, member: "jm-2".into(), job: "w".into(), answer })
+}
+
+fn slice(pause_ms: u64, waited_ms: u64) -> What {
+    What::Slice(0, Slice { records: 7, pause_us: pause_ms * 1000, waited_us: waited_ms * 1000 })
+}
+
+/// The leader is killed at 1 s. The lines `a`, `b` and `c` are committed with the checkpoints 1, 2 and 3.
+fn passing() -> Evidence {
+    let prepared = |checkpoint: u64, at: usize| What::Prepared { task: 1, checkpoint, bytes: at..at + 2 };
+    let events = [
+        (0, view("jm-1", 1, "jm-1")),
+        (10, task(End::Source, 0, None)),
+        (20, task(End::Sink, 0, None)),
+        (30, job(0, "here")),
+        (100, What::Phase(Phase::Baseline)),
+        (200, slice(10, 1)),
+        (300, request(290, Answer::Submitted)),
+        (500, prepared(1, 0)),
+        (600, What::Committed(0)),
+        (900, What::Phase(Phase::Faults)),
+        (1000, What::Fault { text: "kill jm-1".into(), may_restart: false }),
+        (1040, view("jm-2", 2, "jm-2")),
+        (1100, slice(30, 25)),
+        (1200, request(1190, Answer::Cancelling)),
+        (1300, request(1200, Answer::Cancelled)),
+        (1400, prepared(2, 2)),
+        (1500, What::Committed(1)),
+        (1600, What::Mended(0)),
+        (2000, What::Phase(Phase::Drain)),
+        (2100, prepared(3, 4)),
+        (2200, What::Committed(2)),
+        (2300, What::Phase(Phase::Finished)),
+    ];
+    let text = "about: x\nsteps: [heal]\nexpect: {restarts: 0, elections: 1, processing-pause: 200ms, late: 1s}";
+    Evidence {
+        run: Run { is_timed: true, ..Run::default() },
+        scenario: Scenario::parse("x", text).unwrap(),
+        events: events.map(|(ms, what)| Event { us: ms * 1000, what }).to_vec(),
+        prepared: "a\nb\nc\n".into(),
+        expected: Some("c\nb\na\n".into()),
+        parts: None,
+    }
+}
+
+fn add(evidence: &mut Evidence, ms: u64, what: What) {
+    evidence.events.push(Event { us: ms * 1000, what });
+    evidence.events.sort_by_key(|event| event.us);
+}
+
+fn remove(evidence: &mut Evidence, ms: u64) {
+    evidence.events.retain(|event| event.us != ms * 1000);
+}
+
+fn judged(evidence: &Evidence) -> Judgement {
+    judge(evidence, &Timeline::of(evidence))
+}
+
+#[test]
+fn a_fault_has_the_pauses_and_the_election_that_follow_it() {
+    let judgement = judged(&passing());
+    assert_eq!(judgement.verdict, Verdict::Pass, "{}", judgement.reason);
+    let times = Effect {
+        failover_ms: Some(40),
+        processing_pause_ms: 20,
+        output_pause_ms: 900,
+        waited_ms: 25,
+        ..Effect::default()
+    };
+    assert_eq!(judgement.faults, [Effect { fault: "kill jm-1".into(), at_ms: 1000, ..times }]);
+}
+
+#[test]
+fn every_change_of_the_evidence_has_its_verdict_and_witness() {
+    use Verdict::{Fail, Harness, Inconclusive, Pass, Skipped};
+    type Change = fn(&mut Evidence);
+    let table: &[(Change, Verdict, &str)] = &[
+        (|it| remove(it, 2200), Fail, "`c` is lost: it was prepared in checkpoint 3 of sink subtask 0"),
+        (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink has prepared it"),
+        (|it| it.expected = Some("a\nb\nc\nc\n".into()), Fail, "`c` is lost"),
+        (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is doubled in checkpoint 3"),
+        (|it| it.prepared = "a\nx\nc\n".into(), Fail, "`x` is wrong in checkpoint 2"),
+        (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "names jm-3 as leader of epoch 2"),
+        (|it| add(it, 400, request(390, Answer::Read(Life::Unknown))), Fail, "does not know the job"),
+        (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "nobody sent"),
+        (|it| add(it, 400, request(390, Answer::SubmittedAgain("v".into()))), Fail, "a second job, v"),
+        (|it| add(it, 1350, request(1310, Answer::Read(Life::Alive))), Fail, "shows the job alive"),
+        (|it| add(it, 1350, request(1290, Answer::Read(Life::Alive))), Pass, ""),
+        (|it| add(it, 1250, request(1100, Answer::Read(Life::Cancelled))), Pass, ""),
+        (|it| add(it, 1700, task(End::Sink, 1, Some(1))), Fail, "goes on from checkpoint 1, although checkpoint 2"),
+        (
+            |it| it.events[19].what = What::Prepared { task: 1, checkpoint: 2, bytes: 4..6 },
+            Fail,
+            "checkpoint 2 after checkpoint 2",
+        ),
+        (|it| add(it, 1700, job(1, "here")), Fail, "the job restarts after kill jm-1"),
+        (|it| add(it, 1700, job(0, "there")), Fail, "a task has changed after kill jm-1: there"),
+        (|it| it.events[19..].iter_mut().for_each(|event| event.us += 40_000_000), Pass, ""),
+        (|it| add(it, 1700, view("jm-3", 3, "jm-3")), Fail, "the leader has changed 2 times"),
+        (|it| add(it, 1700, slice(211, 0)), Fail, "a pause of processing takes 201 ms, not 200, after kill jm-1"),
+        (|it| add(it, 1700, slice(0, 1001)), Fail, "wait for the job takes 1001 ms"),
+        (|it| (add(it, 1700, slice(500, 0)), it.run.is_timed = false).0, Pass, ""),
+        (|it| remove(it, 1040), Inconclusive, "not shown: changes of leader: 1 (0)"),
+        (|it| it.events.retain(|event| !matches!(event.what, What::Request(_))), Inconclusive, "0 requests"),
+        (|it| remove(it, 2300), Harness, "ends before the run"),
+        (|it| it.expected = None, Harness, "ends before the run"),
+        (|it| add(it, 2400, What::Stopped(Stop::Failed("waited".into()))), Fail, "waited"),
+        (|it| it.events = vec![Event { us: 0, what: What::Stopped(Stop::Skipped("root".into())) }], Skipped, "root"),
+    ];
+    for (row, (change, verdict, reason)) in table.iter().enumerate() {
+        let mut evidence = passing();
+        change(&mut evidence);
+        let judgement = judged(&evidence);
+        assert!(judgement.verdict == *verdict && judgement.reason.contains(reason), "row {row}: {judgement:?}");
+    }
+}
+
+#[test]
+fn a_leader_under_whom_nothing_is_committed_for_long_is_found() {
+    let mut evidence = passing();
+    add(&mut evidence, 1700, view("jm-3", 3, "jm-3"));
+    evidence.events.iter_mut().filter(|event| event.us > 2_000_000).for_each(|event| event.us += 40_000_000);
+    assert_eq!(judged(&evidence).reason, "no new results are committed within 30 s after jm-3 took over at 1.700 s");
+}
+
+#[test]
+fn lines_of_files_are_expected_up_to_the_highest_count_of_their_key() {
+    let (first, second) = (number_of(5), number_of(5).wrapping_add(number_of(5 + crate::parts::KEYS)));
+    for (lines, reason) in [
+        (format!("5,1,{first}\n5,2,{second}\n"), String::new()),
+        (format!("5,2,{second}\n6,1,{}\n", number_of(6)), format!("`5,1,{first}` is lost")),
+        (format!("5,1,{first}\n5,1,{first}\n"), format!("`5,1,{first}` is doubled in part-0")),
+        ("5,1,0\n".to_owned(), "`5,1,0` is wrong in part-0: no run without faults has it".to_owned()),
+    ] {
+        let evidence = Evidence { parts: Some(vec![Part { name: "part-0".into(), lines }]), ..passing() };
+        assert_eq!(judged(&evidence).reason, reason);
+    }
+}

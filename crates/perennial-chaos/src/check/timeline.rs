@@ -1,0 +1,194 @@
+//! The events of a run, sorted into faults, leaderships, transactions and pauses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial::testing::wire::{End, Slice, Task};
+use serde::Serialize;
+
+use crate::evidence::{Evidence, Phase, What};
+
+/// A record that has waited longer for the job is late, unless the scenario says otherwise.
+const LATE_MS: u64 = 1000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Timeline<'a> {
+    pub(crate) faults: Vec<Fault<'a>>,
+    /// Each epoch with a leader, from when a member first named that leader.
+    pub(crate) reigns: Vec<Reign<'a>>,
+    pub(super) tasks: Vec<(u64, &'a Task)>,
+    pub(crate) transactions: Vec<Transaction<'a>>,
+    /// Indices of the committed transactions, in the order of their commits.
+    commits: Vec<usize>,
+    /// With the pause of a restart in the first slice after it.
+    pub(crate) slices: Vec<(u64, End, Slice)>,
+    /// When the count of restarts rose, once for each.
+    pub(crate) restarts: Vec<u64>,
+    /// The phase of the faults.
+    pub(super) from_us: u64,
+    pub(super) until_us: u64,
+    /// The longest pause that is ordinary at each end of the job: the 99.9th percentile of the baseline.
+    ordinary: BTreeMap<End, u64>,
+    pub(super) late_ms: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Fault<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) from_us: u64,
+    pub(crate) until_us: u64,
+    pub(super) may_restart: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reign<'a> {
+    pub(crate) leader: &'a str,
+    pub(crate) epoch: u64,
+    pub(crate) from_us: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Transaction<'a> {
+    pub(super) task: &'a Task,
+    pub(super) checkpoint: u64,
+    pub(crate) lines: &'a str,
+    pub(super) prepared_us: u64,
+    pub(crate) committed_us: Option<u64>,
+}
+
+/// What the job has noticed from one fault until the next.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Effect {
+    pub(crate) fault: String,
+    pub(crate) at_ms: u64,
+    /// The time until the next leader was seen.
+    pub(crate) failover_ms: Option<u64>,
+    pub(crate) restarts: u64,
+    /// The longest time without a record at a source or sink, beyond the ordinary.
+    pub(crate) processing_pause_ms: u64,
+    /// The longest time between two commits with results.
+    pub(crate) output_pause_ms: u64,
+    /// Records that have waited too long for a source.
+    pub(crate) late: u64,
+    pub(crate) waited_ms: u64,
+}
+
+impl<'a> Timeline<'a> {
+    pub(crate) fn of(evidence: &'a Evidence) -> Self {
+        let end_us = evidence.end_us();
+        let mut timeline = Self {
+            from_us: evidence.began(Phase::Faults).unwrap_or(end_us),
+            until_us: evidence.began(Phase::Drain).unwrap_or(end_us),
+            late_ms: evidence.scenario.file.expect.late.map_or(LATE_MS, |late| late.most_ms),
+            ..Self::default()
+        };
+        let (mut epochs, mut restarts, mut last_slices) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        for event in &evidence.events {
+            let us = event.us;
+            match &event.what {
+                What::Fault { text, may_restart } => {
+                    timeline.faults.push(Fault { text, from_us: us, until_us: end_us, may_restart: *may_restart });
+                }
+                What::Mended(number) => {
+                    timeline.faults.get_mut(*number).into_iter().for_each(|fault| fault.until_us = us)
+                }
+                What::View { cluster, epoch, leader: Some(leader), .. } if epochs.insert((cluster, epoch)) => {
+                    timeline.reigns.push(Reign { leader, epoch: *epoch, from_us: us });
+                }
+                What::Job { job, restarts: count, .. } => {
+                    let before = restarts.insert(job, *count).unwrap_or(0);
+                    timeline.restarts.extend((before..*count).map(|_| us));
+                }
+                What::Opened(task) => timeline.tasks.push((us, task)),
+                What::Slice(number, slice) => {
+                    let Some((_, task)) = timeline.tasks.get(*number) else { continue };
+                    let (newest, last_us) = last_slices.entry((&task.operator, task.subtask)).or_insert((*number, us));
+                    // A task that was replaced may still speak.
+                    if number >= newest {
+                        let pause_us = if number > newest { us - *last_us } else { slice.pause_us };
+                        (*newest, *last_us) = (*number, us);
+                        timeline.slices.push((us, task.end, Slice { pause_us, ..*slice }));
+                    }
+                }
+                What::Prepared { task, checkpoint, bytes } => {
+                    let Some((_, task)) = timeline.tasks.get(*task) else { continue };
+                    let lines = evidence.prepared.get(bytes.clone()).unwrap_or_default();
+                    timeline.transactions.push(Transaction {
+                        task,
+                        checkpoint: *checkpoint,
+                        lines,
+                        prepared_us: us,
+                        committed_us: None,
+                    });
+                }
+                What::Committed(number) => {
+                    timeline
+                        .transactions
+                        .get_mut(*number)
+                        .into_iter()
+                        .for_each(|transaction| transaction.committed_us = Some(us));
+                    timeline.commits.push(*number);
+                }
+                _ => {}
+            }
+        }
+        let baseline = evidence.began(Phase::Baseline).unwrap_or_default()..timeline.from_us;
+        for end in [End::Source, End::Sink] {
+            let slices = timeline.slices.iter().filter(|(us, of, _)| *of == end && baseline.contains(us));
+            let mut pauses: Vec<u64> = slices.map(|(.., slice)| slice.pause_us).collect();
+            pauses.sort_unstable();
+            timeline.ordinary.insert(end, pauses.get(pauses.len() * 999 / 1000).copied().unwrap_or_default());
+        }
+        timeline
+    }
+
+    /// The committed transactions with the times of their commits, in order.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = (u64, &Transaction<'a>)> {
+        let transactions = self.commits.iter().filter_map(|number| self.transactions.get(*number));
+        transactions.filter_map(|transaction| Some((transaction.committed_us?, transaction)))
+    }
+
+    /// The leaderships that began while faults were injected.
+    pub(crate) fn elections(&self) -> impl Iterator<Item = &Reign<'a>> {
+        self.reigns.iter().filter(|reign| (self.from_us..self.until_us).contains(&reign.from_us))
+    }
+
+    /// The fault that a stretch of time is laid to: the first that began within it, else the last before it.
+    fn blamed(&self, from_us: u64, until_us: u64) -> Option<usize> {
+        let first = self.faults.partition_point(|fault| fault.from_us < from_us);
+        let is_within = self.faults.get(first).is_some_and(|fault| fault.from_us <= until_us);
+        if is_within { Some(first) } else { first.checked_sub(1) }.filter(|_| until_us <= self.until_us)
+    }
+
+    pub(super) fn effects(&self) -> Vec<Effect> {
+        let effect = |fault: &Fault<'_>| Effect {
+            fault: fault.text.to_owned(),
+            at_ms: fault.from_us / 1000,
+            ..Effect::default()
+        };
+        let mut effects: Vec<Effect> = self.faults.iter().map(effect).collect();
+        let mut blame = |from_us, until_us, change: &dyn Fn(&mut Effect)| {
+            self.blamed(from_us, until_us).and_then(|fault| effects.get_mut(fault)).map(change);
+        };
+        for Reign { from_us, .. } in &self.reigns {
+            blame(*from_us, *from_us, &|effect| _ = effect.failover_ms.get_or_insert(from_us / 1000 - effect.at_ms));
+        }
+        self.restarts.iter().for_each(|us| blame(*us, *us, &|effect| effect.restarts += 1));
+        for (us, end, slice) in &self.slices {
+            let beyond_ms = slice.pause_us.saturating_sub(self.ordinary.get(end).copied().unwrap_or_default()) / 1000;
+            blame(us.saturating_sub(slice.pause_us), *us, &|effect| {
+                effect.processing_pause_ms = effect.processing_pause_ms.max(beyond_ms)
+            });
+            blame(us.saturating_sub(slice.waited_us), *us, &|effect| {
+                effect.waited_ms = effect.waited_ms.max(slice.waited_us / 1000);
+                effect.late += if slice.waited_us / 1000 > self.late_ms { slice.records } else { 0 };
+            });
+        }
+        let outputs: Vec<u64> =
+            self.committed().filter(|(_, transaction)| !transaction.lines.is_empty()).map(|(us, _)| us).collect();
+        for (before, us) in outputs.iter().zip(outputs.iter().skip(1)) {
+            blame(*before, *us, &|effect| effect.output_pause_ms = effect.output_pause_ms.max((us - before) / 1000));
+        }
+        effects
+    }
+}

@@ -1,0 +1,222 @@
+//! The subcommands of `perennial chaos`.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context, Result, anyhow};
+use perennial_commands::args::{ChaosCommand, ChaosRun, Cli, Command, Global};
+use perennial_commands::{Exit, Failure, output, settings};
+use perennial_types::planted;
+
+use crate::backend::word;
+use crate::check::Verdict;
+use crate::evidence::{Evidence, RUN, Run, SCENARIO};
+use crate::job::Job;
+use crate::play::{Plan, play};
+use crate::report::{self, Report};
+use crate::scenario::{self, BUILT_IN, Scenario};
+use crate::{console, doctor, fresh_seed};
+
+/// Carries out `perennial chaos`.
+pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
+    match command {
+        ChaosCommand::Run(options) if options.faults.is_empty() => {
+            run_all(&find(&options.scenarios)?, *options, global)
+        }
+        ChaosCommand::Run(options) => {
+            run_all(&[scenario::of_faults(&options.faults).map_err(usage)?], *options, global)
+        }
+        ChaosCommand::List { scenario: Some(name) } => {
+            find(&[name])?.iter().try_for_each(|scenario| output::line(scenario.text.trim_end())).map(|()| Exit::Done)
+        }
+        ChaosCommand::List { scenario: None } => {
+            let all = BUILT_IN.iter().map(|(name, text)| Scenario::parse(name, text)).collect::<Result<Vec<_>>>()?;
+            let rows = all.into_iter().map(|scenario| [scenario.name, word(scenario.file.tier), scenario.file.about]);
+            output::line(output::table(["SCENARIO", "TIER", "ABOUT"], rows)).map(|()| Exit::Done)
+        }
+        ChaosCommand::Validate { scenarios } => {
+            find(&scenarios)?
+                .iter()
+                .try_for_each(|scenario| output::line(format_args!("{} is valid", scenario.name)))?;
+            Ok(Exit::Done)
+        }
+        ChaosCommand::Check { runs } => judge_again(&runs, false),
+        ChaosCommand::Report { runs } => judge_again(&runs, true),
+        ChaosCommand::Replay { run } => replay(&run, global),
+        ChaosCommand::Doctor => output::line(doctor::table()).map(|()| Exit::Done),
+    }
+}
+
+fn usage(error: anyhow::Error) -> Failure {
+    Failure::new(Exit::Usage, error)
+}
+
+fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
+    let found = words.iter().map(|word| scenario::find(word)).collect::<Result<Vec<_>>>();
+    Ok(found
+        .map_err(|error| {
+            usage(error).hint("perennial chaos list shows the built-in scenarios, and prints one that you name")
+        })?
+        .concat())
+}
+
+fn judge_again(runs: &[PathBuf], is_written: bool) -> Result<Exit, Failure> {
+    let reports = runs.iter().map(|run| Report::of(run, is_written)).collect::<Result<Vec<_>>>().map_err(usage)?;
+    reports.iter().filter(|_| reports.len() > 1).try_for_each(|report| output::line(report.headline()))?;
+    conclude(&reports)
+}
+
+fn replay(directory: &Path, global: &Global) -> Result<Exit, Failure> {
+    let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(usage)?;
+    let words = ["chaos", "run", "--seed", &run.seed.to_string()].map(OsString::from).into_iter();
+    let read = Cli::read(words.chain(run.flags.iter().map(OsString::from)).collect()).map(|cli| cli.command);
+    let Ok(Command::Chaos { command: ChaosCommand::Run(options) }) = read else {
+        return Err(usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))));
+    };
+    run_all(&[scenario], ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), ..*options }, global)
+}
+
+fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Result<Exit, Failure> {
+    if let Ok(bug) = std::env::var(planted::VARIABLE) {
+        let is_found = |scenario: &Scenario| scenario.file.finds.contains(&bug);
+        if !planted::ARE_COMPILED || !scenario::find("all")?.iter().any(is_found) {
+            return Err(usage(anyhow!("this build has no planted bug {bug}"))
+                .hint("planted bugs need the feature planted-bugs"));
+        }
+    }
+    // Processes and scripts have working directories of their own.
+    for path in [&mut options.job, &mut options.released, &mut options.driver].into_iter().flatten() {
+        *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(usage)?;
+    }
+    if !options.cluster.is_empty() {
+        settings::identify_client(&settings::load(global)?)?;
+        confirm(scenarios, &options)?;
+    }
+    let job = Job::of(&options).map_err(usage)?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().context("no threads")?;
+    runtime.block_on(async { console::listen() })?;
+    let first = options.seed.map_or_else(fresh_seed, u64::from);
+    let runs = scenarios
+        .iter()
+        .flat_map(|scenario| (first..first + u64::from(options.seeds)).map(move |seed| (scenario, seed)));
+    let is_single = scenarios.len() == 1 && options.seeds == 1;
+    let (runs, reports) = (Mutex::new(runs.enumerate()), Mutex::new(Vec::new()));
+    let work = || {
+        let _inside = runtime.enter();
+        let next = || runs.lock().unwrap_or_else(PoisonError::into_inner).next().filter(|_| !console::is_interrupted());
+        while let Some((number, (scenario, seed))) = next() {
+            let report = prepare(scenario, seed, &options).and_then(|directory| {
+                play(Plan {
+                    scenario,
+                    seed,
+                    job: &job,
+                    options: &options,
+                    global,
+                    directory: &directory,
+                    is_told: is_single,
+                })?;
+                Report::of(&directory, true)
+            });
+            if let Some(report) = report.as_ref().ok().filter(|_| !is_single) {
+                _ = output::line(report.headline());
+            }
+            reports.lock().unwrap_or_else(PoisonError::into_inner).push((number, report));
+        }
+    };
+    std::thread::scope(|scope| (0..options.parallel).for_each(|_| _ = scope.spawn(work)));
+    runtime.shutdown_background();
+    let mut reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    reports.sort_by_key(|(number, _)| *number);
+    let harness = |error| Failure::new(Exit::Harness, error);
+    let reports = reports.into_iter().map(|(_, report)| report).collect::<Result<Vec<_>>>().map_err(harness)?;
+    fs::write(options.out.join("junit.xml"), report::junit(&reports))
+        .context("cannot write junit.xml")
+        .map_err(harness)?;
+    conclude(&reports).map(|exit| if console::is_interrupted() { Exit::Interrupted } else { exit })
+}
+
+/// Says what will happen to a cluster that already runs, and asks.
+fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
+    let who = options.driver.as_ref().map_or("You are asked to inject each fault".to_owned(), |driver| {
+        format!("{} injects the faults", driver.display())
+    });
+    eprintln!(
+        "This submits a job to the cluster at {}, and small jobs that never start. {who}.",
+        options.cluster.join(", ")
+    );
+    eprintln!(
+        "Faults hit only these JobManagers and the TaskManagers that run the job. Other jobs there notice them too."
+    );
+    scenarios.iter().for_each(|scenario| eprintln!("\n{}", scenario.text.trim_end()));
+    if options.yes || matches!(console::ask("\nGo on? [y/N]")?.trim(), "y" | "Y" | "yes") {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, anyhow!("nothing was touched")))
+}
+
+/// Makes a new directory for a run, with all that is known before it.
+fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf> {
+    let make = || {
+        fs::create_dir_all(&options.out)?;
+        let name = |nth| {
+            if nth == 1 { format!("{}-{seed}", scenario.name) } else { format!("{}-{seed}-{nth}", scenario.name) }
+        };
+        let mut made =
+            (1..).map(|nth: u64| options.out.join(name(nth))).map(|path| fs::create_dir(&path).map(|()| path));
+        let directory = made
+            .find(|made| !made.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists))
+            .context("no name")??;
+        let (version, started_ms) = (perennial_base::version::full().to_owned(), perennial_base::unix_ms());
+        let run = Run {
+            scenario: scenario.name.clone(),
+            seed,
+            version,
+            started_ms,
+            is_timed: !options.untimed,
+            flags: flags(options),
+        };
+        fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;
+        fs::write(directory.join(SCENARIO), &scenario.text)?;
+        anyhow::Ok(directory)
+    };
+    make().with_context(|| format!("cannot write to {}", options.out.display()))
+}
+
+/// The flags that decide what a run does. `--yes` is not among them: a run that is repeated asks again.
+fn flags(options: &ChaosRun) -> Vec<String> {
+    let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+    let valued = [
+        ("--job", path(&options.job)),
+        ("-c", Some(options.name.clone()).filter(|name| name != "chaos")),
+        ("--rate", options.rate.map(|rate| rate.to_string())),
+        ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
+        ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
+        ("--driver", path(&options.driver)),
+        ("--listen", options.listen.map(|ip| ip.to_string())),
+        ("--released", path(&options.released)),
+    ];
+    let mut flags: Vec<String> =
+        valued.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect();
+    flags.extend(options.untimed.then(|| "--untimed".to_owned()));
+    flags.extend((!options.args.is_empty()).then(|| "--".to_owned()).into_iter().chain(options.args.clone()));
+    flags
+}
+
+/// Prints the results, and gives the exit code of the worst. A skipped run counts only if no other has run.
+fn conclude(reports: &[Report]) -> Result<Exit, Failure> {
+    match reports {
+        [single] => output::line(single.text())?,
+        _ => output::line(format_args!("\n{}", report::summary(reports)))?,
+    }
+    let verdicts = reports.iter().map(|report| report.judgement.verdict);
+    Ok(match verdicts.filter(|verdict| *verdict != Verdict::Skipped).max() {
+        Some(Verdict::Pass) => Exit::Done,
+        Some(Verdict::Fail) => Exit::Failed,
+        Some(Verdict::Harness) => Exit::Harness,
+        Some(Verdict::Inconclusive | Verdict::Skipped) | None => Exit::Inconclusive,
+    })
+}

@@ -1,0 +1,217 @@
+//! What a run leaves on disk. A verdict follows from these files alone.
+//!
+//! | File | Content |
+//! | --- | --- |
+//! | `run.json` | [`Run`] |
+//! | `scenario.yaml` | the scenario |
+//! | `events.jsonl` | one [`Event`] in each line |
+//! | `prepared.txt` | the lines of all transactions, whether committed or not |
+//! | `expected.txt` | the lines of a run without faults; missing if the input never ended |
+//! | `parts.txt` | the finished parts of the job with the file sink |
+
+use std::fs;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use perennial::testing::wire::{Slice, Task};
+use perennial_types::JobStatus;
+use serde::{Deserialize, Serialize};
+
+use crate::scenario::Scenario;
+
+pub(crate) const RUN: &str = "run.json";
+pub(crate) const SCENARIO: &str = "scenario.yaml";
+pub(crate) const EVENTS: &str = "events.jsonl";
+pub(crate) const PREPARED: &str = "prepared.txt";
+pub(crate) const EXPECTED: &str = "expected.txt";
+pub(crate) const PARTS: &str = "parts.txt";
+
+/// How a run was started.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Run {
+    pub(crate) scenario: String,
+    pub(crate) seed: u64,
+    pub(crate) version: String,
+    pub(crate) started_ms: u64,
+    pub(crate) is_timed: bool,
+    /// The flags of `chaos run` that repeat it.
+    pub(crate) flags: Vec<String>,
+}
+
+/// Something that the run has done or seen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Event {
+    /// Microseconds since the run began, by the monotonic clock of the command.
+    pub(crate) us: u64,
+    pub(crate) what: What,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", rename_all_fields = "kebab-case")]
+pub(crate) enum What {
+    Phase(Phase),
+    /// Faults are numbered from 0, in their order. Only a fault that `may_restart` explains a restart of the job.
+    Fault {
+        text: String,
+        may_restart: bool,
+    },
+    Mended(usize),
+    /// The run ended early.
+    Stopped(Stop),
+    /// A member has changed its word on who leads.
+    View {
+        member: String,
+        cluster: String,
+        epoch: u64,
+        leader: Option<String>,
+    },
+    /// The job has changed. `placement` has the attempt, place and start time of each task.
+    Job {
+        job: String,
+        status: JobStatus,
+        restarts: u32,
+        placement: Vec<String>,
+    },
+    /// A task has connected. Connections are numbered from 0, in their order.
+    Opened(Task),
+    Closed(usize),
+    Slice(usize, Slice),
+    /// Transactions are numbered from 0, in their order. `bytes` are those of `prepared.txt`.
+    Prepared {
+        task: usize,
+        checkpoint: u64,
+        bytes: Range<usize>,
+    },
+    /// A transaction is committed for the first time.
+    Committed(usize),
+    Request(Request),
+    Memory {
+        process: String,
+        kib: u64,
+    },
+    /// The input has ended after so many records.
+    Input(u64),
+}
+
+/// The phases of a run begin in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Phase {
+    /// The job runs without faults, to show what is ordinary.
+    Baseline,
+    Faults,
+    /// The cluster is whole, and the job reads the rest of its input at full speed.
+    Drain,
+    Finished,
+}
+
+/// Why a run ends early.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Stop {
+    /// The cluster has not done what a step waits for.
+    Failed(String),
+    /// The run cannot show anything.
+    Inconclusive(String),
+    /// The command could not do its part.
+    Harness(String),
+    /// The machine or the backend lacks something.
+    Skipped(String),
+}
+
+impl From<anyhow::Error> for Stop {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Harness(format!("{error:#}"))
+    }
+}
+
+/// A request of a client, from its first try to the event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Request {
+    pub(crate) began_us: u64,
+    pub(crate) tries: u32,
+    /// The JobManager that has answered.
+    pub(crate) member: String,
+    pub(crate) job: String,
+    pub(crate) answer: Answer,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Answer {
+    Submitted,
+    /// The same request was sent again, and this job was named.
+    SubmittedAgain(String),
+    /// A cancellation is about to be sent. It may take effect from now on, even if it is never answered.
+    Cancelling,
+    Cancelled,
+    Read(Life),
+}
+
+/// How far a job is. It only moves forward, until the cluster drops an ended job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Life {
+    Unknown,
+    Alive,
+    Cancelled,
+}
+
+/// A finished part of the file sink.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) name: String,
+    pub(crate) lines: String,
+}
+
+/// A stored run.
+#[derive(Debug, Clone)]
+pub(crate) struct Evidence {
+    pub(crate) run: Run,
+    pub(crate) scenario: Scenario,
+    pub(crate) events: Vec<Event>,
+    pub(crate) prepared: String,
+    pub(crate) expected: Option<String>,
+    pub(crate) parts: Option<Vec<Part>>,
+}
+
+impl Evidence {
+    pub(crate) fn read(directory: &Path) -> Result<Self> {
+        let optional = |name: &str| match fs::read_to_string(directory.join(name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).with_context(|| format!("cannot read {name}")),
+        };
+        let file = |name: &str| optional(name)?.with_context(|| format!("there is no {name}"));
+        let read = || -> Result<Self> {
+            let run: Run = serde_json::from_str(&file(RUN)?).context(RUN)?;
+            Ok(Self {
+                scenario: Scenario::parse(&run.scenario, &file(SCENARIO)?)?,
+                run,
+                events: lines(&file(EVENTS)?).context(EVENTS)?,
+                prepared: file(PREPARED)?,
+                expected: optional(EXPECTED)?,
+                parts: optional(PARTS)?.map(|text| lines(&text)).transpose().context(PARTS)?,
+            })
+        };
+        read().with_context(|| format!("{} is no stored run", directory.display()))
+    }
+
+    /// When a phase began.
+    pub(crate) fn began(&self, phase: Phase) -> Option<u64> {
+        self.events.iter().find(|event| event.what == What::Phase(phase)).map(|event| event.us)
+    }
+
+    /// The time of the last event.
+    pub(crate) fn end_us(&self) -> u64 {
+        self.events.last().map_or(0, |event| event.us)
+    }
+}
+
+/// A last line without its end was cut short by a kill, and is left out.
+fn lines<T: serde::de::DeserializeOwned>(text: &str) -> Result<Vec<T>> {
+    text.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(|line| Ok(serde_json::from_str(line)?)).collect()
+}

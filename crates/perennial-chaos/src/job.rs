@@ -1,0 +1,98 @@
+//! The job under test, and what it has to put out.
+
+use std::fs::{self, File};
+use std::io::{BufWriter, Write};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use perennial_commands::args::ChaosRun;
+use perennial_examples::verified_sums::Sums;
+use serde_json::Value;
+
+use crate::console;
+use crate::evidence::PREPARED;
+use crate::journal::Journal;
+use crate::scenario::Load;
+use crate::shell::Program;
+use crate::store::Store;
+
+/// Time for a run without faults.
+const REFERENCE_LIMIT: Duration = Duration::from_secs(3600);
+
+/// A job with a verifiable source and sink.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) artifact: PathBuf,
+    pub(crate) name: String,
+    /// The user's arguments. `None` for the built-in job, whose arguments follow from the scenario.
+    args: Option<Vec<String>>,
+}
+
+impl Job {
+    /// Compiles the user's crate if `--job` names a directory.
+    pub(crate) fn of(options: &ChaosRun) -> Result<Self> {
+        let Some(path) = &options.job else {
+            return Ok(Self { artifact: std::env::current_exe()?, name: "verified_sums".to_owned(), args: None });
+        };
+        let artifact = if path.is_dir() { compile(path)? } else { path.clone() };
+        Ok(Self { artifact, name: options.name.clone(), args: Some(options.args.clone()) })
+    }
+
+    pub(crate) fn arguments(&self, load: &Load, store: &Store) -> Vec<String> {
+        let built_in = || vec![format!("--keys={}", load.keys), format!("--every={}", load.every)];
+        [store.arguments().to_vec(), self.args.clone().unwrap_or_else(built_in)].concat()
+    }
+
+    /// Whether the expected output comes from a run of the job itself, which may differ from one time to the next.
+    pub(crate) fn is_its_own_reference(&self) -> bool {
+        self.args.is_some()
+    }
+
+    /// Writes the output of so many records without faults. A user's job runs for that in a process of its own, without a cluster.
+    pub(crate) fn write_expected(&self, load: &Load, records: u64, file: &Path) -> Result<()> {
+        let draft = file.with_extension("draft");
+        if self.is_its_own_reference() {
+            let directory = tempfile::tempdir()?;
+            let journal = Journal::create(directory.path())?;
+            let store = Store::start(Ipv4Addr::LOCALHOST.into(), load.rate, &journal)?;
+            store.end(records, 1);
+            let mut command = Command::new(&self.artifact);
+            command.current_dir(directory.path()).args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
+            let mut program = Program::start(command.args(self.arguments(load, &store)))?;
+            program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job does not run without faults")?;
+            let now = journal.now();
+            ensure!(now.broken.is_none(), "{}", now.broken.clone().unwrap_or_default());
+            ensure!(
+                now.transactions.iter().all(|(_, is_committed)| *is_committed),
+                "the job has restarted without a fault"
+            );
+            fs::copy(directory.path().join(PREPARED), &draft)?;
+        } else {
+            let mut lines = BufWriter::new(File::create(&draft)?);
+            Sums::new(load.keys, load.every).expected(records).try_for_each(|sum| writeln!(lines, "{sum:?}"))?;
+            lines.flush()?;
+        }
+        Ok(fs::rename(draft, file)?)
+    }
+}
+
+/// Compiles a crate in the shortest time: without optimisation and debug information, in a profile of its own.
+fn compile(directory: &Path) -> Result<PathBuf> {
+    ensure!(directory.join("Cargo.toml").is_file(), "{} is no executable, and has no Cargo.toml", directory.display());
+    let mut cargo = Command::new("cargo");
+    cargo.current_dir(directory).args(["build", "--profile", "chaos", "--message-format", "json-render-diagnostics"]);
+    for setting in ["inherits='dev'", "debug=false", "incremental=false", "strip=true"] {
+        cargo.arg("--config").arg(format!("profile.chaos.{setting}"));
+    }
+    let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
+    ensure!(output.status.success(), "{} does not compile", directory.display());
+    let executable =
+        |line: &str| Some(serde_json::from_str::<Value>(line).ok()?.get("executable")?.as_str()?.to_owned());
+    match &String::from_utf8_lossy(&output.stdout).lines().filter_map(executable).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.into()),
+        all => bail!("the crate has {} programs; name one with --job: {}", all.len(), all.join(", ")),
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes the events of a run as they happen, and knows how things stand now.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use perennial::testing::wire::{self, Task};
+use perennial_types::{JobId, JobStatus};
+use perennial_ui::faults::Fault;
+
+use crate::evidence::{EVENTS, Event, PREPARED, What};
+
+/// Shared by all that watch a run.
+#[derive(Clone)]
+pub(crate) struct Journal {
+    start: Instant,
+    now: Arc<Mutex<Now>>,
+}
+
+/// How things stand. Events are written under the same lock, so the file has them in the order of their times.
+pub(crate) struct Now {
+    start: Instant,
+    events: File,
+    prepared: File,
+    pub(crate) prepared_bytes: usize,
+    /// The first error of the disk. Evidence with a hole proves nothing.
+    pub(crate) broken: Option<String>,
+    /// The newest answer of each endpoint. A member that does not answer has none.
+    pub(crate) views: BTreeMap<String, View>,
+    /// The job that is verified.
+    pub(crate) job: Option<JobId>,
+    pub(crate) seen: Option<Seen>,
+    /// The clients' job that is not cancelled yet.
+    pub(crate) waiting: Option<JobId>,
+    /// Every connection of a task, with `None` for those that are closed.
+    pub(crate) tasks: Vec<Option<Task>>,
+    /// The checkpoint of each transaction, and whether it is committed.
+    pub(crate) transactions: Vec<(u64, bool)>,
+    /// For the web UI. A fault that lasts has no end.
+    pub(crate) faults: Vec<Fault>,
+}
+
+/// What a member says of the group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct View {
+    pub(crate) member: String,
+    pub(crate) cluster: String,
+    pub(crate) epoch: u64,
+    pub(crate) leader: Option<String>,
+    /// When it was asked.
+    pub(crate) asked: Instant,
+}
+
+/// What the leader says of the job and of the TaskManagers.
+#[derive(Debug, Clone)]
+pub(crate) struct Seen {
+    pub(crate) status: JobStatus,
+    pub(crate) restarts: u32,
+    pub(crate) failure: String,
+    pub(crate) hosts: BTreeSet<String>,
+    pub(crate) registered: BTreeSet<String>,
+    pub(crate) asked: Instant,
+}
+
+impl Journal {
+    pub(crate) fn create(directory: &Path) -> Result<Self> {
+        let create = |name| {
+            File::create(directory.join(name)).with_context(|| format!("cannot write to {}", directory.display()))
+        };
+        let start = Instant::now();
+        let now = Now {
+            start,
+            events: create(EVENTS)?,
+            prepared: create(PREPARED)?,
+            prepared_bytes: 0,
+            broken: None,
+            views: BTreeMap::new(),
+            job: None,
+            seen: None,
+            waiting: None,
+            tasks: Vec::new(),
+            transactions: Vec::new(),
+            faults: Vec::new(),
+        };
+        Ok(Self { start, now: Arc::new(Mutex::new(now)) })
+    }
+
+    pub(crate) fn us(&self) -> u64 {
+        self.start.elapsed().as_micros() as u64
+    }
+
+    pub(crate) fn now(&self) -> MutexGuard<'_, Now> {
+        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn record(&self, what: What) {
+        self.now().record(what);
+    }
+}
+
+impl Now {
+    pub(crate) fn record(&mut self, what: What) {
+        let written = wire::send(&self.events, &Event { us: self.start.elapsed().as_micros() as u64, what });
+        self.note(written);
+    }
+
+    /// Stores the lines of a transaction, and gives its number.
+    pub(crate) fn prepare(&mut self, task: usize, checkpoint: u64, lines: &[u8]) -> usize {
+        let written = self.prepared.write_all(lines);
+        self.note(written);
+        let bytes = self.prepared_bytes..self.prepared_bytes + lines.len();
+        self.prepared_bytes = bytes.end;
+        self.record(What::Prepared { task, checkpoint, bytes });
+        self.transactions.push((checkpoint, false));
+        self.transactions.len() - 1
+    }
+
+    fn note(&mut self, written: io::Result<()>) {
+        if let Err(error) = written {
+            self.broken.get_or_insert(format!("cannot write the evidence: {error}"));
+        }
+    }
+}

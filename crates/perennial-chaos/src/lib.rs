@@ -1,0 +1,32 @@
+//! `perennial chaos`: breaks a cluster under a job, and judges what the job has noticed.
+//!
+//! ```text
+//! scenario ─> play ──> backend: processes, or a driver for containers and for a cluster that runs
+//!              │
+//!              ├── store    the job's input and output ──┐
+//!              ├── watch    leaders and the job ─────────┼─> evidence on disk ─> check ─> report
+//!              └── clients  submit, read and cancel ─────┘
+//! ```
+//! Playing only writes evidence. Checks are pure functions of it, so a stored run can be judged again.
+
+mod backend;
+mod check;
+mod clients;
+mod command;
+mod console;
+mod doctor;
+mod evidence;
+mod job;
+mod journal;
+mod parts;
+mod play;
+mod random;
+mod report;
+mod scenario;
+mod shell;
+mod store;
+mod watch;
+
+pub use command::run;
+pub use parts::verify_sums;
+pub use random::{Random, fresh_seed};

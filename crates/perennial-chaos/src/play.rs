@@ -1,0 +1,340 @@
+//! Plays one scenario and writes its evidence: set-up, baseline, steps, heal, drain.
+//!
+//! One thread plays. Whenever it waits it also mends the faults whose time is over, and looks for Ctrl-C, the time-out and processes
+//! that have ended by themselves.
+
+mod commands;
+mod faults;
+mod steps;
+mod targets;
+mod waits;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use perennial_client::{Client, Prepared, query};
+use perennial_commands::args::{ChaosRun, Global};
+use perennial_examples::verified_sums::Sums;
+use perennial_types::config::options;
+use perennial_types::{JobId, JobStatus, PlanRequest};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use self::faults::Active;
+use crate::backend::{Backend, Driver, Node, Processes, Script};
+use crate::check::are_same_lines;
+use crate::clients::Clients;
+use crate::evidence::{EXPECTED, PARTS, Phase, Stop, What};
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::scenario::{Load, Scenario};
+use crate::shell::Program;
+use crate::store::Store;
+use crate::watch::{self, Member};
+use crate::{Random, doctor, parts};
+
+/// The job runs for at least so long before the first fault.
+const BASELINE: Duration = Duration::from_secs(1);
+
+/// Time to plan the job of the clients, and to upload it.
+const SUBMIT_LIMIT: Duration = Duration::from_secs(30);
+
+/// All that one run is given.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) seed: u64,
+    pub(crate) job: &'a Job,
+    pub(crate) options: &'a ChaosRun,
+    pub(crate) global: &'a Global,
+    /// Where the evidence goes.
+    pub(crate) directory: &'a Path,
+    /// Whether each fault is printed.
+    pub(crate) is_told: bool,
+}
+
+/// Dropped, it heals a cluster that outlives it. Its fields then end all that it has started, in their order.
+struct Play<'a> {
+    plan: Plan<'a>,
+    load: Load,
+    /// The working directory of processes and scripts.
+    scratch: &'a Path,
+    journal: Journal,
+    random: Random,
+    watchers: JoinSet<()>,
+    /// The clients, and the task of their writer.
+    clients: Option<(Clients, JoinSet<()>)>,
+    /// Scripts that have ended, with what they have left in the background.
+    programs: Vec<Program>,
+    backend: Backend,
+    store: Store,
+    /// The job with the file sink.
+    files: Option<JobId>,
+    /// Those that faults may hit, as they were named at the baseline.
+    jobmanagers: BTreeSet<String>,
+    taskmanagers: BTreeSet<String>,
+    /// TaskManagers that are registered in a whole cluster.
+    registered: usize,
+    variables: BTreeMap<String, Vec<Node>>,
+    active: Vec<Active>,
+    /// When a fault last began or ended. Answers to earlier questions may be outdated.
+    changed: Instant,
+    /// Restarts of the job when the last fault began.
+    restarts: u32,
+    /// The point at which a JobManager is meant to abort.
+    armed: Option<String>,
+    deadline: Instant,
+    /// When the memory was last noted.
+    sampled: Instant,
+}
+
+/// Fails only if no evidence can be written. Needs a tokio runtime with threads of its own.
+pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
+    let journal = Journal::create(plan.directory)?;
+    let played = catch_unwind(AssertUnwindSafe(|| play_in_scratch(plan, &journal)));
+    let played = played.unwrap_or_else(|_| Err(Stop::Harness("the command has panicked".to_owned())));
+    let broken = journal.now().broken.clone();
+    if let Err(stop) = played {
+        journal.record(What::Stopped(stop));
+    }
+    broken.map_or(Ok(()), |broken| Err(anyhow::anyhow!(broken)))
+}
+
+fn play_in_scratch(plan: Plan<'_>, journal: &Journal) -> Result<(), Stop> {
+    doctor::admit(plan.scenario, plan.options).map_err(|why| Stop::Skipped(format!("{why:#}")))?;
+    let scratch =
+        tempfile::Builder::new().prefix("perennial-chaos-").tempdir().context("cannot make a temporary directory")?;
+    let played = Play::new(plan, scratch.path(), journal).map_err(Stop::from).and_then(|mut play| {
+        let records = play.all_phases()?;
+        Ok((play.load.clone(), records))
+    });
+    let kept = keep_logs(scratch.path(), &plan.directory.join("logs"));
+    let (load, records) = played?;
+    kept.context("cannot keep the logs")?;
+    write_expected(plan, &load, records)
+}
+
+fn keep_logs(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() && entry.path().extension().is_some_and(|extension| extension == "log") {
+            fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+/// A job that is its own reference runs twice. If the two outputs differ, a difference under faults proves nothing.
+fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop> {
+    let (expected, second) = (plan.directory.join(EXPECTED), plan.directory.join("expected-again.txt"));
+    plan.job.write_expected(load, records, &expected)?;
+    if !plan.job.is_its_own_reference() {
+        return Ok(());
+    }
+    plan.job.write_expected(load, records, &second)?;
+    let read = |path| fs::read_to_string(path).context("cannot read the expected output");
+    if are_same_lines(&read(&expected)?, &read(&second)?) {
+        return Ok(fs::remove_file(second).context("cannot remove a file")?);
+    }
+    fs::rename(&expected, plan.directory.join("expected-first.txt")).context("cannot rename a file")?;
+    let text = "two runs without faults give different results, so the job depends on a clock or on the order of its input; \
+                compare expected-first.txt with expected-again.txt";
+    Err(Stop::Inconclusive(text.to_owned()))
+}
+
+impl<'a> Play<'a> {
+    fn new(plan: Plan<'a>, scratch: &'a Path, journal: &Journal) -> Result<Self> {
+        let (options, file, today) = (plan.options, &plan.scenario.file, std::env::current_exe()?);
+        fs::create_dir(scratch.join("bin"))?;
+        std::os::unix::fs::symlink(&today, scratch.join("bin/perennial"))?;
+        let backend = match Script::of(options.backend) {
+            _ if !options.cluster.is_empty() => {
+                Backend::Driver(Driver::given(&options.cluster, options.driver.clone()))
+            }
+            Some(script) => Backend::Driver(Driver::up(script, &file.cluster, scratch)?),
+            None => {
+                let binary = options.released.as_ref().filter(|_| file.cluster.released).unwrap_or(&today);
+                Backend::Processes(Box::new(Processes::prepare(plan.scenario, binary, scratch)?))
+            }
+        };
+        let ip = match (options.listen, &backend) {
+            (Some(ip), _) => ip,
+            (None, Backend::Driver(driver)) => own_address_toward(&driver.host)?,
+            (None, Backend::Processes(_)) => Ipv4Addr::LOCALHOST.into(),
+        };
+        let load = Load { rate: options.rate.unwrap_or(file.load.rate), ..file.load.clone() };
+        Ok(Self {
+            plan,
+            scratch,
+            journal: journal.clone(),
+            random: Random::new(plan.seed),
+            watchers: JoinSet::new(),
+            clients: None,
+            programs: Vec::new(),
+            backend,
+            store: Store::start(ip, load.rate, journal)?,
+            load,
+            files: None,
+            jobmanagers: BTreeSet::new(),
+            taskmanagers: BTreeSet::new(),
+            registered: 0,
+            variables: BTreeMap::new(),
+            active: Vec::new(),
+            changed: Instant::now(),
+            restarts: 0,
+            armed: None,
+            deadline: Instant::now() + Duration::from_millis(file.timeout.most_ms),
+            sampled: Instant::now(),
+        })
+    }
+
+    /// Gives the number of records of the input.
+    fn all_phases(&mut self) -> Result<u64, Stop> {
+        // Before the first fault nothing is the cluster's failure under faults.
+        let unsteady = |stop| {
+            if let Stop::Failed(why) = stop {
+                Stop::Inconclusive(format!("before the first fault: {why}"))
+            } else {
+                stop
+            }
+        };
+        self.set_up().and_then(|()| self.baseline()).map_err(unsteady)?;
+        self.journal.record(What::Phase(Phase::Faults));
+        self.steps(&self.plan.scenario.steps)?;
+        self.heal()?;
+        self.drain()
+    }
+
+    fn is_given(&self) -> bool {
+        matches!(&self.backend, Backend::Driver(driver) if driver.is_given())
+    }
+
+    fn set_up(&mut self) -> Result<(), Stop> {
+        let setup = &self.plan.scenario.file.cluster;
+        if let Some(script) = &setup.before {
+            self.script(script)?.context("the script `before` has failed")?;
+        }
+        if let Backend::Processes(processes) = &mut self.backend {
+            processes.start()?;
+        }
+        let members =
+            self.backend.endpoints().iter().map(|endpoint| Member::at(endpoint)).collect::<Result<Vec<_>>>()?;
+        for member in &members {
+            self.watchers.spawn(watch::group(member.clone(), self.journal.clone()));
+            self.watchers.spawn(watch::tell_ui(member.endpoint.clone(), self.journal.clone()));
+        }
+        self.watchers.spawn(watch::job(members.clone(), self.journal.clone()));
+        self.jobmanagers = self.wait("every JobManager to know a leader", |_, now| {
+            let led = now.views.values().filter(|view| view.leader.is_some());
+            let names: BTreeSet<String> = led.map(|view| view.member.clone()).collect();
+            anyhow::ensure!(names.len() == members.len(), "{} of {} do", names.len(), members.len());
+            Ok(names)
+        })?;
+        if let Some(endpoint) = members.last().filter(|_| self.plan.is_told && !self.is_given()) {
+            eprintln!("watch it in a browser: http://{}/ui/cluster", endpoint.endpoint);
+        }
+        let slots = self.wait_for_taskmanagers(&members)?;
+        self.submit(None)?;
+        self.submit_files()?;
+        if self.load.clients {
+            self.start_clients(&members, slots)?;
+        }
+        Ok(())
+    }
+
+    /// A job that is submitted earlier would be placed on the first TaskManager alone. Gives the slots of all.
+    fn wait_for_taskmanagers(&mut self, members: &[Member]) -> Result<u32, Stop> {
+        let wanted = if self.is_given() { 0 } else { usize::from(self.plan.scenario.file.cluster.taskmanagers) };
+        let member = members.first().context("there is no JobManager")?;
+        self.wait_unlocked("all TaskManagers to register", |_| {
+            let known = Handle::current().block_on(member.ask(query::TaskManagers)).context("nobody answers")?;
+            anyhow::ensure!(known.len() >= wanted, "{} of {wanted} have", known.len());
+            Ok(known.iter().map(|taskmanager| taskmanager.slots).sum())
+        })
+    }
+
+    fn start_clients(&mut self, members: &[Member], slots: u32) -> Result<()> {
+        // Far more, since a cluster that already runs may grow.
+        let config =
+            BTreeMap::from([(options::PARALLELISM_DEFAULT.key.to_owned(), (4 * slots + 16).min(32_768).to_string())]);
+        let request = PlanRequest { job: Some("idle".to_owned()), args: Vec::new(), config };
+        let prepared = Handle::current().block_on(Prepared::new(&std::env::current_exe()?, request, SUBMIT_LIMIT))?;
+        Handle::current().block_on(Client::new(&self.backend.endpoints(), SUBMIT_LIMIT)?.upload(&prepared.artifact))?;
+        // Somebody's cluster lists only its newest ended jobs, so it gets few of ours.
+        let pause = Duration::from_millis(if self.is_given() { 5000 } else { 100 });
+        let (clients, mut writer) = (Clients::new(members, &self.journal), JoinSet::new());
+        writer.spawn(clients.clone().write(prepared, pause));
+        (0..members.len()).for_each(|member| _ = self.watchers.spawn(clients.clone().read_on(member)));
+        self.clients = Some((clients, writer));
+        Ok(())
+    }
+
+    fn baseline(&mut self) -> Result<(), Stop> {
+        self.wait_checkpoints(2)?;
+        self.wait("the job to put out a result", |_, now| {
+            (now.prepared_bytes > 0).then_some(()).context("there is none")
+        })?;
+        self.journal.record(What::Phase(Phase::Baseline));
+        let begun = Instant::now();
+        self.wait_checkpoints(2)?;
+        self.sleep(BASELINE.saturating_sub(begun.elapsed()))?;
+        let seen = self.wait_running()?;
+        self.registered = seen.registered.len();
+        self.taskmanagers = if self.is_given() { seen.hosts } else { seen.registered };
+        Ok(())
+    }
+
+    /// Ends the input, and waits until all output is committed.
+    fn drain(&mut self) -> Result<u64, Stop> {
+        self.stop_clients()?;
+        self.journal.record(What::Phase(Phase::Drain));
+        let records = self.store.end(self.load.records, Sums::new(self.load.keys, self.load.every).round());
+        self.journal.record(What::Input(records));
+        let mut bytes = 0;
+        // The job has its time anew whenever its output grows.
+        while let Some(more) = self.wait("the job to finish", |_, now| {
+            let status = now.seen.as_ref().context("nobody has answered")?.status;
+            anyhow::ensure!(status == JobStatus::Finished || now.prepared_bytes > bytes, "it is {status}");
+            Ok((status != JobStatus::Finished).then_some(now.prepared_bytes))
+        })? {
+            bytes = more;
+        }
+        if let Some(job) = self.files {
+            self.stop_with_savepoint(job)?;
+            parts::collect(&self.scratch.join("files"), &self.plan.directory.join(PARTS))?;
+        }
+        self.journal.record(What::Phase(Phase::Finished));
+        Ok(records)
+    }
+
+    fn stop_clients(&mut self) -> Result<(), Stop> {
+        let Some((clients, mut writer)) = self.clients.take() else { return Ok(()) };
+        clients.stop();
+        self.wait("the clients' last request", |_, _| writer.try_join_next().map(drop).context("it is not answered"))
+    }
+}
+
+impl Drop for Play<'_> {
+    fn drop(&mut self) {
+        self.clients = None;
+        if self.is_given() {
+            self.mend_all_at_once();
+            self.cancel_own_jobs();
+        }
+    }
+}
+
+/// The address of this machine on the route to a host. Nothing is sent.
+fn own_address_toward(host: &str) -> Result<IpAddr> {
+    let toward = |any: &str| {
+        UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((host, 9)).and_then(|()| socket.local_addr()))
+    };
+    let found = toward("0.0.0.0").or_else(|_| toward("::"));
+    Ok(found.with_context(|| format!("there is no route to `{host}`; name this machine's address with --listen"))?.ip())
+}

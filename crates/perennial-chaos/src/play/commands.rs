@@ -1,0 +1,164 @@
+//! What a run does through the command line, as a user would: its own jobs, and the scripts of steps.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use perennial_types::JobId;
+use serde_json::Value;
+
+use super::Play;
+use crate::backend::Backend;
+use crate::evidence::Stop;
+use crate::parts;
+use crate::shell::Program;
+
+/// Options of a job that neither the scenario nor the job sets.
+const OPTIONS: [(&str, &str); 1] = [("execution.checkpointing.interval", "250ms")];
+
+/// Time to cancel a job when a run ends early.
+const CANCEL_LIMIT: Duration = Duration::from_secs(60);
+
+impl Play<'_> {
+    /// A program that finds this cluster and today's `perennial`.
+    fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths([self.scratch.join("bin")].into_iter().chain(std::env::split_paths(&path)));
+        command.env("PATH", path.unwrap_or_default()).env("PERENNIAL_ENDPOINTS", self.backend.endpoints().join(","));
+        command
+    }
+
+    /// `perennial` with the user's flags. They may have the certificates for a cluster that already runs.
+    fn perennial(&self) -> Command {
+        let (mut command, global) = (self.command(self.scratch.join("bin/perennial")), self.plan.global);
+        command.envs(global.config.iter().map(|file| ("PERENNIAL_CONFIG", file)));
+        command.envs(global.config_dir.iter().map(|directory| ("PERENNIAL_CONF_DIR", directory)));
+        command.args(global.options.iter().flat_map(|option| ["-D", option]));
+        command
+    }
+
+    /// Runs a program while faults go on. The inner result has what the program has printed.
+    fn run(&mut self, command: &mut Command) -> Result<Result<String>, Stop> {
+        let mut program = Program::start(command)?;
+        loop {
+            if let Some(said) = program.ended() {
+                self.programs.extend(said.is_ok().then_some(program));
+                return Ok(said);
+            }
+            self.tick()?;
+        }
+    }
+
+    /// Runs a script of a step in the directory of the cluster.
+    pub(super) fn script(&mut self, script: &str) -> Result<Result<String>, Stop> {
+        let mut command = self.command("bash");
+        command.args(["-e", "-o", "pipefail", "-c", script]).current_dir(self.scratch).env("DIR", self.scratch);
+        let jobs = [("JOB", self.journal.now().job), ("FILES_JOB", self.files)];
+        command.envs(jobs.into_iter().filter_map(|(name, job)| Some((name, job?.to_string()))));
+        command.envs(self.plan.options.released.iter().map(|binary| ("RELEASED", binary)));
+        for (name, nodes) in &self.variables {
+            let mut values = BTreeMap::<&str, Vec<String>>::new();
+            for node in nodes {
+                values.entry("").or_default().push(node.name.clone());
+                let Backend::Processes(processes) = &self.backend else { continue };
+                values.entry("_pid").or_default().extend(processes.pids(node)?.iter().map(u32::to_string));
+                for (suffix, address) in
+                    ["_rest", "_rpc"].into_iter().zip(processes.addresses(node).into_iter().flatten())
+                {
+                    values.entry(suffix).or_default().push(address);
+                }
+            }
+            command.envs(values.into_iter().map(|(suffix, values)| (format!("{name}{suffix}"), values.join(" "))));
+        }
+        if let Backend::Processes(processes) = &self.backend {
+            command.env("PEERS", processes.cluster.peers());
+        }
+        self.run(&mut command)
+    }
+
+    pub(super) fn must_succeed(&mut self, script: &str) -> Result<(), Stop> {
+        let first = script.lines().next().unwrap_or_default();
+        self.script(script)?.map(drop).map_err(|said| Stop::Failed(format!("`{first}` has failed: {said:#}")))
+    }
+
+    fn run_detached(
+        &mut self,
+        artifact: &Path,
+        name: &str,
+        savepoint: Option<&str>,
+        args: Vec<String>,
+    ) -> Result<JobId, Stop> {
+        let mut command = self.perennial();
+        command.args(["run", "-d", "-c", name, "-p", &self.load.parallelism.to_string()]);
+        let mut options = BTreeMap::from(OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        options.extend(self.load.options.clone());
+        command.args(options.iter().flat_map(|(key, value)| ["-D".to_owned(), format!("{key}={value}")]));
+        command.args(savepoint.into_iter().flat_map(|path| ["-s", path])).arg(artifact).arg("--").args(args);
+        let said = match self.run(&mut command)? {
+            Err(said) if savepoint.is_some() => {
+                return Err(Stop::Failed(format!("the savepoint is not taken up: {said:#}")));
+            }
+            said => said.context("the job is not accepted")?,
+        };
+        let job = said.split_once("JobID ").and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
+        Ok(job.with_context(|| format!("no JobID in: {said}"))?)
+    }
+
+    /// Submits the job that is verified.
+    pub(super) fn submit(&mut self, savepoint: Option<&str>) -> Result<(), Stop> {
+        let job = self.plan.job;
+        let id = self.run_detached(&job.artifact, &job.name, savepoint, job.arguments(&self.load, &self.store))?;
+        let mut now = self.journal.now();
+        (now.job, now.seen) = (Some(id), None);
+        Ok(())
+    }
+
+    /// The artifact is the binary of the cluster. So in an upgrade the job is one that an earlier release has compiled.
+    pub(super) fn submit_files(&mut self) -> Result<(), Stop> {
+        let Some(files) = self.load.files else { return Ok(()) };
+        let (name, args) = parts::job(files, &self.scratch.join("files"));
+        let artifact = self.backend.processes()?.cluster.binary().to_owned();
+        self.files = Some(self.run_detached(&artifact, name, None, args)?);
+        Ok(())
+    }
+
+    /// Gives the place of the savepoint.
+    pub(super) fn stop_with_savepoint(&mut self, job: JobId) -> Result<String, Stop> {
+        let mut command = self.perennial();
+        command.args(["stop", "-o", "json", &job.to_string()]);
+        if matches!(self.backend, Backend::Processes(_)) {
+            command.arg("-p").arg(self.scratch.join("stopped"));
+        }
+        let said =
+            self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` has failed: {said:#}")))?;
+        let json = said.get(said.find('{').unwrap_or_default()..).unwrap_or_default();
+        let told = serde_json::Deserializer::from_str(json).into_iter::<Value>().next().and_then(Result::ok);
+        let location = told.as_ref().and_then(|told| told.get("location")?.as_str());
+        Ok(location.with_context(|| format!("no location in: {said}"))?.to_owned())
+    }
+
+    pub(super) fn resubmit(&mut self, parallelism: u32) -> Result<(), Stop> {
+        let job = self.journal.now().job.context("there is no job")?;
+        let savepoint = self.stop_with_savepoint(job)?;
+        self.load.parallelism = parallelism;
+        self.submit(Some(&savepoint))
+    }
+
+    /// Cancels what the run has submitted and has not seen end.
+    pub(super) fn cancel_own_jobs(&mut self) {
+        let now = self.journal.now();
+        let has_ended = now.seen.as_ref().is_some_and(|seen| seen.status.is_globally_terminal());
+        let jobs = [now.job.filter(|_| !has_ended), now.waiting];
+        drop(now);
+        for job in jobs.into_iter().flatten() {
+            let cancel = Program::start(self.perennial().args(["cancel", &job.to_string()]));
+            if let Err(error) = cancel.and_then(|mut cancel| cancel.wait(CANCEL_LIMIT, || false)) {
+                eprintln!("left for you to do: perennial cancel {job}\n{error:#}");
+            }
+        }
+    }
+}

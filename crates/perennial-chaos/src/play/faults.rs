@@ -1,0 +1,246 @@
+//! Injects faults, and mends them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use perennial_base::unix_ms;
+use perennial_cluster::{Flow, Held};
+
+use super::Play;
+use crate::backend::{Act, Kind, Node, word};
+use crate::console;
+use crate::evidence::{Stop, What};
+use crate::scenario::{Fault, Link, Target};
+
+/// A fault that lasts.
+pub(super) struct Active {
+    number: usize,
+    /// Without a time it lasts until a step mends it.
+    pub(super) until: Option<Instant>,
+    cures: Vec<Cure>,
+}
+
+/// What ends a part of a fault.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cure {
+    Act(Act, Node),
+    Clock(Node),
+    /// Opens the way from the first to the second.
+    Way(String, String),
+}
+
+impl Cure {
+    pub(super) fn is_of(&self, nodes: &[Node]) -> bool {
+        matches!(self, Self::Act(_, node) | Self::Clock(node) if nodes.iter().any(|one| one.name == node.name))
+    }
+}
+
+impl Play<'_> {
+    /// Whether a node is dead or paused.
+    pub(super) fn is_away(&self, node: &Node) -> bool {
+        let mut cures = self.active.iter().flat_map(|fault| &fault.cures);
+        cures.any(|cure| matches!(cure, Cure::Act(_, away) if away.name == node.name))
+    }
+
+    /// Gives `false` if the fault finds nobody to hit.
+    pub(super) fn inject(&mut self, fault: &Fault, time: Option<Duration>) -> Result<bool, Stop> {
+        match fault {
+            Fault::Kill(target) => self.strike(Act::Kill, target, Act::Start),
+            Fault::Stop(target) => self.strike(Act::Stop, target, Act::Start),
+            Fault::Pause(target) => self.strike(Act::Pause, target, Act::Resume),
+            Fault::PowerOff(target) => self.power_off(target),
+            Fault::Skew(target, seconds) => self.skew(target, *seconds),
+            Fault::Network { from, to, link, is_mutual } => self.break_network(from, to, *link, *is_mutual),
+            Fault::Crash => self.crash(),
+            Fault::Resubmit(parallelism) => {
+                self.begin(format!("resubmit with parallelism {parallelism}"), true);
+                self.resubmit(*parallelism).map(|()| true)
+            }
+            Fault::Do(script) => {
+                // A script that begins with a comment is named by it.
+                let first = script.lines().next().unwrap_or_default();
+                self.begin(first.trim_start_matches("# ").to_owned(), true);
+                self.must_succeed(script).map(|()| true)
+            }
+            Fault::Ask(text) => {
+                self.begin(text.clone(), true);
+                Ok(console::ask(&format!("{text}, then press Enter.")).map(|_| true)?)
+            }
+        }
+        .inspect(|is_hit| {
+            if let Some(fault) = self.active.last_mut().filter(|_| *is_hit) {
+                fault.until = time.map(|time| Instant::now() + time);
+                self.changed = Instant::now();
+            }
+        })
+        .and_then(|is_hit| self.mend(|_, _| false, Held::IsReset).map(|()| is_hit))
+    }
+
+    /// Notes that a fault begins now.
+    fn begin(&mut self, text: String, may_restart: bool) {
+        if self.plan.is_told {
+            eprintln!("{:7.1} s  {text}", self.journal.us() as f64 / 1e6);
+        }
+        let mut now = self.journal.now();
+        now.record(What::Fault { text: text.clone(), may_restart });
+        self.active.push(Active { number: now.faults.len(), until: None, cures: Vec::new() });
+        now.faults.push(perennial_ui::faults::Fault { what: text, from_ms: unix_ms(), until_ms: u64::MAX });
+        self.restarts = now.seen.as_ref().map_or(0, |seen| seen.restarts);
+    }
+
+    /// The same for a fault of these nodes. Gives `false` if there are none.
+    fn begin_on(&mut self, verb: &str, nodes: &[Node], rest: &str) -> bool {
+        if !nodes.is_empty() {
+            self.begin(
+                format!("{verb} {}{rest}", names(nodes)),
+                nodes.iter().any(|node| node.kind != Kind::JobManager),
+            );
+        }
+        !nodes.is_empty()
+    }
+
+    /// Adds to the newest fault.
+    fn will_cure(&mut self, cure: Cure) {
+        self.active.last_mut().into_iter().for_each(|fault| fault.cures.push(cure.clone()));
+    }
+
+    fn present(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
+        Ok(self.resolve(target)?.into_iter().filter(|node| !self.is_away(node)).collect())
+    }
+
+    fn strike(&mut self, act: Act, target: &Target, cure: Act) -> Result<bool, Stop> {
+        let nodes = self.present(target)?;
+        let is_hit = self.begin_on(&word(act), &nodes, if *target == Target::Leader { ", the leader" } else { "" });
+        for node in nodes {
+            self.backend.act(act, &node)?;
+            // A TaskManager starts executors by itself.
+            if (node.kind, cure) != (Kind::Executor, Act::Start) {
+                self.will_cure(Cure::Act(cure, node));
+            }
+        }
+        Ok(is_hit)
+    }
+
+    fn power_off(&mut self, target: &Target) -> Result<bool, Stop> {
+        let whole =
+            |node: Node| if node.kind == Kind::JobManager { node } else { Node { kind: Kind::Machine, ..node } };
+        let nodes: Vec<Node> = self.present(target)?.into_iter().map(whole).collect();
+        let is_hit = self.begin_on("cut the power of", &nodes, "");
+        self.backend.processes()?.power_off(&nodes)?;
+        nodes.into_iter().for_each(|node| self.will_cure(Cure::Act(Act::Start, node)));
+        Ok(is_hit)
+    }
+
+    fn skew(&mut self, target: &Target, seconds: i64) -> Result<bool, Stop> {
+        let nodes = self.resolve(target)?;
+        let is_hit = self.begin_on("set the clock of", &nodes, &format!(" to {seconds:+} s"));
+        for node in nodes {
+            self.backend.processes()?.cluster.set_clock(&node.name, seconds)?;
+            self.will_cure(Cure::Clock(node));
+        }
+        Ok(is_hit)
+    }
+
+    fn break_network(&mut self, from: &Target, to: &Target, link: Link, is_mutual: bool) -> Result<bool, Stop> {
+        let (from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let mut ways = ways(&from, &to);
+        if is_mutual {
+            ways.extend(self::ways(&to, &from));
+        }
+        let proxy = self.backend.processes()?.cluster.proxy()?;
+        // Ways that no process has used show nothing when they are broken. The ways between TaskManagers are such.
+        if ways.iter().all(|(from, to)| proxy.carried(from, to) + proxy.carried(to, from) == 0) {
+            return Ok(false);
+        }
+        let (flow, text) = match link {
+            Link::Silent if is_mutual => (Flow::Hold, format!("cut {} from {}", names(&from), names(&to))),
+            Link::Silent => (Flow::Hold, format!("mute {} to {}", names(&from), names(&to))),
+            Link::Reset => (Flow::Cut, format!("reset {} from {}", names(&from), names(&to))),
+            Link::Slow(time) => (Flow::Delay(time), format!("delay {} to {} by {time:?}", names(&from), names(&to))),
+        };
+        self.begin(text, from.iter().chain(&to).any(|node| node.kind != Kind::JobManager));
+        for (from, to) in ways {
+            self.backend.processes()?.cluster.proxy()?.set(&from, &to, flow);
+            self.will_cure(Cure::Way(from, to));
+        }
+        Ok(true)
+    }
+
+    fn crash(&mut self) -> Result<bool, Stop> {
+        let is_jobmanager = |(name, _): &(String, _)| name.starts_with("jm-");
+        let (name, _) = self.wait_unlocked("a JobManager to reach the armed point", |play| {
+            play.backend.processes()?.cluster.ended().into_iter().find(is_jobmanager).context("all of them live")
+        })?;
+        let node = Node { kind: Kind::JobManager, name };
+        self.backend.processes()?.take(&node)?;
+        let point = self.armed.take().unwrap_or_default();
+        self.begin(format!("crash {node} at {point}"), false);
+        self.will_cure(Cure::Act(Act::Start, node));
+        Ok(true)
+    }
+
+    pub(super) fn mend_due(&mut self) -> Result<(), Stop> {
+        let now = Instant::now();
+        self.mend(|until, _| until.is_some_and(|until| until <= now), Held::IsReset)
+    }
+
+    /// Applies the chosen cures. A fault ends with its last cure.
+    pub(super) fn mend(&mut self, is_chosen: impl Fn(Option<Instant>, &Cure) -> bool, held: Held) -> Result<(), Stop> {
+        let mut chosen = Vec::new();
+        for Active { until, cures, .. } in &mut self.active {
+            chosen.extend(cures.extract_if(.., |cure| is_chosen(*until, cure)));
+        }
+        // Every cure is tried, so that one that fails leaves no other undone.
+        let cured: Vec<Result<(), Stop>> = chosen.iter().map(|cure| self.cure(cure, held)).collect();
+        self.close();
+        cured.into_iter().collect()
+    }
+
+    /// Gives up the cures of nodes that are lost for good.
+    pub(super) fn forget(&mut self, nodes: &[Node]) {
+        self.active.iter_mut().for_each(|fault| fault.cures.retain(|cure| !cure.is_of(nodes)));
+        self.close();
+        for node in nodes {
+            self.jobmanagers.remove(&node.name);
+            self.registered -= usize::from(self.taskmanagers.remove(&node.name));
+        }
+    }
+
+    /// Notes the end of the faults that have no cure left.
+    fn close(&mut self) {
+        for fault in self.active.extract_if(.., |fault| fault.cures.is_empty()) {
+            let mut now = self.journal.now();
+            now.record(What::Mended(fault.number));
+            now.faults.get_mut(fault.number).into_iter().for_each(|fault| fault.until_ms = unix_ms());
+        }
+    }
+
+    fn cure(&mut self, cure: &Cure, held: Held) -> Result<(), Stop> {
+        match cure {
+            Cure::Act(act, node) => self.backend.act(*act, node)?,
+            Cure::Clock(node) => self.backend.processes()?.cluster.set_clock(&node.name, 0)?,
+            Cure::Way(from, to) => self.backend.processes()?.cluster.proxy()?.mend(from, to, held),
+        }
+        self.changed = Instant::now();
+        Ok(())
+    }
+
+    /// For a run that ends early. Whatever cannot be mended is left to the user.
+    pub(super) fn mend_all_at_once(&mut self) {
+        for cure in std::mem::take(&mut self.active).into_iter().flat_map(|fault| fault.cures) {
+            if let (Err(_), Cure::Act(act, node)) = (self.cure(&cure, Held::IsReset), &cure) {
+                eprintln!("left for you to do: {} {node}", word(act));
+            }
+        }
+    }
+}
+
+/// Every way from one of the first to one of the second.
+pub(super) fn ways(from: &[Node], to: &[Node]) -> Vec<(String, String)> {
+    let all = from.iter().flat_map(|from| to.iter().map(|to| (from.name.clone(), to.name.clone())));
+    all.filter(|(from, to)| from != to).collect()
+}
+
+fn names(nodes: &[Node]) -> String {
+    nodes.iter().map(Node::to_string).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,153 @@
+//! Waiting for the cluster.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use perennial_types::JobStatus;
+
+use super::Play;
+use crate::backend::{Backend, Node};
+use crate::console;
+use crate::evidence::{Stop, What};
+use crate::journal::{Now, Seen};
+
+/// Time for the cluster to do what a step waits for.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// The same where others start the processes. The kubelet waits longer each time a container ends.
+const DRIVER_LIMIT: Duration = Duration::from_secs(330);
+
+/// Time between two looks.
+const TICK: Duration = Duration::from_millis(5);
+
+/// Time between two notes of the memory.
+const SAMPLE_EVERY: Duration = Duration::from_millis(500);
+
+impl Play<'_> {
+    /// Lets a moment pass.
+    pub(super) fn tick(&mut self) -> Result<(), Stop> {
+        std::thread::sleep(TICK);
+        if console::is_interrupted() {
+            return Err(Stop::Inconclusive("interrupted".to_owned()));
+        } else if Instant::now() > self.deadline {
+            return Err(Stop::Inconclusive("the scenario's `timeout` is over".to_owned()));
+        } else if let Some(broken) = self.journal.now().broken.clone() {
+            return Err(Stop::Harness(broken));
+        }
+        self.mend_due()?;
+        let Backend::Processes(processes) = &mut self.backend else { return Ok(()) };
+        if self.armed.is_none() {
+            processes.cluster.check_alive().map_err(|error| Stop::Failed(format!("{error:#}")))?;
+        }
+        if self.plan.scenario.file.expect.flat_memory && self.sampled.elapsed() >= SAMPLE_EVERY {
+            self.sampled = Instant::now();
+            processes
+                .memory()
+                .into_iter()
+                .for_each(|(process, kib)| self.journal.record(What::Memory { process, kib }));
+        }
+        Ok(())
+    }
+
+    pub(super) fn sleep(&mut self, time: Duration) -> Result<(), Stop> {
+        let start = Instant::now();
+        while start.elapsed() < time {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a condition gives a value. Its error is the reason why it does not hold yet.
+    pub(super) fn wait_unlocked<T>(
+        &mut self,
+        what: &str,
+        mut condition: impl FnMut(&mut Self) -> Result<T>,
+    ) -> Result<T, Stop> {
+        let (start, limit) =
+            (Instant::now(), if matches!(self.backend, Backend::Processes(_)) { LIMIT } else { DRIVER_LIMIT });
+        loop {
+            let why = match condition(self) {
+                Ok(value) => return Ok(value),
+                Err(why) => why,
+            };
+            let seen = self.journal.now().seen.clone();
+            if let Some(seen) =
+                seen.as_ref().filter(|seen| matches!(seen.status, JobStatus::Failed | JobStatus::Canceled))
+            {
+                return Err(Stop::Failed(format!("the job is {}: {}", seen.status, seen.failure)));
+            } else if start.elapsed() > limit {
+                let job =
+                    seen.map_or_else(String::new, |seen| format!(". The job is {} {}", seen.status, seen.failure));
+                return Err(Stop::Failed(format!(
+                    "waited {} s for {what}: {why:#}{}",
+                    limit.as_secs(),
+                    job.trim_end()
+                )));
+            }
+            self.tick()?;
+        }
+    }
+
+    /// The same for a condition on how things stand.
+    pub(super) fn wait<T>(
+        &mut self,
+        what: &str,
+        mut condition: impl FnMut(&Self, &Now) -> Result<T>,
+    ) -> Result<T, Stop> {
+        self.wait_unlocked(what, |play| condition(play, &play.journal.now()))
+    }
+
+    /// Waits for the commits of so many checkpoints that no sink has prepared yet.
+    pub(super) fn wait_checkpoints(&mut self, count: u64) -> Result<(), Stop> {
+        let first = self.journal.now().transactions.len();
+        (1..=count).try_for_each(|wanted| {
+            self.wait("a checkpoint to be committed", |_, now| {
+                let new = now.transactions.get(first..).unwrap_or_default();
+                let committed: BTreeSet<u64> =
+                    new.iter().filter_map(|(id, is_committed)| is_committed.then_some(*id)).collect();
+                ensure!(committed.len() as u64 >= wanted, "{} transactions were prepared meanwhile", new.len());
+                Ok(())
+            })
+        })
+    }
+
+    /// The job as it was seen after the last change.
+    pub(super) fn running(&self, now: &Now) -> Result<Seen> {
+        let seen = now.seen.clone().filter(|seen| seen.asked > self.changed).context("no leader answers")?;
+        ensure!(seen.status == JobStatus::Running, "it does not run");
+        Ok(seen)
+    }
+
+    pub(super) fn wait_running(&mut self) -> Result<Seen, Stop> {
+        self.wait("the job to run", Self::running)
+    }
+
+    /// The member that says that it leads, in the highest epoch.
+    pub(super) fn leader(&self, now: &Now, except: &[Node]) -> Result<String> {
+        let claims =
+            now.views.values().filter(|view| view.asked > self.changed && view.leader.as_ref() == Some(&view.member));
+        let leader = claims.max_by_key(|view| view.epoch).context("nobody says that it leads")?;
+        ensure!(except.iter().all(|node| node.name != leader.member), "{} leads", leader.member);
+        Ok(leader.member.clone())
+    }
+
+    /// Waits until all members agree on a leader, all TaskManagers are there, each subtask runs once, and a checkpoint is committed.
+    pub(super) fn wait_whole(&mut self) -> Result<(), Stop> {
+        self.wait("the cluster to be whole", |play, now| {
+            let view = |name: &String| {
+                let view = now.views.values().find(|view| view.member == *name && view.asked > play.changed);
+                let view = view.with_context(|| format!("{name} does not answer"))?;
+                Ok((view.epoch, view.leader.clone().with_context(|| format!("{name} knows no leader"))?))
+            };
+            let views = play.jobmanagers.iter().map(view).collect::<Result<BTreeSet<_>>>()?;
+            ensure!(views.len() == 1, "the members name different leaders: {views:?}");
+            let registered = play.running(now)?.registered.len();
+            ensure!(registered >= play.registered, "{registered} of {} TaskManagers are registered", play.registered);
+            let mut subtasks = BTreeSet::new();
+            let twice = now.tasks.iter().flatten().find(|task| !subtasks.insert((&task.operator, task.subtask)));
+            twice.map_or(Ok(()), |task| anyhow::bail!("subtask {} was replaced and runs on", task.subtask))
+        })?;
+        self.wait_checkpoints(1)
+    }
+}

@@ -1,0 +1,220 @@
+//! Scenarios as data: a cluster, a load, steps, and what is expected. `docs/chaos.md` describes the files.
+
+mod catalog;
+mod step;
+mod values;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use serde::Deserialize;
+
+pub(crate) use self::catalog::{BUILT_IN, find, of_faults};
+use self::step::Written;
+pub(crate) use self::step::{Condition, Fault, Link, Step, Target};
+pub(crate) use self::values::{Count, Span};
+
+/// One file.
+#[derive(Debug, Clone)]
+pub(crate) struct Scenario {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) file: File,
+    pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct File {
+    pub(crate) about: String,
+    #[serde(default)]
+    pub(crate) tier: Tier,
+    /// Programs that the steps call, `root`, or `processes` if the steps touch the directories and pids of the cluster.
+    #[serde(default)]
+    pub(crate) needs: Vec<String>,
+    /// Planted bugs that the scenario has to find.
+    #[serde(default)]
+    pub(crate) finds: Vec<String>,
+    #[serde(default = "File::timeout")]
+    pub(crate) timeout: Span,
+    #[serde(default)]
+    pub(crate) cluster: Setup,
+    #[serde(default)]
+    pub(crate) load: Load,
+    steps: Vec<Written>,
+    #[serde(default)]
+    pub(crate) expect: Expect,
+}
+
+/// When a built-in scenario is run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Tier {
+    /// With `quick` and with `all`.
+    Quick,
+    /// With `all`.
+    #[default]
+    All,
+    /// Only by its name.
+    Long,
+}
+
+/// The cluster that is started.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct Setup {
+    pub(crate) jobmanagers: u8,
+    pub(crate) taskmanagers: u8,
+    pub(crate) slots: u32,
+    pub(crate) options: BTreeMap<String, String>,
+    /// Each machine has a file system of its own.
+    pub(crate) disks: bool,
+    /// The processes begin as those of an earlier release.
+    pub(crate) released: bool,
+    /// JobManagers are started under this program.
+    pub(crate) wrapper: Vec<String>,
+    /// A script that runs before the processes start.
+    pub(crate) before: Option<String>,
+}
+
+/// What the cluster does meanwhile.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct Load {
+    pub(crate) rate: u64,
+    pub(crate) parallelism: u32,
+    pub(crate) keys: u64,
+    pub(crate) every: u64,
+    /// The input has at least so many records.
+    pub(crate) records: u64,
+    pub(crate) options: BTreeMap<String, String>,
+    /// A second job writes with the file sink.
+    pub(crate) files: Option<Files>,
+    /// Clients submit, read and cancel jobs.
+    pub(crate) clients: bool,
+}
+
+/// When the file sink finishes its parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Files {
+    /// With each checkpoint.
+    Checkpoint,
+    /// By size and age, in buckets.
+    Rolling,
+}
+
+/// Bounds beside the invariants, which hold in every scenario.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct Expect {
+    pub(crate) restarts: Option<Count>,
+    pub(crate) elections: Option<Count>,
+    pub(crate) failover: Option<Span>,
+    pub(crate) processing_pause: Option<Span>,
+    pub(crate) output_pause: Option<Span>,
+    pub(crate) late: Option<Span>,
+    pub(crate) tries: Option<u32>,
+    pub(crate) flat_memory: bool,
+}
+
+impl File {
+    fn timeout() -> Span {
+        Duration::from_secs(600).into()
+    }
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        let (options, wrapper) = Default::default();
+        Self {
+            jobmanagers: 3,
+            taskmanagers: 2,
+            slots: 2,
+            options,
+            disks: false,
+            released: false,
+            wrapper,
+            before: None,
+        }
+    }
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        let options = BTreeMap::new();
+        Self { rate: 20_000, parallelism: 2, keys: 1200, every: 10, records: 0, options, files: None, clients: true }
+    }
+}
+
+impl Scenario {
+    pub(crate) fn parse(name: &str, text: &str) -> Result<Self> {
+        let parse = || {
+            let file: File = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
+            let (cluster, load) = (&file.cluster, &file.load);
+            let counts = [cluster.jobmanagers.into(), cluster.taskmanagers.into(), cluster.slots, load.parallelism];
+            ensure!(!counts.contains(&0) && load.rate > 0, "counts of the cluster and the load are at least 1");
+            ensure!((1..=100_000_000).contains(&load.keys), "a load has from 1 to 100,000,000 keys");
+            ensure!((1..=1_000_000).contains(&load.every), "`every` is from 1 to 1,000,000");
+            let jobs = 1 + u64::from(load.files.is_some());
+            let (wanted, slots) =
+                (jobs * u64::from(load.parallelism), u64::from(cluster.taskmanagers) * u64::from(cluster.slots));
+            ensure!(wanted <= slots, "the load needs {wanted} slots, and the cluster has {slots}");
+            let steps = step::compile(&file.steps)?;
+            ensure!(!steps.is_empty(), "a scenario has at least one step");
+            Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps })
+        };
+        parse().with_context(|| format!("scenario {name} is not valid"))
+    }
+
+    /// Every step, those in blocks too.
+    pub(crate) fn all_steps(&self) -> Vec<&Step> {
+        let (mut all, mut left) = (Vec::new(), Vec::from_iter(&self.steps));
+        while let Some(step) = left.pop() {
+            if let Step::Repeat(_, steps) | Step::Any(steps) = step {
+                left.extend(steps);
+            }
+            all.push(step);
+        }
+        all
+    }
+
+    /// Every fault that a step may inject.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.all_steps()
+            .into_iter()
+            .filter_map(|step| if let Step::Fault(fault, _) = step { Some(fault) } else { None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, expect) in [
+            ("steps: [heal]", "about"),
+            ("about: x\nsteps: [heal]\nexpect: {restart: 0}", "restart"),
+            ("about: x\nsteps: []", "at least one step"),
+            ("about: x\nsteps: [kil leader]", "`kil leader` is no step"),
+            ("about: x\nsteps: [kill ledaer]", "`ledaer` is no target"),
+            ("about: x\nsteps: [kill $old]", "no `let old"),
+            ("about: x\nsteps: [kill leader for ever]", "`ever`"),
+            ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
+            ("about: x\nsteps: [{repeat: 2}]", "a block is"),
+            ("about: x\nsteps: [heal]\nload: {parallelism: 5}", "needs 5 slots"),
+        ] {
+            let error = format!("{:#}", Scenario::parse("x", text).unwrap_err());
+            assert!(error.contains(expect), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn each_repeats_its_steps_with_every_value() {
+        let text = "about: x\nsteps:\n- each: [jm-1, jm-2]\n  steps: [stop $it for 1s, heal]";
+        let written = "about: x\nsteps: [stop jm-1 for 1s, heal, stop jm-2 for 1s, heal]";
+        assert_eq!(Scenario::parse("x", text).unwrap().steps, Scenario::parse("x", written).unwrap().steps);
+    }
+}

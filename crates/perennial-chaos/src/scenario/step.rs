@@ -1,0 +1,275 @@
+//! The steps of a scenario: short sentences, and blocks of them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::Span;
+
+/// What a run does next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Injects a fault and goes on at once. With a time the fault is mended by itself, else by `heal`.
+    Fault(Fault, Option<Span>),
+    /// Mends the faults of these processes.
+    Start(Target),
+    /// Lets the bytes arrive that were held on the way from the first to the second.
+    Release(Target, Target),
+    /// Mends every fault, and waits until the cluster is whole.
+    Heal,
+    /// These processes are lost for good.
+    Forget(Target),
+    /// Starts a process that has to end with an error.
+    Refused(Target),
+    Wait(Condition),
+    Sleep(Span),
+    Let(String, Target),
+    /// A script that has to succeed.
+    Sh(String),
+    /// A script that is repeated until it succeeds.
+    Until(String),
+    /// The leader aborts when it reaches this point for the n-th time.
+    Arm(String, u64),
+    /// Processes start from the released binary from now on, or from today's.
+    Use {
+        released: bool,
+    },
+    Repeat(u64, Vec<Step>),
+    /// One of these, by the seed.
+    Any(Vec<Step>),
+}
+
+/// What is done to a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Kill(Target),
+    Stop(Target),
+    Pause(Target),
+    PowerOff(Target),
+    /// Sets clocks so many seconds ahead.
+    Skew(Target, i64),
+    Network {
+        from: Target,
+        to: Target,
+        link: Link,
+        is_mutual: bool,
+    },
+    /// Waits for the JobManager that aborts at an armed point.
+    Crash,
+    /// Stops the job with a savepoint, and starts it from there with this parallelism.
+    Resubmit(u32),
+    /// A script.
+    Do(String),
+    /// The person at the terminal does something.
+    Ask(String),
+}
+
+/// What becomes of bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    Silent,
+    Reset,
+    Slow(Duration),
+}
+
+/// What a step waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// So many checkpoints that begin from now on are committed.
+    Checkpoints(u64),
+    /// Somebody leads who is none of these.
+    Leader(Option<Target>),
+    /// The job runs again, and has restarted since the last fault began.
+    Restart,
+}
+
+/// Whom a step is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Target {
+    Leader,
+    Follower,
+    Followers,
+    JobManager,
+    JobManagers,
+    TaskManager,
+    TaskManagers,
+    Machine,
+    Machines,
+    Executor,
+    All,
+    /// `jm-2` or `tm-1`.
+    Named(String),
+    Variable(String),
+    Several(Vec<Target>),
+}
+
+const TARGETS: [(&str, Target); 11] = [
+    ("leader", Target::Leader),
+    ("follower", Target::Follower),
+    ("followers", Target::Followers),
+    ("jobmanager", Target::JobManager),
+    ("jobmanagers", Target::JobManagers),
+    ("taskmanager", Target::TaskManager),
+    ("taskmanagers", Target::TaskManagers),
+    ("machine", Target::Machine),
+    ("machines", Target::Machines),
+    ("executor", Target::Executor),
+    ("all", Target::All),
+];
+
+/// A step as the file has it.
+#[derive(Debug, Clone)]
+pub(super) enum Written {
+    Sentence(String),
+    Block(Block),
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Block {
+    repeat: Option<u64>,
+    each: Option<Vec<String>>,
+    any: Option<Vec<Written>>,
+    steps: Option<Vec<Written>>,
+}
+
+/// By hand, because the errors of an untagged enum do not say what is wrong in a block.
+impl<'de> Deserialize<'de> for Written {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = Written;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a step, or a block of steps")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<Written, E> {
+                Ok(Written::Sentence(text.to_owned()))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Written, A::Error> {
+                Block::deserialize(MapAccessDeserializer::new(map)).map(Written::Block)
+            }
+        }
+        deserializer.deserialize_any(Either)
+    }
+}
+
+pub(super) fn compile(written: &[Written]) -> Result<Vec<Step>> {
+    Compiler::default().steps(written, "$it")
+}
+
+#[derive(Default)]
+struct Compiler {
+    variables: BTreeSet<String>,
+}
+
+impl Compiler {
+    /// `it` is the value of the innermost `each`.
+    fn steps(&mut self, written: &[Written], it: &str) -> Result<Vec<Step>> {
+        let mut compiled = Vec::new();
+        for step in written {
+            match step {
+                Written::Sentence(text) => {
+                    let text = text.trim().replace("$it", it);
+                    compiled.push(self.sentence(&text).with_context(|| format!("`{text}` is no step"))?);
+                }
+                Written::Block(Block { repeat: Some(times), each: None, any: None, steps: Some(steps) }) => {
+                    compiled.push(Step::Repeat(*times, self.steps(steps, it)?));
+                }
+                Written::Block(Block { repeat: None, each: Some(values), any: None, steps: Some(steps) }) => {
+                    for value in values {
+                        compiled.extend(self.steps(steps, value)?);
+                    }
+                }
+                Written::Block(Block { repeat: None, each: None, any: Some(steps), steps: None }) => {
+                    compiled.push(Step::Any(self.steps(steps, it)?));
+                }
+                Written::Block(_) => bail!("a block is `repeat` with `steps`, `each` with `steps`, or `any` alone"),
+            }
+        }
+        Ok(compiled)
+    }
+
+    fn sentence(&mut self, text: &str) -> Result<Step> {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let rest = || text.split_once(char::is_whitespace).map_or("", |(_, rest)| rest).trim().to_owned();
+        Ok(match words[..] {
+            ["sh", _, ..] => Step::Sh(rest()),
+            ["until", _, ..] => Step::Until(rest()),
+            ["do", _, ..] => Step::Fault(Fault::Do(rest()), None),
+            ["ask", _, ..] => Step::Fault(Fault::Ask(rest()), None),
+            ["resubmit", "with", "parallelism", count] => Step::Fault(Fault::Resubmit(count.parse()?), None),
+            ["heal"] => Step::Heal,
+            ["start", who] => Step::Start(self.target(who)?),
+            ["forget", who] => Step::Forget(self.target(who)?),
+            ["start", who, "in", "vain"] => Step::Refused(self.target(who)?),
+            ["release", from, "to", to] => Step::Release(self.target(from)?, self.target(to)?),
+            ["sleep", time] => Step::Sleep(time.parse()?),
+            ["wait", count, "checkpoint" | "checkpoints"] => Step::Wait(Condition::Checkpoints(count.parse()?)),
+            ["wait", "leader"] => Step::Wait(Condition::Leader(None)),
+            ["wait", "leader", "except", who] => Step::Wait(Condition::Leader(Some(self.target(who)?))),
+            ["wait", "restart"] => Step::Wait(Condition::Restart),
+            ["arm", point] => Step::Arm(point.to_owned(), 1),
+            ["arm", point, nth] => Step::Arm(point.to_owned(), nth.parse()?),
+            ["use", binary @ ("released" | "today")] => Step::Use { released: binary == "released" },
+            ["let", name, "=", who] => {
+                ensure!(name.chars().all(|letter| letter.is_ascii_lowercase()), "a name has only small letters");
+                let target = self.target(who)?;
+                self.variables.insert(name.to_owned());
+                Step::Let(name.to_owned(), target)
+            }
+            [ref fault @ .., "for", time] => Step::Fault(self.fault(fault)?, Some(time.parse()?)),
+            ref fault => Step::Fault(self.fault(fault)?, None),
+        })
+    }
+
+    fn fault(&self, words: &[&str]) -> Result<Fault> {
+        let network = |from, to, link, is_mutual| {
+            Ok(Fault::Network { from: self.target(from)?, to: self.target(to)?, link, is_mutual })
+        };
+        match *words {
+            ["kill", who] => self.target(who).map(Fault::Kill),
+            ["stop", who] => self.target(who).map(Fault::Stop),
+            ["pause", who] => self.target(who).map(Fault::Pause),
+            ["power-off", who] => self.target(who).map(Fault::PowerOff),
+            ["skew", who, "by", time] => {
+                let (sign, time) = time.strip_prefix('-').map_or((1, time), |time| (-1, time));
+                Ok(Fault::Skew(self.target(who)?, sign * (time.parse::<Span>()?.most_ms / 1000) as i64))
+            }
+            ["cut", from, "from", to] => network(from, to, Link::Silent, true),
+            ["mute", from, "to", to] => network(from, to, Link::Silent, false),
+            ["reset", from, "from", to] => network(from, to, Link::Reset, true),
+            ["delay", from, "to", to, "by", time] => {
+                network(from, to, Link::Slow(Duration::from_millis(time.parse::<Span>()?.most_ms)), true)
+            }
+            ["crash"] => Ok(Fault::Crash),
+            _ => bail!(
+                "steps look like `kill leader for 1s`, `cut leader from followers`, `wait 2 checkpoints` and `heal`"
+            ),
+        }
+    }
+
+    fn target(&self, word: &str) -> Result<Target> {
+        if word.contains(',') {
+            return word.split(',').map(|word| self.target(word)).collect::<Result<_>>().map(Target::Several);
+        }
+        if let Some(name) = word.strip_prefix('$') {
+            ensure!(self.variables.contains(name), "no `let {name} = …` comes before it");
+            return Ok(Target::Variable(name.to_owned()));
+        }
+        if word.starts_with("jm-") || word.starts_with("tm-") {
+            return Ok(Target::Named(word.to_owned()));
+        }
+        let known = TARGETS.into_iter().find_map(|(name, target)| (name == word).then_some(target));
+        known.with_context(|| {
+            format!("`{word}` is no target; these are: {}, jm-N, tm-N", TARGETS.map(|(name, _)| name).join(", "))
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! Times and counts in scenarios. Both may be ranges.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result, ensure};
+use perennial_types::parse_duration;
+use serde::Deserialize;
+
+use crate::Random;
+
+/// `2s`, or `500ms..2s` for a time that the seed chooses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Span {
+    least_ms: u64,
+    pub(crate) most_ms: u64,
+}
+
+impl Span {
+    pub(crate) fn draw(self, random: &mut Random) -> Duration {
+        Duration::from_millis(random.within(self.least_ms..self.most_ms))
+    }
+}
+
+impl From<Duration> for Span {
+    fn from(time: Duration) -> Self {
+        Self { least_ms: time.as_millis() as u64, most_ms: time.as_millis() as u64 }
+    }
+}
+
+impl FromStr for Span {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        /// Longer times are mistakes, and would overflow a clock.
+        const LONGEST: Duration = Duration::from_secs(365 * 86_400);
+        let ms = |text| parse_duration(text).map(|time| time.min(LONGEST).as_millis() as u64);
+        let (least, most) = text.split_once("..").unwrap_or((text, text));
+        let (least_ms, most_ms) =
+            ms(least).and_then(|least| Ok((least, ms(most)?))).with_context(|| format!("`{text}` is no time"))?;
+        ensure!(least_ms <= most_ms, "`{text}` ends before it begins");
+        Ok(Self { least_ms, most_ms })
+    }
+}
+
+impl TryFrom<String> for Span {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+/// `1`, `1..3` with both ends, or `1..` for at least one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Count {
+    pub(crate) least: u64,
+    pub(crate) most: u64,
+}
+
+impl TryFrom<String> for Count {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        let (least, most) = text.split_once("..").unwrap_or((&text, &text));
+        let number = |part: &str| part.parse().with_context(|| format!("`{text}` is none of `1`, `1..3` and `1..`"));
+        let count = Self { least: number(least)?, most: if most.is_empty() { u64::MAX } else { number(most)? } };
+        ensure!(count.least <= count.most, "`{text}` ends before it begins");
+        Ok(count)
+    }
+}
+
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self { least, most } if least == most => write!(f, "{least}"),
+            Self { least, most: u64::MAX } => write!(f, "at least {least}"),
+            Self { least, most } => write!(f, "{least} to {most}"),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Programs that a run starts beside the cluster: steps in bash, drivers, and commands of `perennial`.
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+
+/// A program in a process group of its own. Dropped, it ends the group: what a step has left in the background, too.
+pub(crate) struct Program {
+    child: Child,
+    output: File,
+}
+
+impl Program {
+    pub(crate) fn start(command: &mut Command) -> Result<Self> {
+        let output = tempfile::tempfile()?;
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).process_group(0);
+        let child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
+        Ok(Self { child, output })
+    }
+
+    /// `None` while it runs. Then what it has printed, as an error if it has failed.
+    pub(crate) fn ended(&mut self) -> Option<Result<String>> {
+        // It is reaped when it is dropped. Until then nobody else can get the number of its group.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), options).transpose()?;
+        let mut read = || {
+            let mut bytes = Vec::new();
+            self.output.rewind()?;
+            self.output.read_to_end(&mut bytes)?;
+            let said = String::from_utf8_lossy(&bytes).trim().to_owned();
+            ensure!(status?.exit_status() == Some(0), if said.is_empty() { "it failed".to_owned() } else { said });
+            Ok(said)
+        };
+        Some(read())
+    }
+
+    /// Waits for its end, unless `give_up` says otherwise.
+    pub(crate) fn wait(&mut self, limit: Duration, give_up: fn() -> bool) -> Result<String> {
+        let start = Instant::now();
+        loop {
+            match self.ended() {
+                Some(ended) => return ended,
+                None if give_up() => bail!("interrupted"),
+                None if start.elapsed() > limit => bail!("it has not ended within {} s", limit.as_secs()),
+                None => std::thread::sleep(Duration::from_millis(5)),
+            }
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        _ = self.child.wait();
+    }
+}
+
+/// Whether a program is installed.
+pub(crate) fn has(program: &str) -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|path| path.join(program).is_file())
+}

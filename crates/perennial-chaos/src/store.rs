@@ -1,0 +1,187 @@
+//! The other side of the verifiable source and sink: a topic that fills at a rate, and a transactional store.
+//!
+//! The store fences nobody. It commits whatever a task tells it to, so a mistake of the cluster shows in the output.
+
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use perennial::testing::wire::{self, End, Input, Said, Task};
+
+use crate::evidence::What;
+use crate::journal::Journal;
+
+/// How far the limit of the input is ahead of the clock. Sources do not notice a command that stands still for a shorter time.
+const AHEAD: Duration = Duration::from_secs(4);
+
+/// Time between two messages to a source.
+const TELL_EVERY: Duration = Duration::from_millis(500);
+
+/// Time between two looks for new connections.
+const ACCEPT_EVERY: Duration = Duration::from_millis(2);
+
+/// Time for a message to a task.
+const WRITE_LIMIT: Duration = Duration::from_secs(1);
+
+/// Connections that are open at a time.
+const CONNECTIONS_MAX: usize = 1024;
+
+/// Bytes of one transaction.
+const TRANSACTION_MAX: u64 = 1 << 30;
+
+/// Dropped, it ends its threads and connections.
+pub(crate) struct Store {
+    address: SocketAddr,
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Shared {
+    journal: Journal,
+    topic: Mutex<Topic>,
+}
+
+struct Topic {
+    /// The newest message to the sources.
+    input: Input,
+    /// The first number arrives when the first source connects.
+    began: Option<Instant>,
+    sources: Vec<TcpStream>,
+    is_closed: bool,
+}
+
+impl Store {
+    pub(crate) fn start(ip: IpAddr, rate: u64, journal: &Journal) -> Result<Self> {
+        let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen at {ip}"))?;
+        listener.set_nonblocking(true)?;
+        let input = Input { rate, elapsed_us: 0, limit: 0, is_whole: false };
+        let topic = Mutex::new(Topic { input, began: None, sources: Vec::new(), is_closed: false });
+        let (address, shared) = (listener.local_addr()?, Arc::new(Shared { journal: journal.clone(), topic }));
+        let serving = Arc::clone(&shared);
+        let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || serving.serve(&listener))?;
+        Ok(Self { address, shared, thread: Some(thread) })
+    }
+
+    /// The arguments that lead a job here.
+    pub(crate) fn arguments(&self) -> [String; 2] {
+        [format!("--{}", wire::ARGUMENT), self.address.to_string()]
+    }
+
+    /// Ends the input after at least so many records, at a multiple of `round`. Gives its length.
+    pub(crate) fn end(&self, least: u64, round: u64) -> u64 {
+        let mut topic = self.shared.topic();
+        topic.input.limit = topic.input.limit.max(least).next_multiple_of(round);
+        topic.input.is_whole = true;
+        topic.tell();
+        topic.input.limit
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        self.shared.topic().is_closed = true;
+        _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Topic {
+    fn tell(&mut self) {
+        let Some(elapsed) = self.began.map(|began| began.elapsed()) else { return };
+        self.input.elapsed_us = elapsed.as_micros() as u64;
+        if !self.input.is_whole {
+            self.input.limit = ((elapsed + AHEAD).as_secs_f64() * self.input.rate as f64) as u64;
+        }
+        let input = self.input;
+        self.sources.retain(|source| wire::send(source, &input).is_ok());
+    }
+}
+
+impl Shared {
+    fn topic(&self) -> MutexGuard<'_, Topic> {
+        self.topic.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn serve(&self, listener: &TcpListener) {
+        std::thread::scope(|scope| {
+            let (mut open, mut told) = (Vec::new(), Instant::now());
+            while !self.topic().is_closed {
+                match listener.accept().and_then(|(socket, _)| Ok((socket.try_clone()?, socket))) {
+                    Ok((kept, socket)) if open.len() < CONNECTIONS_MAX => {
+                        let thread = std::thread::Builder::new().spawn_scoped(scope, move || self.converse(&socket));
+                        open.extend(thread.map(|thread| (kept, thread)));
+                    }
+                    _ => std::thread::sleep(ACCEPT_EVERY),
+                }
+                open.retain(|(_, thread)| !thread.is_finished());
+                if told.elapsed() >= TELL_EVERY {
+                    told = Instant::now();
+                    self.topic().tell();
+                }
+            }
+            open.iter().for_each(|(socket, _)| _ = socket.shutdown(Shutdown::Both));
+        });
+    }
+
+    fn converse(&self, socket: &TcpStream) {
+        let mut reader = BufReader::new(socket);
+        if let Ok(Said::Hello(task)) = wire::receive(&mut reader) {
+            let number = self.open(&task);
+            // A conversation ends with an error, because its task ends without a word.
+            _ = self.answer(number, task.end, &mut reader);
+            let mut now = self.journal.now();
+            now.tasks.get_mut(number).map(Option::take);
+            now.record(What::Closed(number));
+        }
+        _ = socket.shutdown(Shutdown::Both);
+    }
+
+    fn open(&self, task: &Task) -> usize {
+        let mut now = self.journal.now();
+        now.record(What::Opened(task.clone()));
+        now.tasks.push(Some(task.clone()));
+        now.tasks.len() - 1
+    }
+
+    fn answer(&self, task: usize, end: End, reader: &mut BufReader<&TcpStream>) -> io::Result<()> {
+        let socket = *reader.get_ref();
+        socket.set_nodelay(true)?;
+        socket.set_write_timeout(Some(WRITE_LIMIT))?;
+        if end == End::Source {
+            let mut topic = self.topic();
+            topic.began.get_or_insert_with(Instant::now);
+            topic.sources.push(socket.try_clone()?);
+            topic.tell();
+        }
+        loop {
+            match wire::receive(&mut *reader)? {
+                Said::Slice(slice) => self.journal.record(What::Slice(task, slice)),
+                Said::Prepare { checkpoint, bytes } => {
+                    let mut lines = Vec::new();
+                    reader.take(bytes.min(TRANSACTION_MAX)).read_to_end(&mut lines)?;
+                    if lines.len() as u64 != bytes || str::from_utf8(&lines).is_err() {
+                        return Err(ErrorKind::InvalidData.into());
+                    }
+                    let transaction = self.journal.now().prepare(task, checkpoint, &lines);
+                    wire::send(socket, &transaction)?;
+                }
+                Said::Commit(transaction) => {
+                    self.commit(transaction as usize).ok_or(ErrorKind::InvalidData)?;
+                    wire::send(socket, &transaction)?;
+                }
+                Said::Hello(_) => return Err(ErrorKind::InvalidData.into()),
+            }
+        }
+    }
+
+    /// `None` if nobody has prepared the transaction.
+    fn commit(&self, transaction: usize) -> Option<()> {
+        let mut now = self.journal.now();
+        if !std::mem::replace(&mut now.transactions.get_mut(transaction)?.1, true) {
+            now.record(What::Committed(transaction));
+        }
+        Some(())
+    }
+}

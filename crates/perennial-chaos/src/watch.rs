@@ -1,0 +1,129 @@
+//! Watches from outside who leads and how the job stands, and tells the web UI of the faults.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use perennial_client::{Ask, ClusterStatus, JobDetails, query};
+use perennial_rpc::dispatcher::DispatcherClient;
+use perennial_rpc::transport::channel;
+use perennial_types::JobId;
+use perennial_ui::faults;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::evidence::What;
+use crate::journal::{Journal, Seen, View};
+
+/// Time between two looks at a member. The time of an election is no more exact than this.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Time between two looks at the job.
+const JOB_EVERY: Duration = Duration::from_millis(50);
+
+/// Time for an answer. A paused member never answers.
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// One JobManager. It is asked once for each request, without the retries of a client.
+#[derive(Debug, Clone)]
+pub(crate) struct Member {
+    pub(crate) endpoint: String,
+    pub(crate) client: DispatcherClient,
+}
+
+impl Member {
+    /// Needs a tokio runtime.
+    pub(crate) fn at(endpoint: &str) -> Result<Self> {
+        Ok(Self { endpoint: endpoint.to_owned(), client: DispatcherClient::new(channel(endpoint)?, endpoint) })
+    }
+
+    pub(crate) async fn ask<Q: query::Question>(&self, question: Q) -> Option<Q::Answer> {
+        timeout(ANSWER_LIMIT, self.client.ask(question)).await.ok()?.ok()
+    }
+}
+
+/// Notes what a member says of the group.
+pub(crate) async fn group(member: Member, journal: Journal) {
+    let mut last = None;
+    loop {
+        let asked = Instant::now();
+        match member.ask(query::Cluster).await.and_then(|status| view(&status, asked)) {
+            None => _ = journal.now().views.remove(&member.endpoint),
+            Some(view) => {
+                let View { member: name, cluster, epoch, leader, .. } = view.clone();
+                let (what, mut now) = (What::View { member: name, cluster, epoch, leader }, journal.now());
+                if last.replace(what.clone()).as_ref() != Some(&what) {
+                    now.record(what);
+                }
+                now.views.insert(member.endpoint.clone(), view);
+            }
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+fn view(status: &ClusterStatus, asked: Instant) -> Option<View> {
+    let name = |id| status.members.iter().find(|member| member.id == id).map(|member| member.name.clone());
+    let (cluster, leader) = (status.cluster?.to_string(), status.leader.and_then(name));
+    Some(View { member: name(status.from)?, cluster, epoch: status.epoch.0, leader, asked })
+}
+
+/// Notes what the leader says of the job. Any member passes the questions on.
+pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
+    let mut last = None;
+    for member in members.iter().cycle() {
+        loop {
+            sleep(JOB_EVERY).await;
+            let (asked, Some(job)) = (Instant::now(), journal.now().job) else { continue };
+            let Some(Some(details)) = member.ask(query::Job(job)).await else { break };
+            let Some(taskmanagers) = member.ask(query::TaskManagers).await else { break };
+            let (what, mut now) = (changed(job, &details), journal.now());
+            if now.job != Some(job) {
+                continue;
+            }
+            if last.replace(what.clone()).as_ref() != Some(&what) {
+                now.record(what);
+            }
+            let hosts =
+                details.executions.iter().filter_map(|task| Some(task.taskmanager.as_ref()?.to_string())).collect();
+            let registered = taskmanagers.iter().map(|taskmanager| taskmanager.id.to_string()).collect();
+            let (status, restarts, failure) =
+                (details.summary.status, details.summary.restarts, details.summary.failure);
+            now.seen = Some(Seen { status, restarts, failure, hosts, registered, asked });
+        }
+    }
+}
+
+fn changed(job: JobId, details: &JobDetails) -> What {
+    let placement = details.executions.iter().filter_map(|task| {
+        let (host, start_ms) = (task.taskmanager.as_ref()?, task.start_ms?);
+        Some(format!("{}/{} attempt {} on {host} since {start_ms}", task.vertex, task.subtask, task.attempt))
+    });
+    let (status, restarts) = (details.summary.status, details.summary.restarts);
+    What::Job { job: job.to_string(), status, restarts, placement: placement.collect() }
+}
+
+/// Tells a member of the faults every second. A member with TLS or tokens refuses that, and its page shows none.
+pub(crate) async fn tell_ui(endpoint: String, journal: Journal) {
+    loop {
+        let mut shown = {
+            let now = journal.now();
+            now.faults.iter().skip(now.faults.len().saturating_sub(faults::KEPT)).cloned().collect::<Vec<_>>()
+        };
+        shown.iter_mut().for_each(|fault| fault.until_ms = fault.until_ms.min(perennial_base::unix_ms()));
+        let put = async {
+            let body = serde_json::to_string(&shown)?;
+            let (path, length) = (faults::PATH, body.len());
+            let head = format!(
+                "Host: {endpoint}\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {length}"
+            );
+            let mut socket = TcpStream::connect(&endpoint).await?;
+            socket.write_all(format!("PUT {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).await?;
+            socket.read_u8().await
+        };
+        if !shown.is_empty() {
+            _ = timeout(ANSWER_LIMIT, put).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}

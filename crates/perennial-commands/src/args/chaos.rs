@@ -1,0 +1,112 @@
+//! Options of `chaos`.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+/// What to do with scenarios.
+#[derive(Debug, Subcommand)]
+pub enum ChaosCommand {
+    /// Run scenarios, judge them, and write a report of each
+    Run(Box<ChaosRun>),
+    /// List the built-in scenarios, or print one to begin your own with
+    List {
+        /// The scenario to print
+        #[arg(value_name = "SCENARIO")]
+        scenario: Option<String>,
+    },
+    /// Check files of scenarios without running them
+    Validate {
+        /// Files, or directories of them
+        #[arg(required = true, value_name = "SCENARIO")]
+        scenarios: Vec<String>,
+    },
+    /// Judge stored runs again
+    Check {
+        /// Directories of runs
+        #[arg(required = true, value_name = "RUN")]
+        runs: Vec<PathBuf>,
+    },
+    /// Write the reports of stored runs again
+    Report {
+        /// Directories of runs
+        #[arg(required = true, value_name = "RUN")]
+        runs: Vec<PathBuf>,
+    },
+    /// Run a stored run again, with its scenario, job and seed
+    Replay {
+        /// Directory of the run
+        #[arg(value_name = "RUN")]
+        run: PathBuf,
+    },
+    /// Show which faults and backends work on this machine
+    Doctor,
+}
+
+/// Options of `chaos run`.
+#[derive(Debug, Clone, Args)]
+pub struct ChaosRun {
+    /// Built-in scenarios, `quick` or `all` of them, files, or directories of files
+    #[arg(default_value = "tour", value_name = "SCENARIO")]
+    pub scenarios: Vec<String>,
+    /// A fault to inject in place of a scenario, such as "kill leader for 1s". May be repeated
+    #[arg(long = "fault", value_name = "STEP", conflicts_with = "scenarios")]
+    pub faults: Vec<String>,
+    /// Test a job of yours: its executable, or the directory of its crate, which is then compiled
+    #[arg(long, value_name = "ARTIFACT")]
+    pub job: Option<PathBuf>,
+    /// Name of that job in its artifact
+    #[arg(short = 'c', long = "job-classname", default_value = "chaos", value_name = "NAME", requires = "job")]
+    pub name: String,
+    /// Records per second, in place of the scenario's rate
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    pub rate: Option<u64>,
+    /// Where the cluster is started
+    #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
+    pub backend: ChaosBackend,
+    /// Start no cluster, and use these JobManagers of one that runs
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…", conflicts_with_all = ["backend", "parallel"])]
+    pub cluster: Vec<String>,
+    /// A program that kills and starts the processes of that cluster. Without it you are asked to do so
+    #[arg(long, value_name = "PROGRAM", requires = "cluster")]
+    pub driver: Option<PathBuf>,
+    /// Do not ask before that cluster is touched
+    #[arg(long, requires = "driver")]
+    pub yes: bool,
+    /// The address at which tasks reach this machine. By default, the one on the route to the cluster
+    #[arg(long, value_name = "IP")]
+    pub listen: Option<IpAddr>,
+    /// The binary of an earlier release, for scenarios that upgrade
+    #[arg(long, value_name = "FILE")]
+    pub released: Option<PathBuf>,
+    /// Decides all random choices. By default, a new one
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u32>,
+    /// Run each scenario with so many seeds
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub seeds: u32,
+    /// Run so many scenarios at a time
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub parallel: u32,
+    /// Report pauses and elections without judging them, on a machine that has other work
+    #[arg(long)]
+    pub untimed: bool,
+    /// Directory for evidence and reports
+    #[arg(long, default_value = "chaos-runs", value_name = "DIR")]
+    pub out: PathBuf,
+    /// Arguments of your job
+    #[arg(last = true, value_name = "ARGS", requires = "job")]
+    pub args: Vec<String>,
+}
+
+/// Where a cluster is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ChaosBackend {
+    /// As processes of this machine
+    Proc,
+    /// As containers of docker compose
+    Compose,
+    /// As pods in a new namespace of the cluster that kubectl reaches
+    Kubernetes,
+}

@@ -1,0 +1,84 @@
+//! The connection of one task to `perennial chaos`.
+
+use std::io::{self, BufReader, ErrorKind, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::{Duration, Instant};
+
+use perennial_runtime::{RuntimeContext, SuppressRestarts, UserError};
+
+use super::wire::{self, End, Said, Slice, Task};
+
+/// Time for a connection, and for each message on it.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// Time that a slice is about.
+const SLICE: Duration = Duration::from_millis(50);
+
+/// Closed when it is dropped.
+pub(super) struct Link {
+    socket: BufReader<TcpStream>,
+    slice: Slice,
+    /// When the slice began, and when its last batch came. `None` before the first batch.
+    times: Option<(Instant, Instant)>,
+}
+
+impl Link {
+    pub(super) fn open(
+        address: &str,
+        end: End,
+        context: &RuntimeContext,
+        restored: Option<u64>,
+    ) -> Result<Self, UserError> {
+        let socket = TcpStream::connect_timeout(&address.parse()?, DEADLINE).map_err(lost)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(DEADLINE))?;
+        socket.set_write_timeout(Some(DEADLINE))?;
+        let (job, operator) = (context.task().job.to_string(), context.operator().to_string());
+        let (subtask, attempt) = (context.subtask(), context.task().attempt.attempt);
+        wire::send(&socket, &Said::Hello(Task { end, job, operator, subtask, attempt, restored })).map_err(lost)?;
+        Ok(Self { socket: BufReader::new(socket), slice: Slice::default(), times: None })
+    }
+
+    /// The same connection, for a thread that listens. Reading ends when the link is dropped.
+    pub(super) fn listener(&self) -> io::Result<BufReader<TcpStream>> {
+        Ok(BufReader::new(self.socket.get_ref().try_clone()?))
+    }
+
+    /// Counts a batch, whose oldest record has waited for so long.
+    pub(super) fn count(&mut self, records: usize, waited: Duration) -> Result<(), UserError> {
+        let now = Instant::now();
+        let (began, last) = self.times.unwrap_or((now, now));
+        self.slice.records += records as u64;
+        self.slice.pause_us = self.slice.pause_us.max((now - last).as_micros() as u64);
+        self.slice.waited_us = self.slice.waited_us.max(waited.as_micros() as u64);
+        // The first batch is told at once: it ends the pause of a restart.
+        let is_over = self.times.is_none() || now - began >= SLICE;
+        self.times = Some((if is_over { now } else { began }, now));
+        if is_over {
+            wire::send(self.socket.get_ref(), &Said::Slice(std::mem::take(&mut self.slice))).map_err(lost)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a message with the bytes that follow it, and waits for the number of the transaction.
+    pub(super) fn ask(&mut self, message: &Said, bytes: &[u8]) -> Result<u64, UserError> {
+        let mut socket = self.socket.get_ref();
+        wire::send(socket, message).and_then(|()| socket.write_all(bytes)).map_err(lost)?;
+        wire::receive(&mut self.socket).map_err(lost)
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        _ = self.socket.get_ref().shutdown(Shutdown::Both);
+    }
+}
+
+/// The job ends with the command, so that a cluster which outlives the command does not restart the job for ever.
+pub(super) fn lost(error: io::Error) -> UserError {
+    let text = format!("`perennial chaos` is not reached: {error}");
+    match error.kind() {
+        ErrorKind::ConnectionRefused => SuppressRestarts::new(text).into(),
+        _ => text.into(),
+    }
+}

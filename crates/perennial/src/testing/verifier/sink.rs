@@ -1,0 +1,68 @@
+//! Commits results as lines of text, in two phases.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use perennial_runtime::operators::{Prepared, Reopened, TwoPhaseSink};
+use perennial_runtime::{RuntimeContext, UserError};
+use perennial_types::CheckpointId;
+
+use super::link::Link;
+use super::wire::{End, Said};
+
+pub(super) struct Results {
+    address: String,
+    context: Option<RuntimeContext>,
+    link: Option<Link>,
+    lines: String,
+}
+
+impl Results {
+    pub(super) fn new(address: &str) -> Self {
+        Self { address: address.to_owned(), context: None, link: None, lines: String::new() }
+    }
+
+    fn link(&mut self) -> Result<&mut Link, UserError> {
+        Ok(self.link.as_mut().ok_or("the sink is not open")?)
+    }
+}
+
+impl<T: Debug> TwoPhaseSink<T> for Results {
+    type Transaction = u64;
+
+    fn set_runtime_context(&mut self, context: &RuntimeContext) {
+        self.context = Some(context.clone());
+    }
+
+    fn is_blocking(&self) -> bool {
+        true
+    }
+
+    fn open(&mut self, restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
+        let context = self.context.as_ref().ok_or("the sink has no context")?;
+        let restored = restored.map(|restored| restored.checkpoint.0);
+        self.link = Some(Link::open(&self.address, End::Sink, context, restored)?);
+        Ok(())
+    }
+
+    fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
+        for result in batch.iter() {
+            // A `Debug` that is written by hand may break lines.
+            self.lines += &format!("{result:?}").replace('\n', "\\n");
+            self.lines.push('\n');
+        }
+        self.link()?.count(batch.len(), Duration::ZERO)
+    }
+
+    /// An empty transaction is prepared too: its commit shows that the checkpoint is complete.
+    fn prepare(&mut self, checkpoint: CheckpointId, _: bool) -> Result<Option<Prepared<u64>>, UserError> {
+        let lines = std::mem::take(&mut self.lines);
+        let prepare = Said::Prepare { checkpoint: checkpoint.0, bytes: lines.len() as u64 };
+        let transaction = self.link()?.ask(&prepare, lines.as_bytes())?;
+        Ok(Some(Prepared { transaction, durable: Box::new(|| Ok(())) }))
+    }
+
+    fn commit(&mut self, transaction: &u64) -> Result<(), UserError> {
+        self.link()?.ask(&Said::Commit(*transaction), &[]).map(drop)
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads numbers like the partitions of a topic.
+
+use std::io;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
+
+use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_types::CheckpointId;
+
+use super::link::{Link, lost};
+use super::wire::{self, End, Input, PARTITIONS};
+
+/// Time between two looks for new numbers.
+const POLL: Duration = Duration::from_millis(2);
+
+pub(super) struct Numbers<F> {
+    address: String,
+    record: F,
+    /// The next number of each partition that this subtask reads, in rising order. A number names its partition.
+    next: Vec<u64>,
+    open: Option<Open>,
+}
+
+struct Open {
+    link: Link,
+    inputs: Receiver<io::Result<(Instant, Input)>>,
+    /// The newest word about the input, and when it came.
+    input: Option<(Instant, Input)>,
+}
+
+impl<F> Numbers<F> {
+    pub(super) fn new(address: &str, record: F) -> Self {
+        Self { address: address.to_owned(), record, next: Vec::new(), open: None }
+    }
+}
+
+impl<T, F: Fn(u64) -> T + Send> Source<T> for Numbers<F> {
+    type Split = u64;
+
+    fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
+        let (subtask, parallelism) = (u64::from(context.subtask()), u64::from(context.parallelism()));
+        self.next = restored.unwrap_or_else(|| (0..PARTITIONS).collect());
+        self.next.retain(|number| number % PARTITIONS % parallelism == subtask);
+        self.next.sort_unstable();
+        let link = Link::open(&self.address, End::Source, context, None)?;
+        let (mut socket, (heard, inputs)) = (link.listener()?, sync_channel(16));
+        std::thread::Builder::new().name("verifier".to_owned()).spawn(move || {
+            loop {
+                let input = wire::receive(&mut socket).map(|input| (Instant::now(), input));
+                let is_last = input.is_err();
+                if heard.send(input).is_err() || is_last {
+                    return;
+                }
+            }
+        })?;
+        self.open = Some(Open { link, inputs, input: None });
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError> {
+        let open = self.open.as_mut().ok_or("the source is not open")?;
+        for input in open.inputs.try_iter() {
+            open.input = Some(input.map_err(lost)?);
+        }
+        let Some((heard, input)) = open.input else { return Ok(SourceStatus::Wait(POLL)) };
+        let Some(&first) = self.next.first() else { return Ok(SourceStatus::Finished) };
+        let elapsed = Duration::from_micros(input.elapsed_us) + heard.elapsed();
+        let rate = input.rate.max(1) as f64;
+        let arrived = if input.is_whole { input.limit } else { input.limit.min((elapsed.as_secs_f64() * rate) as u64) };
+        if first >= arrived {
+            return Ok(if input.is_whole { SourceStatus::Finished } else { SourceStatus::Wait(POLL) });
+        }
+        let (room, records) = (out.room(), out.records());
+        let before = records.len();
+        take(&mut self.next, arrived, room, |number| records.push((self.record)(number)));
+        let count = records.len() - before;
+        open.link.count(count, elapsed.saturating_sub(Duration::from_secs_f64(first as f64 / rate)))?;
+        Ok(if count < room { SourceStatus::Wait(POLL) } else { SourceStatus::More })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
+        Ok(self.next.clone())
+    }
+
+    fn divides_all(&self) -> bool {
+        true
+    }
+}
+
+/// Gives about `room` of the numbers below `arrived`, in rising order, and moves the partitions on.
+fn take(next: &mut [u64], arrived: u64, room: usize, mut give: impl FnMut(u64)) {
+    let mut given = 0;
+    while let Some(&first) = next.first().filter(|first| **first < arrived && given < room) {
+        let end = arrived.min(first + PARTITIONS);
+        for number in next.iter_mut().take_while(|number| **number < end) {
+            give(*number);
+            *number += PARTITIONS;
+            given += 1;
+        }
+        next.sort_unstable();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_come_in_rising_order_also_from_partitions_that_stand_apart() {
+        let (mut next, mut given) = ([1, 5, 39], Vec::new());
+        take(&mut next, 20, 100, |number| given.push(number));
+        assert_eq!((&given[..], next), (&[1, 5, 13, 17][..], [25, 29, 39]));
+        take(&mut next, 52, 100, |number| given.push(number));
+        assert_eq!(given[4..], [25, 29, 37, 39, 41, 49, 51]);
+        take(&mut next, u64::MAX, 1, |number| given.push(number));
+        assert_eq!(given[11..], [53, 61, 63], "a round of the partitions ends the batch");
+    }
+}

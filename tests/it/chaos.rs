@@ -1,0 +1,106 @@
+//! `perennial chaos` as a command: its files, its exit codes, and what it leaves behind. `tests/chaos` runs the scenarios.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use perennial_tests::{Process, descendants, runs, wait_for};
+use rustix::process::Signal;
+
+use crate::{LIMIT, cluster};
+
+fn chaos(directory: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_perennial"));
+    command.current_dir(directory).env("TMPDIR", directory).arg("chaos").args(args);
+    command
+}
+
+/// Runs a command that has to end with this code, and gives all that it has printed.
+fn ends_with(code: i32, mut command: Command) -> Result<String> {
+    let output = command.output()?;
+    let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    ensure!(output.status.code() == Some(code), "{}: {said}", output.status);
+    Ok(said)
+}
+
+#[test]
+fn a_stored_run_is_judged_again_and_changed_evidence_fails_it() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let chaos = |args: &[&str]| chaos(directory.path(), args);
+    let said = ends_with(0, chaos(&["run", "--fault", "kill leader", "--seed", "7", "--rate", "2000"]))?;
+    ensure!(said.contains("PASS faults, seed 7") && said.contains("scenario.yaml --seed 7 --rate 2000"), "{said}");
+    let run = directory.path().join("chaos-runs/faults-7");
+    let page = fs::read_to_string(run.join("report.html"))?;
+    ensure!(page.contains(", the leader") && !page.contains("http"), "the page needs a network");
+    ensure!(fs::read_dir(directory.path())?.count() == 1, "something is left beside the runs");
+    ends_with(0, chaos(&["check", "chaos-runs/faults-7"]))?;
+
+    let expected = fs::read_to_string(run.join("expected.txt"))?;
+    let (first, rest) = expected.split_once('\n').context("a line")?;
+    fs::write(run.join("expected.txt"), rest)?;
+    let said = ends_with(1, chaos(&["report", "chaos-runs/faults-7"]))?;
+    ensure!(said.contains(&format!("`{first}` is wrong in checkpoint")), "{said}");
+    ensure!(fs::read_to_string(run.join("junit.xml"))?.contains("<failure message="));
+    ensure!(fs::read_to_string(run.join("result.json"))?.contains(r#""verdict": "FAIL""#));
+    Ok(())
+}
+
+#[test]
+fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let chaos = |args: &[&str]| chaos(directory.path(), args);
+    ensure!(ends_with(10, chaos(&["run", "upgrade", "--seed", "1"]))?.contains("it needs --released BINARY"));
+    ensure!(ends_with(10, chaos(&["replay", "chaos-runs/upgrade-1"]))?.contains("chaos-runs/upgrade-1-2/report.html"));
+    ensure!(
+        ends_with(11, chaos(&["run", "--job", env!("CARGO_BIN_EXE_perennial")]))?.contains("no job is named `chaos`")
+    );
+    ensure!(ends_with(2, chaos(&["run", "--fault", "kill everybody"]))?.contains("`everybody` is no target"));
+    Ok(())
+}
+
+#[test]
+fn ctrl_c_leaves_no_process_and_no_directory() -> Result<()> {
+    let (directory, logs) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let command = chaos(directory.path(), &["run", "--fault", "pause all for 1h", "--rate", "2000"]);
+    let mut process = Process::start("chaos", command, &logs.path().join("said"))?;
+    process.wait_said(&["pause jm-1"], 2 * LIMIT)?;
+    let started = descendants(process.pid());
+    ensure!(started.len() >= 7, "{started:?}");
+    process.signal(Signal::INT)?;
+    ensure!(process.wait(LIMIT)?.code() == Some(130) && process.log().contains("INCONCLUSIVE"), "{}", process.log());
+    ensure!(fs::read_dir(directory.path())?.count() == 1, "something is left beside the runs");
+    wait_for("its processes to end", LIMIT, || {
+        (!started.iter().any(|pid| runs(*pid))).then_some(()).context("some run")
+    })
+}
+
+/// The driver pauses and resumes by pid. The page of the cluster shows the fault, and Ctrl-C heals it.
+#[test]
+fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
+    let (mut cluster, directory) = (cluster().jobmanagers(3).taskmanagers(1, 2).start()?, tempfile::tempdir()?);
+    let (driver, endpoints) = (directory.path().join("driver"), cluster.endpoints());
+    let pid = cluster.jobmanager(2)?.pid();
+    let script = format!(
+        "#!/bin/sh\necho \"$*\" >>calls\ncase $1 in pause) kill -STOP {pid} ;; resume) kill -CONT {pid} ;; esac\n"
+    );
+    fs::write(&driver, script)?;
+    fs::set_permissions(&driver, fs::Permissions::from_mode(0o755))?;
+    let args = ["run", "--cluster", &endpoints, "--driver", "driver", "--fault", "pause jm-3 for 1h", "--rate", "2000"];
+    ensure!(ends_with(1, chaos(directory.path(), &args))?.contains("Go on? [y/N]"));
+    ensure!(cluster.rest("/jobs")?["jobs"] == serde_json::json!([]), "a job was submitted without consent");
+
+    let command = chaos(directory.path(), &[&args[..], &["--yes"]].concat());
+    let mut process = Process::start("chaos", command, &directory.path().join("said"))?;
+    wait_for("the page to show the fault", 2 * LIMIT, || {
+        ensure!(cluster.rest_of(0, "/ui/cluster")?.1.contains("pause jm-3"), "{}", process.log());
+        Ok(())
+    })?;
+    process.signal(Signal::INT)?;
+    ensure!(process.wait(2 * LIMIT)?.code() == Some(130), "{}", process.log());
+    assert_eq!(fs::read_to_string(directory.path().join("calls"))?, "pause jobmanager jm-3\nresume jobmanager jm-3\n");
+    let jobs = cluster.rest("/jobs")?;
+    ensure!(jobs["jobs"].as_array().context("a list")?.iter().all(|job| job["status"] == "CANCELED"), "{jobs}");
+    Ok(())
+}
