@@ -27,6 +27,21 @@ fn cancel_frees_slots_and_ends_executors() -> Result<()> {
     })
 }
 
+/// A job with many subtasks keeps its JobMaster busy, so that it hears late of the cancellation.
+#[test]
+fn a_read_after_an_acknowledged_cancellation_shows_it() -> Result<()> {
+    let cluster = cluster().start()?;
+    for _ in 0..3 {
+        let job = cluster.submit("idle", 20_000, &[])?;
+        let (status, body) = cluster.request("PATCH", 0, &format!("/v1/jobs/{}", job.job), LIMIT)?;
+        ensure!(status == 202, "{status}: {body}");
+        let listed = cluster.rest("/v1/jobs?stale=false")?;
+        let mut all = listed["jobs"].as_array().context("a list")?.iter();
+        ensure!(all.all(|job| job["status"] == "CANCELLING" || job["status"] == "CANCELED"), "{listed}");
+    }
+    Ok(())
+}
+
 /// A user's error fails the job with its message, in the job's REST answer and on the attached command line (exit code 8).
 #[test]
 fn a_users_error_is_what_the_user_sees() -> Result<()> {

@@ -69,9 +69,11 @@ impl Leader {
         self.meta.read_barrier().await.map_err(unwritten)?;
         if let Some(handle) = self.masters.get(job) {
             let head = self.meta.state().job_head(job).map_err(unreadable)?;
+            let details = handle.details();
+            let summary = up_to_date(details.summary.clone(), head.as_ref());
             let entered = head.map_or_else(BTreeMap::new, |head| head.status_times.into_iter().collect());
             let rescale = self.meta.state().rescale(job).map_err(unreadable)?.map(|(rescale, _)| rescale);
-            return Ok(Some(JobDetails { entered, rescale, ..handle.details() }));
+            return Ok(Some(JobDetails { summary, entered, rescale, ..details }));
         }
         let recorded = recorded_details(&self.meta.state(), job).map_err(unreadable)?;
         Ok(recorded.map(|details| match self.ended.get(job) {
@@ -96,7 +98,7 @@ impl Leader {
         let executions =
             Executions { current: &view.executions, previous: &view.previous.1, exceptions: &view.exceptions };
         Ok(Some(JobOverview {
-            summary: view.summary.clone(),
+            summary: up_to_date(view.summary.clone(), self.meta.state().job_head(job).map_err(unreadable)?.as_ref()),
             graph: (*view.graph).clone(),
             artifact: handle.about.artifact.digest,
             plan: handle.about.plan.clone(),
@@ -212,10 +214,19 @@ impl Leader {
     fn summary(&self, head: JobHead) -> JobSummary {
         let live = self.masters.get(head.job).map(|handle| handle.view.borrow().summary.clone());
         match live.or_else(|| Some(self.ended.get(head.job)?.summary.clone())) {
-            Some(summary) => JobSummary { modified_ms: modified_ms(&head), ..summary },
+            Some(summary) => JobSummary { modified_ms: modified_ms(&head), ..up_to_date(summary, Some(&head)) },
             None => recorded_summary(head),
         }
     }
+}
+
+/// A cancellation is acknowledged when it is in the log, and the JobMaster hears of it afterwards. Reads in between have to show it.
+fn up_to_date(mut shown: JobSummary, recorded: Option<&JobHead>) -> JobSummary {
+    let is_cancelled = recorded.is_some_and(|head| matches!(head.status, JobStatus::Cancelling | JobStatus::Canceled));
+    if is_cancelled && !shown.status.is_globally_terminal() {
+        shown.status = JobStatus::Cancelling;
+    }
+    shown
 }
 
 /// When a job last changed its status.
