@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::LIMIT;
 use crate::interrupt;
-use perennial_chaos::{Random, fresh_seed, verify_sums};
+use perennial_chaos::{Random, SumsShape, fresh_seed, verify_sums};
 
 /// Directories of checkpoints there may be at a time: the one retained, the one being written, one that a dead leader left, and those of
 /// a few moments in which nobody deleted.
@@ -138,8 +138,8 @@ pub(crate) fn run(binary: &Path, options: &Options) -> Result<Report> {
         true => judge_directory(&of_job, most, &mut report),
         false => judge_store(&cluster, state, most_stored, &mut report)?,
     }
-    let (holds, seen) =
-        verify_sums(&out, KEYS, EVERY).map_or_else(|error| (false, format!("{error:#}")), |seen| (true, seen));
+    let (holds, seen) = verify_sums(&out, SumsShape { keys: KEYS, every: EVERY, parallelism: 2 })
+        .map_or_else(|error| (false, format!("{error:#}")), |seen| (true, seen));
     report.row("output", "exact", seen, holds);
     if options.keep || !report.holds() {
         cluster.keep();

@@ -1,5 +1,6 @@
 about: A command of a deposed leader arrives late, and is refused
 finds: [FenceIgnored]
+needs: [curl]
 load: {clients: false}
 steps:
   - sh perennial run -d -p 2 -c idle bin/perennial | grep -o '[0-9a-f]\{32\}' >idle
@@ -14,5 +15,5 @@ steps:
   - until perennial -m "${others_rest// /,}" list -a | grep "$(cat idle).*CANCELED"
   - release $old to taskmanagers
   - until grep -q 'command of a deposed leader refused' tm-*.log
-  - until perennial -m "${others_rest// /,}" tm list -o json | grep -E 'staleCommandsRejected"..?[1-9]'
+  - until curl -s "${others_rest%% *}/v1/cluster/taskmanagers" | grep -E 'staleCommandsRejected":[1-9]'
 expect: {restarts: 0, elections: 1, processing-pause: 200ms, late: 1s}

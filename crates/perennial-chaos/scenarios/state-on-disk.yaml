@@ -1,11 +1,14 @@
 about: Processes are killed at random while the state is ten times as large as its memory
+tier: long
+timeout: 20min
 cluster:
-  options: {taskmanager.memory.managed.size: 8mb}
+  options: {taskmanager.memory.managed.size: 2mb}
 load:
   rate: 60000
-  keys: 3000000
-  every: 2
-  records: 6000000
+  # 20 MB of keys and values for each TaskManager. Each key is read again every 28 s.
+  keys: 1680000
+  every: 1
+  records: 5040000
   options:
     execution.checkpointing.interval: 1s
     execution.checkpointing.incremental: true
@@ -17,3 +20,5 @@ steps:
     steps:
       - sleep 2s..5s
       - any: [kill leader for 0s..1500ms, kill machine for 0s..1500ms, kill executor]
+  - heal
+  - until perennial job metrics $JOB | grep -E 'stateDiskBytes .* [1-9][0-9]{7}'

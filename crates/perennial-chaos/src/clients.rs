@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use perennial_client::{CancelJobError, DispatcherGateway, Prepared, SubmitJob, query};
+use perennial_client::{CancelJobError, DispatcherGateway, Prepared, SubmitJob, SubmitJobError, query};
 use perennial_types::{JobId, JobStatus, RequestId};
 use tokio::time::{sleep, timeout};
 
@@ -54,8 +54,17 @@ impl Clients {
         let template = SubmitJob { request: RequestId::random(), job: None, artifact, plan, graph, restore: None };
         for turn in (0..).take_while(|_| !*lock(&self.is_stopping)) {
             let submission = SubmitJob { request: RequestId::random(), ..template.clone() };
-            let submit =
-                async |member: Member| member.client.submit_job(submission.clone()).await.map_err(|_| NoAnswer);
+            let submit = async |member: Member| {
+                member.client.submit_job(submission.clone()).await.map_err(|error| {
+                    if !matches!(error, SubmitJobError::Unavailable(_)) {
+                        self.journal
+                            .now()
+                            .broken
+                            .get_or_insert(format!("the cluster refuses a job of the clients: {error}"));
+                    }
+                    NoAnswer
+                })
+            };
             let (job, request) = self.insist(turn, submit).await;
             self.record(request, job, Answer::Submitted);
             self.journal.now().waiting = Some(job);

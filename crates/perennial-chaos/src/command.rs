@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, anyhow};
-use perennial_commands::args::{ChaosCommand, ChaosRun, Cli, Command, Global};
+use perennial_commands::args::{ChaosBackend, ChaosCommand, ChaosRun, Cli, Command, Global};
 use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
@@ -177,6 +177,7 @@ fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf
             version,
             started_ms,
             is_timed: !options.untimed,
+            has_driver: !options.cluster.is_empty() || options.backend != ChaosBackend::Proc,
             flags: flags(options),
         };
         fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;

@@ -37,6 +37,8 @@ pub(crate) struct Run {
     pub(crate) version: String,
     pub(crate) started_ms: u64,
     pub(crate) is_timed: bool,
+    /// A program or a person injects the faults, some time after their events.
+    pub(crate) has_driver: bool,
     /// The flags of `chaos run` that repeat it.
     pub(crate) flags: Vec<String>,
 }
@@ -59,6 +61,8 @@ pub(crate) enum What {
         may_restart: bool,
     },
     Mended(usize),
+    /// The cluster has recovered from all faults so far.
+    Whole,
     /// The run ended early.
     Stopped(Stop),
     /// A member has changed its word on who leads.

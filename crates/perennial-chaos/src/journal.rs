@@ -27,7 +27,7 @@ pub(crate) struct Now {
     events: File,
     prepared: File,
     pub(crate) prepared_bytes: usize,
-    /// The first error of the disk. Evidence with a hole proves nothing.
+    /// Why the run cannot go on, such as an error of the disk. Evidence with a hole proves nothing.
     pub(crate) broken: Option<String>,
     /// The newest answer of each endpoint. A member that does not answer has none.
     pub(crate) views: BTreeMap<String, View>,

@@ -28,5 +28,5 @@ mod store;
 mod watch;
 
 pub use command::run;
-pub use parts::verify_sums;
+pub use parts::{SumsShape, verify_sums};
 pub use random::{Random, fresh_seed};

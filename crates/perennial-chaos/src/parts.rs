@@ -14,6 +14,17 @@ use crate::scenario::Files;
 /// is too large to ride in the metadata.
 pub(crate) const KEYS: u64 = 48_000;
 
+/// How `running_sums` was started.
+#[derive(Debug, Clone, Copy)]
+pub struct SumsShape {
+    /// Its `--keys`, a multiple of the parallelism.
+    pub keys: u64,
+    /// Its `--every`.
+    pub every: u64,
+    /// Its parallelism.
+    pub parallelism: u64,
+}
+
 /// Its name and arguments.
 pub(crate) fn job(files: Files, out: &Path) -> (&'static str, Vec<String>) {
     let mut args =
@@ -28,9 +39,9 @@ pub(crate) fn collect(out: &Path, to: &Path) -> Result<()> {
     Ok(read(out)?.iter().try_for_each(|part| wire::send(&file, part))?)
 }
 
-/// Says how many lines `running_sums --keys KEYS --every EVERY` has finished below `out`. Fails with the first line that is not exact.
-pub fn verify_sums(out: &Path, keys: u64, every: u64) -> Result<String> {
-    let finding = check::parts(&read(out)?, keys, every);
+/// Says how many lines `running_sums` has finished below `out`. Fails with the first line that is not exact.
+pub fn verify_sums(out: &Path, shape: SumsShape) -> Result<String> {
+    let finding = check::parts(&read(out)?, shape);
     match finding.outcome {
         Outcome::Holds => Ok(finding.seen),
         Outcome::Broken(witness) => bail!(witness),

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial_client::{Client, Prepared, query};
+use perennial_cluster::Held;
 use perennial_commands::args::{ChaosRun, Global};
 use perennial_examples::verified_sums::Sums;
 use perennial_types::config::options;
@@ -43,6 +44,9 @@ const BASELINE: Duration = Duration::from_secs(1);
 
 /// Time to plan the job of the clients, and to upload it.
 const SUBMIT_LIMIT: Duration = Duration::from_secs(30);
+
+/// Time for the clients to cancel their job when a run ends early.
+const LAST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// All that one run is given.
 #[derive(Clone, Copy)]
@@ -75,7 +79,7 @@ struct Play<'a> {
     store: Store,
     /// The job with the file sink.
     files: Option<JobId>,
-    /// Those that faults may hit, as they were named at the baseline.
+    /// The processes as they were named at the baseline.
     jobmanagers: BTreeSet<String>,
     taskmanagers: BTreeSet<String>,
     /// TaskManagers that are registered in a whole cluster.
@@ -86,6 +90,8 @@ struct Play<'a> {
     changed: Instant,
     /// Restarts of the job when the last fault began.
     restarts: u32,
+    /// A fault has hit tasks since the cluster was last whole.
+    may_restart: bool,
     /// The point at which a JobManager is meant to abort.
     armed: Option<String>,
     deadline: Instant,
@@ -188,6 +194,7 @@ impl<'a> Play<'a> {
             active: Vec::new(),
             changed: Instant::now(),
             restarts: 0,
+            may_restart: false,
             armed: None,
             deadline: Instant::now() + Duration::from_millis(file.timeout.most_ms),
             sampled: Instant::now(),
@@ -196,7 +203,7 @@ impl<'a> Play<'a> {
 
     /// Gives the number of records of the input.
     fn all_phases(&mut self) -> Result<u64, Stop> {
-        // Before the first fault nothing is the cluster's failure under faults.
+        // A failure before the first fault makes the run inconclusive.
         let unsteady = |stop| {
             if let Stop::Failed(why) = stop {
                 Stop::Inconclusive(format!("before the first fault: {why}"))
@@ -233,7 +240,12 @@ impl<'a> Play<'a> {
         self.jobmanagers = self.wait("every JobManager to know a leader", |_, now| {
             let led = now.views.values().filter(|view| view.leader.is_some());
             let names: BTreeSet<String> = led.map(|view| view.member.clone()).collect();
-            anyhow::ensure!(names.len() == members.len(), "{} of {} do", names.len(), members.len());
+            anyhow::ensure!(
+                names.len() == members.len(),
+                "only {} of {} JobManagers know a leader",
+                names.len(),
+                members.len()
+            );
             Ok(names)
         })?;
         if let Some(endpoint) = members.last().filter(|_| self.plan.is_told && !self.is_given()) {
@@ -254,13 +266,13 @@ impl<'a> Play<'a> {
         let member = members.first().context("there is no JobManager")?;
         self.wait_unlocked("all TaskManagers to register", |_| {
             let known = Handle::current().block_on(member.ask(query::TaskManagers)).context("nobody answers")?;
-            anyhow::ensure!(known.len() >= wanted, "{} of {wanted} have", known.len());
+            anyhow::ensure!(known.len() >= wanted, "only {} of {wanted} TaskManagers have registered", known.len());
             Ok(known.iter().map(|taskmanager| taskmanager.slots).sum())
         })
     }
 
     fn start_clients(&mut self, members: &[Member], slots: u32) -> Result<()> {
-        // Far more, since a cluster that already runs may grow.
+        // The job wants far more slots than there are, because a cluster that already runs may grow.
         let config =
             BTreeMap::from([(options::PARALLELISM_DEFAULT.key.to_owned(), (4 * slots + 16).min(32_768).to_string())]);
         let request = PlanRequest { job: Some("idle".to_owned()), args: Vec::new(), config };
@@ -286,7 +298,7 @@ impl<'a> Play<'a> {
         self.sleep(BASELINE.saturating_sub(begun.elapsed()))?;
         let seen = self.wait_running()?;
         self.registered = seen.registered.len();
-        self.taskmanagers = if self.is_given() { seen.hosts } else { seen.registered };
+        self.taskmanagers = seen.registered;
         Ok(())
     }
 
@@ -322,9 +334,13 @@ impl<'a> Play<'a> {
 
 impl Drop for Play<'_> {
     fn drop(&mut self) {
-        self.clients = None;
         if self.is_given() {
-            self.mend_all_at_once();
+            _ = self.mend(|_, _| true, Held::IsReset);
+            if let Some((clients, mut writer)) = self.clients.take() {
+                clients.stop();
+                _ = Handle::current()
+                    .block_on(async { tokio::time::timeout(LAST_REQUEST_LIMIT, writer.join_next()).await });
+            }
             self.cancel_own_jobs();
         }
     }

@@ -15,6 +15,8 @@ use self::step::Written;
 pub(crate) use self::step::{Condition, Fault, Link, Step, Target};
 pub(crate) use self::values::{Count, Span};
 
+use crate::parts::KEYS;
+
 /// One file.
 #[derive(Debug, Clone)]
 pub(crate) struct Scenario {
@@ -161,6 +163,10 @@ impl Scenario {
             let (wanted, slots) =
                 (jobs * u64::from(load.parallelism), u64::from(cluster.taskmanagers) * u64::from(cluster.slots));
             ensure!(wanted <= slots, "the load needs {wanted} slots, and the cluster has {slots}");
+            ensure!(
+                load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
+                "with `files` the parallelism divides {KEYS}"
+            );
             let steps = step::compile(&file.steps)?;
             ensure!(!steps.is_empty(), "a scenario has at least one step");
             Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps })

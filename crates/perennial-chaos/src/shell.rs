@@ -9,10 +9,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
+/// Time for a program to end after SIGTERM.
+const TRAP_LIMIT: Duration = Duration::from_secs(5);
+
 /// A program in a process group of its own. Dropped, it ends the group: what a step has left in the background, too.
 pub(crate) struct Program {
     child: Child,
     output: File,
+    /// What it has left in the background outlives it.
+    pub(crate) is_released: bool,
 }
 
 impl Program {
@@ -20,7 +25,7 @@ impl Program {
         let output = tempfile::tempfile()?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).process_group(0);
         let child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
-        Ok(Self { child, output })
+        Ok(Self { child, output, is_released: false })
     }
 
     /// `None` while it runs. Then what it has printed, as an error if it has failed.
@@ -55,7 +60,15 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let group = Pid::from_child(&self.child);
+        if self.ended().is_none() {
+            // A script may have a trap that undoes its fault.
+            _ = kill_process_group(group, Signal::TERM);
+            _ = self.wait(TRAP_LIMIT, || false);
+        }
+        if !self.is_released {
+            _ = kill_process_group(group, Signal::KILL);
+        }
         _ = self.child.wait();
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial::testing::wire::{self, End, Input, Said, Task};
+use rustix::net::sockopt;
 
 use crate::evidence::What;
 use crate::journal::Journal;
@@ -25,6 +26,10 @@ const ACCEPT_EVERY: Duration = Duration::from_millis(2);
 
 /// Time for a message to a task.
 const WRITE_LIMIT: Duration = Duration::from_secs(1);
+
+/// Time without bytes after which a connection is probed, and after which its machine counts as gone.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+const SILENCE_MAX_MS: u32 = 20_000;
 
 /// Connections that are open at a time.
 const CONNECTIONS_MAX: usize = 1024;
@@ -148,6 +153,11 @@ impl Shared {
     fn answer(&self, task: usize, end: End, reader: &mut BufReader<&TcpStream>) -> io::Result<()> {
         let socket = *reader.get_ref();
         socket.set_nodelay(true)?;
+        // A machine that loses power closes no connection.
+        sockopt::set_socket_keepalive(socket, true)?;
+        sockopt::set_tcp_keepidle(socket, PROBE_AFTER)?;
+        sockopt::set_tcp_keepintvl(socket, PROBE_AFTER)?;
+        sockopt::set_tcp_user_timeout(socket, SILENCE_MAX_MS)?;
         socket.set_write_timeout(Some(WRITE_LIMIT))?;
         if end == End::Source {
             let mut topic = self.topic();

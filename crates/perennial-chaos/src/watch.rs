@@ -44,20 +44,26 @@ impl Member {
 
 /// Notes what a member says of the group.
 pub(crate) async fn group(member: Member, journal: Journal) {
-    let mut last = None;
+    let mut last: Option<View> = None;
     loop {
         let asked = Instant::now();
-        match member.ask(query::Cluster).await.and_then(|status| view(&status, asked)) {
-            None => _ = journal.now().views.remove(&member.endpoint),
-            Some(view) => {
-                let View { member: name, cluster, epoch, leader, .. } = view.clone();
-                let (what, mut now) = (What::View { member: name, cluster, epoch, leader }, journal.now());
-                if last.replace(what.clone()).as_ref() != Some(&what) {
-                    now.record(what);
-                }
-                now.views.insert(member.endpoint.clone(), view);
+        let answer = member.ask(query::Cluster).await.and_then(|status| view(&status, asked));
+        // A member that does not answer names no leader.
+        if let Some(view) = answer.clone().or_else(|| Some(View { leader: None, ..last.clone()? })) {
+            let said = |view: View| What::View {
+                member: view.member,
+                cluster: view.cluster,
+                epoch: view.epoch,
+                leader: view.leader,
+            };
+            if last.replace(view.clone()).map(said) != Some(said(view.clone())) {
+                journal.record(said(view));
             }
         }
+        match answer {
+            Some(view) => journal.now().views.insert(member.endpoint.clone(), view),
+            None => journal.now().views.remove(&member.endpoint),
+        };
         sleep(LOOK_EVERY).await;
     }
 }

@@ -134,7 +134,10 @@ impl Driver {
             return console::ask(&format!("{act:?} {node}{how}, then press Enter.")).map(drop);
         }
         // Ctrl-C does not cut an act short: the run has to know what is left to heal.
-        let done = self.start(&[&word(act), &word(node.kind), &node.name])?.wait(LIMIT, || false);
+        let mut program = self.start(&[&word(act), &word(node.kind), &node.name])?;
+        let done = program.wait(LIMIT, || false);
+        // A process that the driver has started belongs to the cluster.
+        program.is_released = done.is_ok();
         done.map(drop).with_context(|| format!("the driver cannot {} {node}", word(act)))
     }
 

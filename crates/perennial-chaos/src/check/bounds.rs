@@ -31,22 +31,25 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         };
         findings.push(Finding { rule: format!("changes of leader: {count}"), seen: seen.to_string(), outcome });
     }
-    type Measure = fn(&Effect) -> u64;
+    type Measure = fn(&Effect) -> Option<u64>;
     let times: [(_, &str, Measure); 4] = [
-        (expect.failover, "the next leader", |effect| effect.failover_ms.unwrap_or_default()),
-        (expect.processing_pause, "a pause of processing", |effect| effect.processing_pause_ms),
-        (expect.output_pause, "a pause of output", |effect| effect.output_pause_ms),
-        (expect.late, "a record's wait for the job", |effect| effect.waited_ms),
+        // With a driver the time from the event to the fault is not known.
+        (expect.failover.filter(|_| !evidence.run.has_driver), "the next leader", |effect| effect.failover_ms),
+        (expect.processing_pause, "a pause of processing", |effect| Some(effect.processing_pause_ms)),
+        (expect.output_pause, "a pause of output", |effect| Some(effect.output_pause_ms)),
+        (expect.late, "a record's wait for the job", |effect| Some(effect.waited_ms)),
     ];
-    for (bound, what, measure) in times {
-        let Some((bound, worst)) = bound.zip(effects.iter().max_by_key(|effect| measure(effect))) else { continue };
-        let (ms, most) = (measure(worst), bound.most_ms);
-        let outcome = if ms <= most {
-            Outcome::Holds
-        } else {
-            missed(format!("{what} takes {ms} ms, not {most}, after {}", worst.fault))
+    for (most, what, measure) in
+        times.into_iter().filter_map(|(bound, what, measure)| Some((bound?.most_ms, what, measure)))
+    {
+        let (seen, outcome) = match effects.iter().filter_map(|effect| Some((measure(effect)?, &effect.fault))).max() {
+            None => ("none".to_owned(), Outcome::Untested),
+            Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
+            Some((ms, fault)) => {
+                (format!("{ms} ms"), missed(format!("{what} takes {ms} ms, not {most}, after {fault}")))
+            }
         };
-        findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen: format!("{ms} ms"), outcome });
+        findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen, outcome });
     }
     if let Some(most) = expect.tries {
         let requests = evidence
@@ -54,8 +57,13 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
             .iter()
             .filter_map(|event| if let What::Request(request) = &event.what { Some(request) } else { None });
         let tries = requests.map(|request| request.tries).max().unwrap_or_default();
-        let outcome =
-            if tries <= most { Outcome::Holds } else { missed(format!("a request needs {tries} tries, not {most}")) };
+        let outcome = if tries == 0 {
+            Outcome::Untested
+        } else if tries <= most {
+            Outcome::Holds
+        } else {
+            missed(format!("a request needs {tries} tries, not {most}"))
+        };
         findings.push(Finding {
             rule: format!("a request needs at most {most} tries"),
             seen: tries.to_string(),

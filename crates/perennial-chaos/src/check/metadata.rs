@@ -45,7 +45,7 @@ fn linearizable(evidence: &Evidence) -> Finding {
             (Answer::SubmittedAgain(other), _) if other != job => {
                 Some(format!("the same request makes a second job, {other}"))
             }
-            // The cluster may drop a job that has ended.
+            // An unknown job is wrong only before its cancellation, because the cluster drops ended jobs.
             (Answer::Read(Life::Unknown), None) => {
                 Some("it does not know the job, whose submission was acknowledged".to_owned())
             }

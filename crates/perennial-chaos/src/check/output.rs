@@ -8,11 +8,13 @@ use perennial_examples::running_sums::number_of;
 use super::timeline::Transaction;
 use super::{Finding, Timeline, at};
 use crate::evidence::{Evidence, Part};
-use crate::parts::KEYS;
+use crate::parts::{KEYS, SumsShape};
 
 pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>) -> impl Iterator<Item = Finding> {
     let results = evidence.expected.as_ref().map(|expected| results(expected, timeline));
-    results.into_iter().chain(evidence.parts.as_deref().map(|all| parts(all, KEYS, 1)))
+    results.into_iter().chain(evidence.parts.as_deref().map(|all| {
+        parts(all, SumsShape { keys: KEYS, every: 1, parallelism: evidence.scenario.file.load.parallelism.into() })
+    }))
 }
 
 /// Whether two texts have the same lines, in any order.
@@ -85,24 +87,27 @@ fn results(expected: &str, timeline: &Timeline<'_>) -> Finding {
     Compared::of(expected, committed).finding("each result is committed exactly once", place, fate)
 }
 
-/// The job with the file sink is stopped somewhere. So each key is expected up to its highest count.
-pub(crate) fn parts(parts: &[Part], keys: u64, every: u64) -> Finding {
+/// The job with the file sink is stopped somewhere. So each subtask of its source is expected up to the highest number that a line shows.
+pub(crate) fn parts(parts: &[Part], shape: SumsShape) -> Finding {
+    let SumsShape { keys, every, parallelism } = shape;
     let lines = || parts.iter().flat_map(|part| part.lines.lines());
-    let (most, mut counts) = (lines().count() as u64, HashMap::<u64, u64>::new());
+    // A wrong line must not make the loop below endless.
+    let most = (lines().count() as u64 * parallelism + 2 * keys) * every;
+    let mut ends = HashMap::<u64, u64>::new();
     for line in lines() {
         let mut numbers = line.split(',').map(str::parse::<u64>);
-        if let (Some(Ok(key)), Some(Ok(count))) = (numbers.next(), numbers.next()) {
-            let highest = counts.entry(key).or_default();
-            *highest = count.min(most * every).max(*highest);
+        if let (Some(Ok(key)), Some(Ok(count @ 1..))) = (numbers.next(), numbers.next()) {
+            let end = ends.entry(key % parallelism).or_default();
+            *end = (count - 1).saturating_mul(keys).saturating_add(key).saturating_add(1).min(most).max(*end);
         }
     }
     let mut expected = String::new();
     for key in 0..keys {
-        let mut sum = 0_u64;
-        for before in 0..counts.get(&key).copied().unwrap_or_default() {
-            sum = sum.wrapping_add(number_of(key + before * keys));
-            if (before + 1) % every == 0 {
-                _ = writeln!(expected, "{key},{},{sum}", before + 1);
+        let (end, mut sum) = (ends.get(&(key % parallelism)).copied().unwrap_or_default(), 0_u64);
+        for (count, number) in (1_u64..).zip((key..end).step_by(keys as usize)) {
+            sum = sum.wrapping_add(number_of(number));
+            if count % every == 0 {
+                _ = writeln!(expected, "{key},{count},{sum}");
             }
         }
     }

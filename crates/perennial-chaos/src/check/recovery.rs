@@ -8,7 +8,7 @@ use perennial_types::JobStatus;
 use super::{Finding, Timeline, at};
 use crate::evidence::{Evidence, What};
 
-/// Time without any fault in which a checkpoint has to follow a change of leader. Also the time after a fault in which it explains a restart.
+/// Time without any fault in which a checkpoint has to follow a change of leader.
 const RECOVERY_US: u64 = 30_000_000;
 
 /// `is_whole` says that the run has come to its end.
@@ -50,10 +50,8 @@ fn never_back(timeline: &Timeline<'_>) -> Finding {
 }
 
 fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
-    let is_explained = |us: u64| {
-        let mut faults = timeline.faults.iter().filter(|fault| fault.may_restart);
-        faults.any(|fault| (fault.from_us..fault.until_us + RECOVERY_US).contains(&us))
-    };
+    let is_explained =
+        |us: u64| timeline.faults.iter().any(|fault| (fault.from_us..fault.explains_until_us).contains(&us));
     let after =
         |us: u64| timeline.faults.iter().rfind(|fault| fault.from_us <= us).map_or("no fault", |fault| fault.text);
     let mut placements = BTreeMap::new();

@@ -147,15 +147,27 @@ fn a_leader_under_whom_nothing_is_committed_for_long_is_found() {
 }
 
 #[test]
-fn lines_of_files_are_expected_up_to_the_highest_count_of_their_key() {
-    let (first, second) = (number_of(5), number_of(5).wrapping_add(number_of(5 + crate::parts::KEYS)));
+fn lines_of_files_are_expected_up_to_the_highest_number_of_their_subtask() {
+    let line = |key: u64| format!("{key},1,{}", number_of(key));
     for (lines, reason) in [
-        (format!("5,1,{first}\n5,2,{second}\n"), String::new()),
-        (format!("5,2,{second}\n6,1,{}\n", number_of(6)), format!("`5,1,{first}` is lost")),
-        (format!("5,1,{first}\n5,1,{first}\n"), format!("`5,1,{first}` is doubled in part-0")),
-        ("5,1,0\n".to_owned(), "`5,1,0` is wrong in part-0: no run without faults has it".to_owned()),
+        (vec![line(0), line(2), line(4), line(1)], String::new()),
+        (vec![line(0), line(4)], format!("`{}` is lost", line(2))),
+        (vec![line(1), line(1)], format!("`{}` is doubled in part-0", line(1))),
+        (vec!["1,1,0".to_owned()], "`1,1,0` is wrong in part-0: no run without faults has it".to_owned()),
     ] {
-        let evidence = Evidence { parts: Some(vec![Part { name: "part-0".into(), lines }]), ..passing() };
+        let evidence =
+            Evidence { parts: Some(vec![Part { name: "part-0".into(), lines: lines.join("\n") }]), ..passing() };
         assert_eq!(judged(&evidence).reason, reason);
     }
+}
+
+#[test]
+fn a_fault_explains_restarts_until_the_cluster_is_whole() {
+    let mut evidence = passing();
+    evidence.scenario.file.expect.restarts = None;
+    evidence.events[10].what = What::Fault { text: "kill tm-1".into(), may_restart: true };
+    add(&mut evidence, 1800, job(1, "there"));
+    assert_eq!(judged(&evidence).verdict, Verdict::Pass);
+    add(&mut evidence, 1700, What::Whole);
+    assert_eq!(judged(&evidence).reason, "at 1.800 s the job restarts after kill tm-1");
 }

@@ -36,7 +36,8 @@ pub(crate) struct Fault<'a> {
     pub(crate) text: &'a str,
     pub(crate) from_us: u64,
     pub(crate) until_us: u64,
-    pub(super) may_restart: bool,
+    /// Until when it explains a restart: for a fault that hits tasks, until the cluster is whole.
+    pub(super) explains_until_us: u64,
 }
 
 #[derive(Debug)]
@@ -44,6 +45,8 @@ pub(crate) struct Reign<'a> {
     pub(crate) leader: &'a str,
     pub(crate) epoch: u64,
     pub(crate) from_us: u64,
+    /// When the leader stopped answering as such, or the next one was named.
+    pub(crate) until_us: u64,
 }
 
 #[derive(Debug)]
@@ -87,18 +90,35 @@ impl<'a> Timeline<'a> {
             let us = event.us;
             match &event.what {
                 What::Fault { text, may_restart } => {
-                    timeline.faults.push(Fault { text, from_us: us, until_us: end_us, may_restart: *may_restart });
+                    timeline.faults.push(Fault {
+                        text,
+                        from_us: us,
+                        until_us: end_us,
+                        explains_until_us: if *may_restart { u64::MAX } else { 0 },
+                    });
                 }
                 What::Mended(number) => {
                     timeline.faults.get_mut(*number).into_iter().for_each(|fault| fault.until_us = us)
                 }
                 What::View { cluster, epoch, leader: Some(leader), .. } if epochs.insert((cluster, epoch)) => {
-                    timeline.reigns.push(Reign { leader, epoch: *epoch, from_us: us });
+                    timeline.reigns.last_mut().into_iter().for_each(|last| last.until_us = last.until_us.min(us));
+                    timeline.reigns.push(Reign { leader, epoch: *epoch, from_us: us, until_us: end_us });
+                }
+                What::View { member, leader, .. } => {
+                    // A leader that has lost its majority for a while goes on in its epoch.
+                    let own = timeline.reigns.last_mut().filter(|reign| reign.leader == member);
+                    own.into_iter().for_each(|reign| {
+                        reign.until_us = if leader.is_some() { end_us } else { us.min(reign.until_us) }
+                    });
                 }
                 What::Job { job, restarts: count, .. } => {
                     let before = restarts.insert(job, *count).unwrap_or(0);
                     timeline.restarts.extend((before..*count).map(|_| us));
                 }
+                What::Whole => timeline
+                    .faults
+                    .iter_mut()
+                    .for_each(|fault| fault.explains_until_us = fault.explains_until_us.min(us)),
                 What::Opened(task) => timeline.tasks.push((us, task)),
                 What::Slice(number, slice) => {
                     let Some((_, task)) = timeline.tasks.get(*number) else { continue };

@@ -7,7 +7,7 @@ use perennial_base::unix_ms;
 use perennial_cluster::{Flow, Held};
 
 use super::Play;
-use crate::backend::{Act, Kind, Node, word};
+use crate::backend::{Act, Backend, Kind, Node, word};
 use crate::console;
 use crate::evidence::{Stop, What};
 use crate::scenario::{Fault, Link, Target};
@@ -17,6 +17,8 @@ pub(super) struct Active {
     number: usize,
     /// Without a time it lasts until a step mends it.
     pub(super) until: Option<Instant>,
+    /// A script is a fault while it runs, although it has no cure.
+    is_injected: bool,
     cures: Vec<Cure>,
 }
 
@@ -44,7 +46,7 @@ impl Play<'_> {
 
     /// Gives `false` if the fault finds nobody to hit.
     pub(super) fn inject(&mut self, fault: &Fault, time: Option<Duration>) -> Result<bool, Stop> {
-        match fault {
+        let is_hit = match fault {
             Fault::Kill(target) => self.strike(Act::Kill, target, Act::Start),
             Fault::Stop(target) => self.strike(Act::Stop, target, Act::Start),
             Fault::Pause(target) => self.strike(Act::Pause, target, Act::Resume),
@@ -60,20 +62,21 @@ impl Play<'_> {
                 // A script that begins with a comment is named by it.
                 let first = script.lines().next().unwrap_or_default();
                 self.begin(first.trim_start_matches("# ").to_owned(), true);
-                self.must_succeed(script).map(|()| true)
+                self.must_succeed(script)
+                    .map(|()| true)
+                    .inspect_err(|_| leave_to_user(self.is_given(), &format!("undo `{first}`")))
             }
             Fault::Ask(text) => {
                 self.begin(text.clone(), true);
                 Ok(console::ask(&format!("{text}, then press Enter.")).map(|_| true)?)
             }
+        }?;
+        for fault in self.active.iter_mut().filter(|fault| !fault.is_injected) {
+            (fault.is_injected, fault.until) = (true, time.map(|time| Instant::now() + time));
+            self.changed = Instant::now();
         }
-        .inspect(|is_hit| {
-            if let Some(fault) = self.active.last_mut().filter(|_| *is_hit) {
-                fault.until = time.map(|time| Instant::now() + time);
-                self.changed = Instant::now();
-            }
-        })
-        .and_then(|is_hit| self.mend(|_, _| false, Held::IsReset).map(|()| is_hit))
+        self.close();
+        Ok(is_hit)
     }
 
     /// Notes that a fault begins now.
@@ -83,8 +86,9 @@ impl Play<'_> {
         }
         let mut now = self.journal.now();
         now.record(What::Fault { text: text.clone(), may_restart });
-        self.active.push(Active { number: now.faults.len(), until: None, cures: Vec::new() });
+        self.active.push(Active { number: now.faults.len(), until: None, is_injected: false, cures: Vec::new() });
         now.faults.push(perennial_ui::faults::Fault { what: text, from_ms: unix_ms(), until_ms: u64::MAX });
+        self.may_restart |= may_restart;
         self.restarts = now.seen.as_ref().map_or(0, |seen| seen.restarts);
     }
 
@@ -105,18 +109,22 @@ impl Play<'_> {
     }
 
     fn present(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
-        Ok(self.resolve(target)?.into_iter().filter(|node| !self.is_away(node)).collect())
+        let has_processes = |play: &Self, node: &Node| match &play.backend {
+            Backend::Processes(processes) => processes.pids(node).is_ok_and(|pids| !pids.is_empty()),
+            Backend::Driver(_) => true,
+        };
+        Ok(self.resolve(target)?.into_iter().filter(|node| !self.is_away(node) && has_processes(self, node)).collect())
     }
 
     fn strike(&mut self, act: Act, target: &Target, cure: Act) -> Result<bool, Stop> {
         let nodes = self.present(target)?;
         let is_hit = self.begin_on(&word(act), &nodes, if *target == Target::Leader { ", the leader" } else { "" });
         for node in nodes {
-            self.backend.act(act, &node)?;
-            // A TaskManager starts executors by itself.
+            // The cure comes first: an act that fails may have had its effect. A TaskManager starts executors by itself.
             if (node.kind, cure) != (Kind::Executor, Act::Start) {
-                self.will_cure(Cure::Act(cure, node));
+                self.will_cure(Cure::Act(cure, node.clone()));
             }
+            self.backend.act(act, &node)?;
         }
         Ok(is_hit)
     }
@@ -169,7 +177,13 @@ impl Play<'_> {
     fn crash(&mut self) -> Result<bool, Stop> {
         let is_jobmanager = |(name, _): &(String, _)| name.starts_with("jm-");
         let (name, _) = self.wait_unlocked("a JobManager to reach the armed point", |play| {
-            play.backend.processes()?.cluster.ended().into_iter().find(is_jobmanager).context("all of them live")
+            play.backend
+                .processes()?
+                .cluster
+                .ended()
+                .into_iter()
+                .find(is_jobmanager)
+                .context("no JobManager has aborted")
         })?;
         let node = Node { kind: Kind::JobManager, name };
         self.backend.processes()?.take(&node)?;
@@ -208,7 +222,7 @@ impl Play<'_> {
 
     /// Notes the end of the faults that have no cure left.
     fn close(&mut self) {
-        for fault in self.active.extract_if(.., |fault| fault.cures.is_empty()) {
+        for fault in self.active.extract_if(.., |fault| fault.is_injected && fault.cures.is_empty()) {
             let mut now = self.journal.now();
             now.record(What::Mended(fault.number));
             now.faults.get_mut(fault.number).into_iter().for_each(|fault| fault.until_ms = unix_ms());
@@ -217,21 +231,24 @@ impl Play<'_> {
 
     fn cure(&mut self, cure: &Cure, held: Held) -> Result<(), Stop> {
         match cure {
-            Cure::Act(act, node) => self.backend.act(*act, node)?,
+            Cure::Act(act, node) => {
+                let is_given = self.is_given();
+                self.backend
+                    .act(*act, node)
+                    .inspect_err(|_| leave_to_user(is_given, &format!("{} {node}", word(*act))))?;
+            }
             Cure::Clock(node) => self.backend.processes()?.cluster.set_clock(&node.name, 0)?,
             Cure::Way(from, to) => self.backend.processes()?.cluster.proxy()?.mend(from, to, held),
         }
         self.changed = Instant::now();
         Ok(())
     }
+}
 
-    /// For a run that ends early. Whatever cannot be mended is left to the user.
-    pub(super) fn mend_all_at_once(&mut self) {
-        for cure in std::mem::take(&mut self.active).into_iter().flat_map(|fault| fault.cures) {
-            if let (Err(_), Cure::Act(act, node)) = (self.cure(&cure, Held::IsReset), &cure) {
-                eprintln!("left for you to do: {} {node}", word(act));
-            }
-        }
+/// Says what the command could not heal in a cluster that outlives it.
+fn leave_to_user(is_given: bool, what: &str) {
+    if is_given {
+        eprintln!("left for you to do: {what}");
     }
 }
 

@@ -24,7 +24,10 @@ impl Play<'_> {
             Step::Fault(fault, time) => {
                 let time = time.map(|time| time.draw(&mut self.random));
                 if !self.inject(fault, time)? {
-                    return Err(Stop::Inconclusive(format!("a fault has found nobody to hit: {fault:?}")));
+                    return Err(Stop::Inconclusive(format!(
+                        "fault {} has found nobody to hit",
+                        self.journal.now().faults.len() + 1
+                    )));
                 }
             }
             Step::Any(steps) => match self.random.pick(steps) {

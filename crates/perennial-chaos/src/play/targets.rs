@@ -1,5 +1,7 @@
 //! From the words of a step to the nodes that it hits.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context;
 
 use super::Play;
@@ -12,7 +14,7 @@ impl Play<'_> {
     pub(super) fn resolve(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
         let nodes = |kind, names: Vec<String>| names.into_iter().map(|name| Node { kind, name }).collect::<Vec<_>>();
         let (jobmanagers, taskmanagers) =
-            (Vec::from_iter(self.jobmanagers.clone()), Vec::from_iter(self.taskmanagers.clone()));
+            (Vec::from_iter(self.jobmanagers.clone()), Vec::from_iter(self.allowed_taskmanagers()));
         Ok(match target {
             Target::Leader => {
                 let name = self.wait("a leader", |play, now| play.leader(now, &[]))?;
@@ -55,13 +57,22 @@ impl Play<'_> {
         })
     }
 
+    fn hosts(&self) -> BTreeSet<String> {
+        self.journal.now().seen.as_ref().map(|seen| seen.hosts.clone()).unwrap_or_default()
+    }
+
+    /// Of a cluster that already runs, faults hit only the TaskManagers that run the job now.
+    fn allowed_taskmanagers(&self) -> BTreeSet<String> {
+        if self.is_given() { self.hosts() } else { self.taskmanagers.clone() }
+    }
+
     fn one_of(&mut self, mut nodes: Vec<Node>) -> Vec<Node> {
         nodes.retain(|node| !self.is_away(node));
         Vec::from_iter(self.random.pick(&nodes).cloned())
     }
 
     fn one_host(&mut self, nodes: Vec<Node>) -> Vec<Node> {
-        let hosts = self.journal.now().seen.as_ref().map(|seen| seen.hosts.clone()).unwrap_or_default();
+        let hosts = self.hosts();
         let hosting: Vec<Node> =
             nodes.iter().filter(|node| hosts.contains(&node.name) && !self.is_away(node)).cloned().collect();
         self.one_of(if hosting.is_empty() { nodes } else { hosting })

@@ -123,13 +123,19 @@ impl Play<'_> {
         self.wait("the job to run", Self::running)
     }
 
-    /// The member that says that it leads, in the highest epoch.
+    /// The leader of the highest epoch. It has to say so itself, unless it is a member that the command was not given.
     pub(super) fn leader(&self, now: &Now, except: &[Node]) -> Result<String> {
-        let claims =
-            now.views.values().filter(|view| view.asked > self.changed && view.leader.as_ref() == Some(&view.member));
-        let leader = claims.max_by_key(|view| view.epoch).context("nobody says that it leads")?;
-        ensure!(except.iter().all(|node| node.name != leader.member), "{} leads", leader.member);
-        Ok(leader.member.clone())
+        let named = now
+            .views
+            .values()
+            .filter(|view| view.asked > self.changed)
+            .filter_map(|view| Some((view, view.leader.as_ref()?)));
+        let claims = named.filter(|(view, leader)| {
+            view.member == **leader || (self.is_given() && !self.jobmanagers.contains(*leader))
+        });
+        let (_, leader) = claims.max_by_key(|(view, _)| view.epoch).context("no member says that it leads")?;
+        ensure!(except.iter().all(|node| node.name != *leader), "{leader} leads");
+        Ok(leader.clone())
     }
 
     /// Waits until all members agree on a leader, all TaskManagers are there, each subtask runs once, and a checkpoint is committed.
@@ -148,6 +154,12 @@ impl Play<'_> {
             let twice = now.tasks.iter().flatten().find(|task| !subtasks.insert((&task.operator, task.subtask)));
             twice.map_or(Ok(()), |task| anyhow::bail!("subtask {} was replaced and runs on", task.subtask))
         })?;
-        self.wait_checkpoints(1)
+        // A task that was hit may have had its part in the first checkpoint before.
+        let count = 1 + u64::from(std::mem::take(&mut self.may_restart));
+        self.wait_checkpoints(count)?;
+        self.changed = Instant::now();
+        self.wait_running()?;
+        self.journal.record(What::Whole);
+        Ok(())
     }
 }

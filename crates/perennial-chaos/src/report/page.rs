@@ -31,7 +31,7 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
     let figures = [
         ("Records", thousands(report.records)),
         (
-            "Faults, changes of leader, restarts",
+            "Faults, elections, restarts",
             format!("{}, {}, {}", judgement.faults.len(), report.elections, timeline.restarts.len()),
         ),
         ("Longest pause of processing", longest(|effect| effect.processing_pause_ms)),
@@ -89,11 +89,9 @@ fn over_time(evidence: &Evidence, timeline: &Timeline<'_>) -> Markup {
     leaders.sort_unstable();
     leaders.dedup();
     let led = |leader: &str| -> Vec<Band> {
-        let ends = timeline.reigns.iter().skip(1).map(|next| next.from_us / 1000).chain([end_ms]);
-        let reigns =
-            timeline.reigns.iter().zip(ends).filter(|(reign, until_ms)| reign.leader == leader && *until_ms > from_ms);
+        let reigns = timeline.reigns.iter().filter(|reign| reign.leader == leader && reign.until_us / 1000 > from_ms);
         reigns
-            .map(|(reign, until_ms)| band(reign.from_us, until_ms, "good", format!("epoch {}", reign.epoch)))
+            .map(|reign| band(reign.from_us, reign.until_us / 1000, "good", format!("epoch {}", reign.epoch)))
             .collect()
     };
     let read =
