@@ -1,4 +1,7 @@
 about: The leader and one TaskManager do not hear each other, so it hands over
+# With a second between checkpoints, the next trigger comes while the way is silent.
+load:
+  options: {execution.checkpointing.interval: 1s}
 steps:
   - let old = leader
   - cut $old from taskmanager for 20s

@@ -3,6 +3,7 @@
 mod claiming;
 mod crash_points;
 mod probe;
+mod roll_call;
 mod statistics;
 mod storage;
 mod view;
@@ -136,6 +137,7 @@ pub(crate) struct JobMaster {
     statistics: Statistics,
     /// Where checkpoints go, once it is known whose that is.
     claim: storage::Claim,
+    roll_calls: roll_call::RollCalls,
     /// Deletes the files of checkpoints that do not count any more; ends with those that are gone. One at a time.
     cleaning: JoinSet<Result<Vec<CheckpointId>, CannotClaim>>,
     /// The same of those that lie in other directories than the next one will.
@@ -193,6 +195,7 @@ impl JobMaster {
             claim: storage::Claim::new(&about),
             cleaning: JoinSet::new(),
             cleaning_elsewhere: JoinSet::new(),
+            roll_calls: roll_call::RollCalls::default(),
             deleted: Vec::new(),
             closed: false,
             view,
@@ -284,6 +287,10 @@ impl JobMaster {
             Some(gone) = self.cleaning_elsewhere.join_next(), if !self.cleaning_elsewhere.is_empty() => {
                 self.on_cleaned(Ok(gone.unwrap_or_default()))
             }
+            () = self.roll_calls.answered() => {
+                self.trigger_after_roll_call();
+                Vec::new()
+            }
             news = self.claim.news() => self.on_directory_news(news),
             () = news(self.offers.clone()) => self.read_offer(),
             () = self.pace.due() => Vec::new(),
@@ -359,18 +366,14 @@ impl JobMaster {
             Effect::ReleaseSlot(slot) => self.resources.release_slot(job, slot).await,
             Effect::ReleaseSlotsOn(taskmanager) => self.resources.release_on(job, taskmanager).await,
             Effect::ReleaseSlots => self.resources.release(job).await,
-            Effect::Send { taskmanager, index, command } => {
-                let waits = match command {
-                    // A savepoint has a place of its own.
-                    JobCommand::TriggerCheckpoint { checkpoint, kind, location: None } => {
-                        !self.is_claimed(&taskmanager, index, checkpoint, kind)
-                    }
-                    _ => false,
-                };
-                if !waits {
-                    self.send(&taskmanager, index, command);
-                }
+            Effect::Send {
+                taskmanager,
+                index,
+                command: trigger @ JobCommand::TriggerCheckpoint { checkpoint, .. },
+            } => {
+                self.call_roll(checkpoint, taskmanager, index, trigger);
             }
+            Effect::Send { taskmanager, index, command } => self.send(&taskmanager, index, command),
             Effect::WriteMetadata { snapshot, started_ms, vertices } => {
                 let is_requested = self.job.checkpoints().is_requested(snapshot.checkpoint);
                 crash_points::reach_of("all-acknowledged", is_requested);

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use perennial_coordination::job::CommandKind;
-use perennial_rpc::taskmanager::{Action, Command, Finding, Hardware, Inquiry, ToTaskManager};
+use perennial_rpc::taskmanager::{Action, Command, Finding, Hardware, Inquiry, NotifyCheckpoint, ToTaskManager};
 use perennial_types::{Fence, Home, Incarnation, JobId, LeaderEpoch, ProcessMetrics, TaskManagerId};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
 
 /// Questions about its process that a TaskManager is asked at a time: answers are up to a quarter of a megabyte, and go before heartbeats.
@@ -64,11 +64,13 @@ pub(crate) struct Session {
 }
 
 /// A command without an answer.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) job: JobId,
     pub(crate) kind: Option<CommandKind>,
     due: Instant,
+    /// Tells whoever waits that the command is off the list.
+    _waited_for: Option<DropGuard>,
 }
 
 impl Session {
@@ -270,11 +272,36 @@ impl Sessions {
     ///
     /// `kind` is what the job's JobMaster waits for; none when nobody does.
     pub(crate) fn command(&self, to: &Session, index: u64, job: JobId, kind: Option<CommandKind>, action: Action) {
+        self.order(to, index, job, kind, action, None);
+    }
+
+    /// Sends a command without effect, which every version passes on to the job's executor. The token is cancelled when there is nothing
+    /// to wait for any more.
+    pub(crate) fn ping(&self, to: &Session, index: u64, job: JobId) -> CancellationToken {
+        let (over, nothing) = (to.broken.child_token(), NotifyCheckpoint { completed: None, aborted: Vec::new() });
+        self.order(to, index, job, None, Action::NotifyCheckpoint(nothing), Some(over.clone().drop_guard()));
+        over
+    }
+
+    fn order(
+        &self,
+        to: &Session,
+        index: u64,
+        job: JobId,
+        kind: Option<CommandKind>,
+        action: Action,
+        guard: Option<DropGuard>,
+    ) {
         if to.is_superseded() {
             return;
         }
         let id = to.next_command.fetch_add(1, Ordering::Relaxed);
-        let pending = Pending { job, kind, due: Instant::now() + self.command_deadline + fetch_time(&action) };
+        let pending = Pending {
+            job,
+            kind,
+            due: Instant::now() + self.command_deadline + fetch_time(&action),
+            _waited_for: guard,
+        };
         to.pending.lock().unwrap_or_else(PoisonError::into_inner).insert(id, pending);
         let fence = Fence { epoch: self.epoch, index };
         to.send(ToTaskManager::Command(Command { fence, id, job, action }));

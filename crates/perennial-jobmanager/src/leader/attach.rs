@@ -259,7 +259,7 @@ impl Leader {
                 warn!(%taskmanager, job_id = %job, epoch = %self.epoch, %seen, "TaskManager follows a newer leader");
                 return session.supersede();
             }
-            (None, result) => return debug!(%taskmanager, job_id = %job, ?result, "orphaned executor"),
+            (None, result) => return debug!(%taskmanager, job_id = %job, ?result, "answer that no job waits for"),
             (Some(CommandKind::StartExecutor), Ok(CommandDone::ExecutorReady { data_address })) => {
                 Event::ExecutorReady { taskmanager, data_address }
             }
