@@ -1,8 +1,9 @@
 //! What the state is kept in, and sled as such.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::kv::{Change, Pair, StateError};
 
@@ -11,6 +12,9 @@ const CACHE_BYTES: u64 = 8 << 20;
 
 /// Changed keys that wait in memory for sled; above it, whoever applies more writes them at once.
 const UNWRITTEN_MAX: usize = 10_000;
+
+/// The name of a second tree, and of its only key. Released versions do not look at it.
+const CHECKSUMS: &str = "checksums";
 
 /// An ordered map that writes a batch as a whole or not at all, one after the other. It may lose the newest batches in a
 /// crash, never one before another.
@@ -43,8 +47,14 @@ pub(crate) trait Tree: Send + Sync {
 ///
 /// A write that fails, on a full disk say, leaves a gap in sled's log. From then on sled waits for ever whenever it flushes, also when it is dropped,
 /// and holds a lock that all trees of a process share.
+///
+/// After a power cut sled may open without an error and have only a part of a batch. So the checksums of the state before and after each batch
+/// are written first, and a state that has neither is not used.
 struct Sled {
     db: sled::Db,
+    checksums: sled::Tree,
+    /// The sum over all pairs. One writer at a time changes it.
+    checksum: AtomicU64,
     has_gap: AtomicBool,
 }
 
@@ -87,17 +97,26 @@ impl Tree for Sled {
     }
 
     fn write(&self, batch: Vec<Change>) -> Result<(), StateError> {
-        let mut changes = sled::Batch::default();
-        for change in batch {
-            match change {
-                Change::Put(key, value) => changes.insert(key, value),
-                Change::Delete(key) => changes.remove(key),
+        let last: BTreeMap<_, _> = super::changes(batch).collect();
+        self.change(|db| {
+            let (before, mut changes) = (self.checksum.load(Ordering::Relaxed), sled::Batch::default());
+            let mut after = before;
+            for (key, value) in last {
+                after = after.wrapping_sub(db.get(&key)?.map_or(0, |old| checksum(&key, &old)));
+                after = after.wrapping_add(value.as_ref().map_or(0, |new| checksum(&key, new)));
+                match value {
+                    Some(value) => changes.insert(key, value),
+                    None => changes.remove(key),
+                }
             }
-        }
-        self.change(|db| db.apply_batch(changes))
+            self.checksums.insert(CHECKSUMS, [before.to_be_bytes(), after.to_be_bytes()].concat())?;
+            self.checksum.store(after, Ordering::Relaxed);
+            db.apply_batch(changes)
+        })
     }
 
     fn clear(&self) -> Result<(), StateError> {
+        self.checksum.store(0, Ordering::Relaxed);
         self.change(|db| db.clear())
     }
 
@@ -110,7 +129,25 @@ impl Tree for Sled {
 pub(crate) fn open(dir: &Path) -> Result<Box<dyn Tree>, String> {
     let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None).use_compression(false);
     let db = guarded(|| config.open()).map_err(|error| error.to_string())?;
-    Ok(Box::new(Sled { db, has_gap: AtomicBool::new(false) }))
+    let read = || {
+        let sum =
+            db.iter().try_fold(0_u64, |sum, pair| pair.map(|(key, value)| sum.wrapping_add(checksum(&key, &value))))?;
+        let checksums = db.open_tree(CHECKSUMS)?;
+        Ok((sum, checksums.get(CHECKSUMS)?.unwrap_or_default(), checksums))
+    };
+    let (sum, written, checksums) = guarded(read).map_err(|error| error.to_string())?;
+    if sum != 0 && !written.as_chunks().0.contains(&sum.to_be_bytes()) {
+        return Err(
+            "its checksum does not match, as after a power cut or after an earlier version has written it".to_owned()
+        );
+    }
+    Ok(Box::new(Sled { db, checksums, checksum: AtomicU64::new(sum), has_gap: AtomicBool::new(false) }))
+}
+
+fn checksum(key: &[u8], value: &[u8]) -> u64 {
+    let mut hasher = crc32fast::Hasher::new();
+    [&key.len().to_be_bytes(), key, value].into_iter().for_each(|bytes| hasher.update(bytes));
+    u64::from(hasher.finalize()) + 1
 }
 
 /// Calls sled, which may panic on damage.
@@ -143,5 +180,34 @@ mod tests {
         drop(tree);
         let other = tempfile::tempdir().unwrap();
         open(other.path()).unwrap().write(vec![Change::Put(b"small".to_vec(), b"2".to_vec())]).unwrap();
+    }
+
+    /// sled is changed behind the checksum, as a power cut does.
+    #[test]
+    fn a_state_with_a_part_of_a_batch_is_not_used() {
+        let put = |key: &str, value: &str| Change::Put(key.into(), value.into());
+        for (lost, is_used) in [(&[][..], true), (&["applied", "job"], true), (&["job"], false), (&["applied"], false)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let tree = open(dir.path()).unwrap();
+            tree.write(vec![put("applied", "1"), put("job", "1"), put("gone", "1"), Change::Delete("gone".into())])
+                .unwrap();
+            tree.write(vec![put("applied", "2"), put("job", "2")]).unwrap();
+            tree.flush().unwrap();
+            drop(tree);
+            let db = reopen(|| {
+                sled::Config::new().path(dir.path()).flush_every_ms(None).open().map_err(|error| error.to_string())
+            })
+            .unwrap();
+            lost.iter().for_each(|key| _ = db.insert(key, "1").unwrap());
+            db.flush().unwrap();
+            drop(db);
+            assert_eq!(reopen(|| open(dir.path())).is_ok(), is_used, "{lost:?}");
+        }
+    }
+
+    /// sled's threads hold its lock for a moment after it is dropped.
+    fn reopen<T>(open: impl Fn() -> Result<T, String>) -> Result<T, String> {
+        std::iter::repeat_with(open).find(|opened| !opened.as_ref().is_err_and(|error| error.contains("lock"))).unwrap()
     }
 }
