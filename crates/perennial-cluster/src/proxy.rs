@@ -26,10 +26,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::Instant;
 
-/// Bytes under way in one direction of a connection, besides the system's buffers.
+/// Bytes that are read at once, and such pieces under way in one direction of a connection.
 const PIECE_BYTES: usize = 64 << 10;
+const PIECES_MAX: usize = 64;
 
 /// Connections through all fronts at once. A cluster makes one for each pair of processes and a few more.
 const CONNECTIONS_MAX: usize = 4096;
@@ -45,7 +47,7 @@ pub enum Flow {
     Pass,
     /// They wait, in order, until the way is open again. New connections are accepted and wait too.
     Hold,
-    /// Each piece of at most 64 KB waits for so long.
+    /// They take so much longer.
     Delay(Duration),
     /// Connections are reset, and new ones at once.
     Cut,
@@ -232,15 +234,12 @@ impl Direction {
         if way.flow == Flow::Cut || way.resets != self.resets { Err(Reset) } else { Ok(way.flow) }
     }
 
-    /// Waits until bytes pass.
-    async fn open(&mut self) -> Result<(), Reset> {
+    /// Waits until bytes pass, and gives the time that they take.
+    async fn open(&mut self) -> Result<Duration, Reset> {
         loop {
             match self.now()? {
-                Flow::Pass => return Ok(()),
-                Flow::Delay(time) => {
-                    tokio::time::sleep(time).await;
-                    return self.now().map(drop);
-                }
+                Flow::Pass => return Ok(Duration::ZERO),
+                Flow::Delay(time) => return Ok(time),
                 Flow::Hold | Flow::Cut => self.ways.changed().await.map_err(|_| Reset)?,
             }
         }
@@ -258,23 +257,41 @@ impl Direction {
 
     /// Carries bytes until the end of the stream.
     async fn carry(&mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> Result<(), Reset> {
-        let mut piece = vec![0; PIECE_BYTES];
-        loop {
-            self.open().await?;
-            let read = tokio::select! {
-                read = from.read(&mut piece) => read?,
-                reset = self.reset() => return Err(reset),
-            };
-            // The way may have been closed while nothing was there to read; an end waits like any byte.
-            self.open().await?;
-            let Some(bytes) = piece.get(..read).filter(|bytes| !bytes.is_empty()) else {
-                return Ok(to.shutdown().await?);
-            };
-            tokio::select! {
-                written = to.write_all(bytes) => written?,
-                reset = self.reset() => return Err(reset),
+        // Delayed pieces travel side by side, as on a long line. An empty piece is the end.
+        let (line, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
+        let read = async {
+            let mut piece = vec![0; PIECE_BYTES];
+            loop {
+                self.open().await?;
+                let read = tokio::select! {
+                    read = from.read(&mut piece) => read?,
+                    reset = self.reset() => return Err(reset),
+                };
+                // The way may have been closed while nothing was there to read; an end waits like any byte.
+                let takes = self.open().await?;
+                tokio::select! {
+                    sent = line.send((Instant::now() + takes, piece.get(..read).unwrap_or_default().to_vec())) => sent.map_err(|_| Reset)?,
+                    reset = self.reset() => return Err(reset),
+                }
+                if read == 0 {
+                    return Ok(());
+                }
             }
-        }
+        };
+        let write = async {
+            while let Some((at, bytes)) = arriving.recv().await {
+                // Even a timer that is due waits for the next millisecond.
+                if at > Instant::now() {
+                    tokio::time::sleep_until(at).await;
+                }
+                if bytes.is_empty() {
+                    break;
+                }
+                to.write_all(&bytes).await?;
+            }
+            Ok(to.shutdown().await?)
+        };
+        tokio::try_join!(read, write).map(drop)
     }
 }
 
@@ -316,7 +333,7 @@ async fn carry(mut stream: TcpStream, peer: SocketAddr, front: u16, target: Stri
 
 /// Name of the process at the other end of a connection that a front has accepted.
 async fn dialler(peer: SocketAddr, front: u16, shared: &Shared) -> Option<String> {
-    let deadline = tokio::time::Instant::now() + IDENTIFY_LIMIT;
+    let deadline = Instant::now() + IDENTIFY_LIMIT;
     loop {
         let names = shared.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let found = perennial_base::spawn_blocking(move || {
@@ -325,7 +342,7 @@ async fn dialler(peer: SocketAddr, front: u16, shared: &Shared) -> Option<String
         });
         match found.await {
             Ok(Some(name)) => return Some(name),
-            _ if tokio::time::Instant::now() >= deadline => return None,
+            _ if Instant::now() >= deadline => return None,
             _ => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     }
@@ -457,6 +474,16 @@ mod tests {
         proxy.heal(Held::IsReset);
         assert!(hear(&mut held).is_err());
         assert_eq!(ask(&mut dial(front), 1).unwrap(), 2, "a new connection is not meant");
+    }
+
+    #[test]
+    fn delayed_bytes_arrive_late_and_in_order() {
+        let (proxy, front) = echo();
+        proxy.between("here", "there", Flow::Delay(SILENCE));
+        let (mut stream, start) = (dial(front), std::time::Instant::now());
+        stream.write_all(&[10]).unwrap();
+        assert_eq!([ask(&mut stream, 20).unwrap(), hear(&mut stream).unwrap()], [11, 21]);
+        assert!(start.elapsed() >= 2 * SILENCE);
     }
 
     #[test]

@@ -130,6 +130,14 @@ impl<'a> Timeline<'a> {
                         timeline.slices.push((us, task.end, Slice { pause_us, ..*slice }));
                     }
                 }
+                What::Closed(number) if last_slices.values().any(|(newest, _)| newest == number) => {
+                    let Some((opened_us, task)) = timeline.tasks.get(*number) else { continue };
+                    // The job has run at a lower parallelism, so the subtasks that it lacked have not paused.
+                    let of_operator = last_slices.iter_mut().filter(|((operator, _), _)| **operator == task.operator);
+                    of_operator
+                        .filter(|(_, (_, last_us))| last_us < opened_us)
+                        .for_each(|(_, (_, last_us))| *last_us = us);
+                }
                 What::Prepared { task, checkpoint, bytes } => {
                     let Some((_, task)) = timeline.tasks.get(*task) else { continue };
                     let lines = evidence.prepared.get(bytes.clone()).unwrap_or_default();
