@@ -1,4 +1,4 @@
-about: The clocks of the leader and of a machine jump by an hour, forward and back
+about: The clocks of the leader and of a TaskManager jump by an hour, forward and back
 steps:
   - each: [leader by 1h, leader by -1h, machine by 1h, machine by -1h]
     steps:

@@ -42,7 +42,10 @@ const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, OsString)> {
     let has_store = config.values().any(|value| value.starts_with("s3://"));
     let is_meant = |name: &str| {
-        ENVIRONMENT.contains(&name) || (has_store && STORE_VARIABLES.iter().any(|start| name.starts_with(start)))
+        let names_bug = perennial_types::planted::ARE_COMPILED && name == perennial_types::planted::VARIABLE;
+        names_bug
+            || ENVIRONMENT.contains(&name)
+            || (has_store && STORE_VARIABLES.iter().any(|start| name.starts_with(start)))
     };
     let own = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_meant));
     // A panic shows its trace. Errors have none unless that is asked for: one costs more than many a record.
