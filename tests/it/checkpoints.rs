@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, Flow, Held, Submission, send_signal, verify_exactly_once, wait_for};
@@ -298,16 +299,16 @@ fn tasks_without_a_leader_do_not_wait_for_a_checkpoint_it_began() -> Result<()> 
     drop(cluster.take_jobmanager(follower)?);
     more(&mut cluster, 1)?;
 
-    // Of the next one only the first TaskManager hears.
+    // The second TaskManager answers the roll call, and its trigger is still on the way when the leader dies.
     let name = format!("jm-{}", leader + 1);
-    cluster.proxy()?.set(&name, "tm-2", Flow::Hold);
+    cluster.proxy()?.set(&name, "tm-2", Flow::Delay(Duration::from_secs(1)));
     std::fs::write(points.path().join("triggered"), "1")?;
     wait_for("the leader to die in the middle of a checkpoint", LIMIT, || {
         ensure!(cluster.jobmanager(leader)?.check_alive().is_err(), "it lives");
         Ok(())
     })?;
     drop(cluster.take_jobmanager(leader)?);
-    cluster.proxy()?.set(&name, "tm-2", Flow::Cut);
+    cluster.proxy()?.between(&name, "tm-2", Flow::Cut);
     for _ in 0..2 {
         let before = furthest(&out)?;
         wait_for("the records of both sources to be counted", LIMIT, || {

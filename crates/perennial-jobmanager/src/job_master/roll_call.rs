@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 
 use perennial_coordination::job::Command;
-use perennial_types::{CheckpointId, TaskManagerId};
+use perennial_types::config::CheckpointingMode;
+use perennial_types::{CheckpointId, SnapshotKind, TaskManagerId};
 use tokio_util::sync::CancellationToken;
 
 use super::JobMaster;
@@ -33,7 +34,7 @@ impl RollCalls {
 }
 
 impl JobMaster {
-    /// Holds a trigger back. Its TaskManager is asked, unless the job has no other.
+    /// Holds a trigger back. Its TaskManager is asked, unless the job has no other or no task waits for these barriers.
     pub(super) fn call_roll(
         &mut self,
         checkpoint: CheckpointId,
@@ -41,6 +42,8 @@ impl JobMaster {
         index: u64,
         trigger: Command,
     ) {
+        let is_aligned = self.about.checkpointing.mode == CheckpointingMode::ExactlyOnce
+            || !matches!(trigger, Command::TriggerCheckpoint { kind: SnapshotKind::Checkpoint, .. });
         let calls = &mut self.roll_calls.0;
         if calls.back().is_none_or(|newest| newest.checkpoint != checkpoint) {
             calls.push_back(RollCall { checkpoint, triggers: Vec::new(), answers: Vec::new() });
@@ -48,6 +51,7 @@ impl JobMaster {
         let Some(call) = calls.back_mut() else { return };
         call.triggers.push((taskmanager, index, trigger));
         let unasked = match call.triggers.len() {
+            _ if !is_aligned => return,
             1 => return,
             2 => 0,
             count => count - 1,
