@@ -5,7 +5,7 @@ use crate::{Barrier, Element};
 
 /// How far event time is on a channel.
 ///
-/// Of several in a row without anything between only the last counts: it replaces those that still wait.
+/// Of several in a row, at most two wait in a queue: the last watermark, and idleness behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventTime {
     /// No record of this or an earlier time is expected any more: a timestamp in ms since 1970. `i64::MAX` says that the input has
@@ -13,6 +13,15 @@ pub enum EventTime {
     Watermark(i64),
     /// Nobody shall wait for a watermark of this channel until its next one.
     Idle,
+}
+
+impl EventTime {
+    /// Whether the consumer loses nothing if it never hears `earlier`, which waits right in front of this time.
+    ///
+    /// Idleness does not replace a watermark: the last windows of a source that falls silent would never fire.
+    pub(crate) fn replaces(self, earlier: Self) -> bool {
+        self != Self::Idle || earlier == Self::Idle
+    }
 }
 
 /// What travels in a channel among the batches and takes no credit.
@@ -24,12 +33,15 @@ pub(crate) enum Control {
 }
 
 impl Control {
-    /// Puts this at the end of a queue, in the place of a time that is there already and of which nobody has to know.
+    /// Whether both are times, and this one [replaces](EventTime::replaces) the earlier.
+    pub(crate) fn replaces(self, earlier: Self) -> bool {
+        matches!((self, earlier), (Self::Time(time), Self::Time(earlier)) if time.replaces(earlier))
+    }
+
+    /// Puts this at the end of a queue, in the place of the times that it replaces.
     pub(crate) fn append_to(self, queue: &mut Vec<Self>) {
-        match (queue.last_mut(), self) {
-            (Some(last @ Self::Time(_)), Self::Time(_)) => *last = self,
-            _ => queue.push(self),
-        }
+        while queue.pop_if(|last| self.replaces(*last)).is_some() {}
+        queue.push(self);
     }
 
     /// Writes the payload of its frame.

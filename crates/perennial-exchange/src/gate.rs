@@ -3,7 +3,7 @@
 //! A queue per channel and a list of channels that have something. Producers of the same process and the readers of
 //! connections put elements in, one slot thread takes them out. The gate has one lock, held for some nanoseconds per
 //! *batch*. What bounds its queues is the credit of the producers: an element comes only where credit was taken, or is
-//! a control element: two ends in the life of a channel, as many barriers as there are checkpoints at a time, and one time
+//! a control element: two ends in the life of a channel, as many barriers as there are checkpoints at a time, and two times
 //! behind each of all these. A blocked channel fills up to its credit and no further.
 
 use std::any::Any;
@@ -136,7 +136,7 @@ impl Gate {
 
     /// Puts an element at the end of a channel. The producer has taken credit for it, or it is a control element.
     ///
-    /// A time takes the place of one that waits there already with nothing behind it.
+    /// A time takes the place of the times at the end of the queue that tell nothing more.
     pub fn put(&self, channel: usize, element: Element) {
         if self.closed.load(Ordering::Acquire) {
             return;
@@ -146,9 +146,11 @@ impl Gate {
             let GateState { channels, listed } = &mut *state;
             let Some(at) = channels.get_mut(channel).filter(|at| !at.ended) else { return };
             at.ended = matches!(element, Element::End);
-            if let (Element::Watermark(new), Some(Element::Watermark(waiting))) = (&element, at.queue.back_mut()) {
-                *waiting = *new;
-                return;
+            while let (Element::Watermark(new), Some(Element::Watermark(waiting))) = (&element, at.queue.back())
+                && new.replaces(*waiting)
+            {
+                at.queue.pop_back();
+                self.waiting.fetch_sub(1, Ordering::SeqCst);
             }
             at.queue.push_back(element);
             if !at.listed && !at.blocked {

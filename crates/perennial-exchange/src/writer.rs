@@ -219,11 +219,14 @@ impl<T: Record> Lane<T> {
         if !self.open.is_empty() {
             self.ship();
         }
-        match (self.waiting.back_mut(), control) {
-            (None, _) => self.bytes += self.channel.send_control(control),
-            (Some(Waiting::Control(last @ Control::Time(_))), Control::Time(_)) => *last = control,
-            (Some(_), _) => self.waiting.push_back(Waiting::Control(control)),
+        if self.waiting.is_empty() {
+            self.bytes += self.channel.send_control(control);
+            return;
         }
+        while matches!(self.waiting.back(), Some(Waiting::Control(last)) if control.replaces(*last)) {
+            self.waiting.pop_back();
+        }
+        self.waiting.push_back(Waiting::Control(control));
     }
 }
 

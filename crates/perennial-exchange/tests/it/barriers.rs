@@ -228,3 +228,39 @@ fn barriers_between_processes_keep_their_places() {
     }
     assert!(gate.failure().is_none() && probe.failure().is_none());
 }
+
+/// A source falls silent twice while its consumer is busy or not there yet. Times wait at the gate, behind a batch without credit, or at
+/// the other process.
+#[test]
+fn the_last_watermark_is_not_lost_to_the_idleness_behind_it() {
+    use EventTime::{Idle, Watermark};
+    let fall_silent = |writer: &mut Writer<u64>| {
+        [Watermark(4), Idle, Watermark(5), Idle, Idle].into_iter().for_each(|time| writer.watermark(time).unwrap());
+    };
+    let times = |gate: &Gate, writer: &mut Writer<u64>| {
+        let seen = std::iter::from_fn(|| writer.drain().ok().and_then(|_| take(gate)));
+        seen.map(|(_, seen)| seen).filter(|seen| matches!(seen, Seen::Time(_))).collect::<Vec<_>>()
+    };
+    let last = [Seen::Time(Watermark(5)), Seen::Time(Idle)];
+    for records in [0, 4] {
+        let (gate, mut writers) = local(1);
+        writers[0].push(&mut (0..records).collect()).unwrap();
+        fall_silent(&mut writers[0]);
+        assert_eq!(times(&gate, &mut writers[0]), last, "behind {records} records");
+        assert!(!gate.has_input());
+    }
+
+    let job = JobId::random();
+    let ((from, _), (to, peer)) = (network(job, "from"), network(job, "to"));
+    let room = Arc::new(Room::new(Arc::new(Signal::new())));
+    let key = |edge| ChannelKey { edge, producer: (0, 0), consumer: (0, 0) };
+    let (gate, probe) = (Arc::new(Gate::new(1)), Arc::new(Gate::new(1)));
+    let mut early = writer(OutChannel::Remote(from.open(&peer, &key(0), Arc::clone(&room)).unwrap()));
+    fall_silent(&mut early);
+    let mut behind = writer(OutChannel::Remote(from.open(&peer, &key(1), room).unwrap()));
+    behind.barrier(barrier(9)).unwrap();
+    to.register_input(key(1), Arc::clone(&probe), 0);
+    wait_for("the probe", || take(&probe));
+    to.register_input(key(0), Arc::clone(&gate), 0);
+    assert_eq!(times(&gate, &mut early), last);
+}
