@@ -1,4 +1,4 @@
-//! Jobs that are submitted without the command line, and the times of requests.
+//! Jobs that are submitted without the command line.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,11 +28,4 @@ pub(crate) async fn prepared(cluster: &Cluster, job: &str) -> Result<SubmitJob> 
         graph: prepared.plan.graph,
         restore: None,
     })
-}
-
-/// The value below which this part of them lies; zero of none.
-pub(crate) fn percentile(values: &mut [Duration], part: f64) -> Duration {
-    values.sort_unstable();
-    let at = ((values.len() as f64 * part).ceil() as usize).saturating_sub(1);
-    values.get(at).copied().unwrap_or_default()
 }

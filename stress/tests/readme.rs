@@ -10,7 +10,7 @@ fn the_readme_names_each_run() {
     // Longer descriptions go on in the next line, further in.
     let names = runs.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let runs: Vec<_> = names.filter(|name| !name.is_empty() && *name != "help").collect();
-    assert!(runs.contains(&"kafka"), "{help}");
+    assert!(runs.contains(&"kills"), "{help}");
 
     let readme = include_str!("../README.md");
     let named: Vec<_> = readme.split(|c: char| !c.is_alphanumeric() && c != '-').collect();

@@ -32,13 +32,6 @@ impl KafkaBroker {
         &self.address
     }
 
-    /// Kills it, and starts it again with its data and on its port.
-    pub fn crash_and_restart(&mut self) -> Result<()> {
-        self.signal(Signal::KILL)?;
-        eprintln!("the broker is killed");
-        start(&self.dir, &[]).map(drop)
-    }
-
     /// Sends a signal to its process.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = fs::read_to_string(self.dir.join("pid"))?.trim().parse()?;

@@ -12,7 +12,6 @@ use std::fmt;
 
 use serde::Serialize;
 
-pub(crate) use self::output::{are_same_lines, parts};
 pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};
 

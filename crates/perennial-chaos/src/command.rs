@@ -87,6 +87,12 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
                 .hint("planted bugs need the feature planted-bugs"));
         }
     }
+    let is_single = scenarios.len() == 1 && options.seeds == 1;
+    if options.committed.is_some() && !is_single {
+        return Err(
+            usage(anyhow!("--committed needs one scenario and one seed")).hint("empty your sink between two runs")
+        );
+    }
     // Processes and scripts have working directories of their own.
     for path in [&mut options.job, &mut options.released, &mut options.driver].into_iter().flatten() {
         *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(usage)?;
@@ -103,7 +109,6 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
     let runs = scenarios
         .iter()
         .flat_map(|scenario| (first..first + u64::from(options.seeds)).map(move |seed| (scenario, seed)));
-    let is_single = scenarios.len() == 1 && options.seeds == 1;
     let (runs, reports) = (Mutex::new(runs.enumerate()), Mutex::new(Vec::new()));
     let work = || {
         let _inside = runtime.enter();
@@ -194,6 +199,8 @@ fn flags(options: &ChaosRun) -> Vec<String> {
         ("--job", path(&options.job)),
         ("-c", Some(options.name.clone()).filter(|name| name != "chaos")),
         ("--rate", options.rate.map(|rate| rate.to_string())),
+        ("--committed", options.committed.clone()),
+        ("--expected", options.expected.clone()),
         ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
         ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
         ("--driver", path(&options.driver)),

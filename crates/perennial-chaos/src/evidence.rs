@@ -8,6 +8,7 @@
 //! | `prepared.txt` | the lines of all transactions, whether committed or not |
 //! | `expected.txt` | the lines of a run without faults; missing if the input never ended |
 //! | `parts.txt` | the finished parts of the job with the file sink |
+//! | `sink.txt`, `sink-expected.txt` | what the scripts for another sink have printed |
 
 use std::fs;
 use std::io::ErrorKind;
@@ -27,6 +28,8 @@ pub(crate) const EVENTS: &str = "events.jsonl";
 pub(crate) const PREPARED: &str = "prepared.txt";
 pub(crate) const EXPECTED: &str = "expected.txt";
 pub(crate) const PARTS: &str = "parts.txt";
+pub(crate) const SINK: &str = "sink.txt";
+pub(crate) const SINK_EXPECTED: &str = "sink-expected.txt";
 
 /// How a run was started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -181,6 +184,8 @@ pub(crate) struct Evidence {
     pub(crate) prepared: String,
     pub(crate) expected: Option<String>,
     pub(crate) parts: Option<Vec<Part>>,
+    pub(crate) sink: Option<String>,
+    pub(crate) sink_expected: Option<String>,
 }
 
 impl Evidence {
@@ -199,6 +204,8 @@ impl Evidence {
                 prepared: file(PREPARED)?,
                 expected: optional(EXPECTED)?,
                 parts: optional(PARTS)?.map(|text| lines(&text)).transpose().context(PARTS)?,
+                sink: optional(SINK)?,
+                sink_expected: optional(SINK_EXPECTED)?,
             })
         };
         read().with_context(|| format!("{} is no stored run", directory.display()))

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use perennial::testing::wire::REFERENCE;
 use perennial_commands::args::ChaosRun;
 use perennial_examples::verified_sums::Sums;
 use serde_json::Value;
@@ -61,6 +62,7 @@ impl Job {
             store.end(records, 1);
             let mut command = Command::new(&self.artifact);
             command.current_dir(directory.path()).args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
+            command.arg(format!("--{REFERENCE}=true"));
             let mut program = Program::start(command.args(self.arguments(load, &store)))?;
             program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job does not run without faults")?;
             let now = journal.now();

@@ -28,5 +28,4 @@ mod store;
 mod watch;
 
 pub use command::run;
-pub use parts::{SumsShape, verify_sums};
 pub use random::{Random, fresh_seed};

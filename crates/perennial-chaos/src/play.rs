@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial_client::{Client, Prepared, query};
-use perennial_cluster::Held;
+use perennial_cluster::{Held, verify_exact};
 use perennial_commands::args::{ChaosRun, Global};
 use perennial_examples::verified_sums::Sums;
 use perennial_types::config::options;
@@ -28,7 +28,6 @@ use tokio::task::JoinSet;
 
 use self::faults::Active;
 use crate::backend::{Backend, Driver, Node, Processes, Script};
-use crate::check::are_same_lines;
 use crate::clients::Clients;
 use crate::evidence::{EXPECTED, PARTS, Phase, Stop, What};
 use crate::job::Job;
@@ -145,7 +144,7 @@ fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop>
     }
     plan.job.write_expected(load, records, &second)?;
     let read = |path| fs::read_to_string(path).context("cannot read the expected output");
-    if are_same_lines(&read(&expected)?, &read(&second)?) {
+    if verify_exact(&read(&expected)?, [("the second run", read(&second)?.as_str())]).is_ok() {
         return Ok(fs::remove_file(second).context("cannot remove a file")?);
     }
     fs::rename(&expected, plan.directory.join("expected-first.txt")).context("cannot rename a file")?;
@@ -306,8 +305,11 @@ impl<'a> Play<'a> {
     fn drain(&mut self) -> Result<u64, Stop> {
         self.stop_clients()?;
         self.journal.record(What::Phase(Phase::Drain));
+        let reads_numbers = self.journal.now().tasks.iter().flatten().all(|task| !task.is_wrapper);
         let records = self.store.end(self.load.records, Sums::new(self.load.keys, self.load.every).round());
-        self.journal.record(What::Input(records));
+        if reads_numbers {
+            self.journal.record(What::Input(records));
+        }
         let mut bytes = 0;
         // The job has its time anew whenever its output grows.
         while let Some(more) = self.wait("the job to finish", |_, now| {
@@ -321,6 +323,7 @@ impl<'a> Play<'a> {
             self.stop_with_savepoint(job)?;
             parts::collect(&self.scratch.join("files"), &self.plan.directory.join(PARTS))?;
         }
+        self.collect_sink()?;
         self.journal.record(What::Phase(Phase::Finished));
         Ok(records)
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use maud::{PreEscaped, html};
+use perennial::testing::wire::End;
 use perennial_commands::output::{table, thousands};
 use serde::Serialize;
 
@@ -46,13 +47,15 @@ impl Report {
             .events
             .iter()
             .find_map(|event| if let What::Input(records) = event.what { Some(records) } else { None });
+        let read = timeline.slices.iter().filter(|(_, end, _)| *end == End::Source);
         let report = Self {
             directory: directory.to_owned(),
             run: evidence.run.clone(),
             about: evidence.scenario.file.about.clone(),
             repeat: repeat_line(&evidence, directory),
             seconds: (evidence.end_us() / 100_000) as f64 / 10.0,
-            records: input.unwrap_or_default(),
+            // The length of a user's input is not known. Records that were read again after a restart count twice then.
+            records: input.unwrap_or_else(|| read.map(|(.., slice)| slice.records).sum()),
             elections: timeline.elections().count(),
             judgement: judge(&evidence, &timeline),
         };

@@ -47,6 +47,7 @@ pub(crate) struct File {
     steps: Vec<Written>,
     #[serde(default)]
     pub(crate) expect: Expect,
+    pub(crate) sink: Option<Sink>,
 }
 
 /// When a built-in scenario is run.
@@ -97,6 +98,15 @@ pub(crate) struct Load {
     pub(crate) clients: bool,
 }
 
+/// A sink beside the verifiable one. Both scripts print lines, after the job has finished.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Sink {
+    pub(crate) committed: String,
+    /// By default, the results of the job without faults.
+    pub(crate) expected: Option<String>,
+}
+
 /// When the file sink finishes its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -115,6 +125,7 @@ pub(crate) struct Expect {
     pub(crate) elections: Option<Count>,
     pub(crate) failover: Option<Span>,
     pub(crate) processing_pause: Option<Span>,
+    pub(crate) median_processing_pause: Option<Span>,
     pub(crate) output_pause: Option<Span>,
     pub(crate) late: Option<Span>,
     pub(crate) tries: Option<u32>,

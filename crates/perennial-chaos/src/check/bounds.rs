@@ -32,17 +32,20 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         findings.push(Finding { rule: format!("changes of leader: {count}"), seen: seen.to_string(), outcome });
     }
     type Measure = fn(&Effect) -> Option<u64>;
-    let times: [(_, &str, Measure); 4] = [
+    // The last of each says whether the median counts, or the longest.
+    let times: [(_, &str, Measure, bool); 5] = [
         // With a driver the time from the event to the fault is not known.
-        (expect.failover.filter(|_| !evidence.run.has_driver), "the next leader", |effect| effect.failover_ms),
-        (expect.processing_pause, "a pause of processing", |effect| Some(effect.processing_pause_ms)),
-        (expect.output_pause, "a pause of output", |effect| Some(effect.output_pause_ms)),
-        (expect.late, "a record's wait for the job", |effect| Some(effect.waited_ms)),
+        (expect.failover.filter(|_| !evidence.run.has_driver), "the next leader", |effect| effect.failover_ms, false),
+        (expect.processing_pause, "a pause of processing", |effect| Some(effect.processing_pause_ms), false),
+        (expect.median_processing_pause, "the median pause", |effect| Some(effect.processing_pause_ms), true),
+        (expect.output_pause, "a pause of output", |effect| Some(effect.output_pause_ms), false),
+        (expect.late, "a record's wait for the job", |effect| Some(effect.waited_ms), false),
     ];
-    for (most, what, measure) in
-        times.into_iter().filter_map(|(bound, what, measure)| Some((bound?.most_ms, what, measure)))
-    {
-        let (seen, outcome) = match effects.iter().filter_map(|effect| Some((measure(effect)?, &effect.fault))).max() {
+    for (bound, what, measure, is_median) in times {
+        let Some(most) = bound.map(|bound| bound.most_ms) else { continue };
+        let mut times: Vec<_> = effects.iter().filter_map(|effect| Some((measure(effect)?, &effect.fault))).collect();
+        times.sort_unstable();
+        let (seen, outcome) = match if is_median { times.get(times.len() / 2) } else { times.last() }.copied() {
             None => ("none".to_owned(), Outcome::Untested),
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
             Some((ms, fault)) => {

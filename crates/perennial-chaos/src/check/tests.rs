@@ -9,7 +9,15 @@ use crate::evidence::{Answer, Event, Life, Part, Request, Run};
 use crate::scenario::Scenario;
 
 fn task(end: End, attempt: u32, restored: Option<u64>) -> What {
-    What::Opened(Task { end, job: "j".into(), operator: format!("{end:?}"), subtask: 0, attempt, restored })
+    What::Opened(Task {
+        end,
+        job: "j".into(),
+        operator: format!("{end:?}"),
+        subtask: 0,
+        attempt,
+        restored,
+        is_wrapper: false,
+    })
 }
 
 fn view(member: &str, epoch: u64, leader: &str) -> What {
@@ -63,6 +71,8 @@ fn passing() -> Evidence {
         prepared: "a\nb\nc\n".into(),
         expected: Some("c\nb\na\n".into()),
         parts: None,
+        sink: None,
+        sink_expected: None,
     }
 }
 
@@ -103,6 +113,12 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
         (|it| it.expected = Some("a\nb\nc\nc\n".into()), Fail, "`c` is lost"),
         (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is doubled in checkpoint 3"),
         (|it| it.prepared = "a\nx\nc\n".into(), Fail, "`x` is wrong in checkpoint 2"),
+        (|it| it.sink = Some("b\nc\na".into()), Pass, ""),
+        (|it| it.sink = Some("a\nb\nc\nb\n".into()), Fail, "`b` is doubled in the sink"),
+        (|it| it.sink = Some(String::new()), Fail, "`c` is lost by the sink"),
+        (|it| (it.sink, it.sink_expected) = (Some("x\n".into()), Some("x\n".into())), Pass, ""),
+        (|it| (it.sink, it.sink_expected) = (Some(String::new()), Some(String::new())), Inconclusive, "in the sink"),
+        (|it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(), Fail, "median pause takes 20 ms"),
         (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "names jm-3 as leader of epoch 2"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Unknown))), Fail, "does not know the job"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "nobody sent"),

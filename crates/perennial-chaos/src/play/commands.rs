@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use super::Play;
 use crate::backend::Backend;
-use crate::evidence::Stop;
+use crate::evidence::{SINK, SINK_EXPECTED, Stop};
 use crate::parts;
 use crate::shell::Program;
 
@@ -55,8 +56,12 @@ impl Play<'_> {
 
     /// Runs a script of a step in the directory of the cluster.
     pub(super) fn script(&mut self, script: &str) -> Result<Result<String>, Stop> {
+        self.script_in(self.scratch, script)
+    }
+
+    fn script_in(&mut self, directory: &Path, script: &str) -> Result<Result<String>, Stop> {
         let mut command = self.command("bash");
-        command.args(["-e", "-o", "pipefail", "-c", script]).current_dir(self.scratch).env("DIR", self.scratch);
+        command.args(["-e", "-o", "pipefail", "-c", script]).current_dir(directory).env("DIR", self.scratch);
         let jobs = [("JOB", self.journal.now().job), ("FILES_JOB", self.files)];
         command.envs(jobs.into_iter().filter_map(|(name, job)| Some((name, job?.to_string()))));
         command.envs(self.plan.options.released.iter().map(|binary| ("RELEASED", binary)));
@@ -83,6 +88,23 @@ impl Play<'_> {
     pub(super) fn must_succeed(&mut self, script: &str) -> Result<(), Stop> {
         let first = script.lines().next().unwrap_or_default();
         self.script(script)?.map(drop).map_err(|said| Stop::Failed(format!("`{first}` has failed: {said:#}")))
+    }
+
+    /// Stores what the scripts for another sink print. Those of the command line run where the user is.
+    pub(super) fn collect_sink(&mut self) -> Result<(), Stop> {
+        let (options, sink) = (self.plan.options, &self.plan.scenario.file.sink);
+        let (directory, committed, expected) = match (&options.committed, sink) {
+            (Some(committed), _) => (Path::new("."), committed, &options.expected),
+            (None, Some(sink)) => (self.scratch, &sink.committed, &sink.expected),
+            (None, None) => return Ok(()),
+        };
+        // The committed lines come last: without the expected ones they would be judged by the default.
+        for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
+            let printed = self.script_in(directory, &format!("exec >\"$DIR/{name}\"\n{script}"))?;
+            printed.with_context(|| format!("the script for {name} has failed"))?;
+            fs::copy(self.scratch.join(name), self.plan.directory.join(name)).context("cannot write the evidence")?;
+        }
+        Ok(())
     }
 
     fn run_detached(

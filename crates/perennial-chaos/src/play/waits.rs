@@ -77,6 +77,10 @@ impl Play<'_> {
             {
                 return Err(Stop::Failed(format!("the job is {}: {}", seen.status, seen.failure)));
             } else if start.elapsed() > limit {
+                if seen.as_ref().is_some_and(|seen| seen.status == JobStatus::Finished) {
+                    let text = "the job's input has ended before the faults; give it more, or a lower --rate";
+                    return Err(Stop::Inconclusive(text.to_owned()));
+                }
                 let job =
                     seen.map_or_else(String::new, |seen| format!(". The job is {} {}", seen.status, seen.failure));
                 return Err(Stop::Failed(format!(

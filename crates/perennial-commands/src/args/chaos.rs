@@ -62,6 +62,12 @@ pub struct ChaosRun {
     /// Records per second, in place of the scenario's rate
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub rate: Option<u64>,
+    /// A script that prints what a sink of yours has committed, a line for each result. The sink has to be empty before the run
+    #[arg(long, value_name = "SCRIPT", requires = "job")]
+    pub committed: Option<String>,
+    /// A script that prints what that sink has to have. By default, the results of the job without faults
+    #[arg(long, value_name = "SCRIPT", requires = "committed")]
+    pub expected: Option<String>,
     /// Where the cluster is started
     #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
     pub backend: ChaosBackend,

@@ -1,6 +1,6 @@
 //! Counts of words: those the job wrote, and our own to compare them with.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -47,15 +47,12 @@ pub fn read(directory: &Path) -> Result<BTreeMap<String, u64>, Failure> {
     Ok(counts)
 }
 
-/// A line for each word whose counts differ.
-pub fn differences(expect: &BTreeMap<String, u64>, counted: &BTreeMap<String, u64>) -> Vec<String> {
-    let words: BTreeSet<&String> = expect.keys().chain(counted.keys()).collect();
-    let pairs = words.into_iter().map(|word| {
-        let of = |counts: &BTreeMap<String, u64>| counts.get(word).copied().unwrap_or_default();
-        (word, of(expect), of(counted))
-    });
-    let wrong = pairs.filter(|(_, expect, counted)| expect != counted);
-    wrong.map(|(word, expect, counted)| format!("{word}: expected {expect}, counted {counted}")).collect()
+/// Fails with the first count that is not the expected one.
+pub fn verify(expected: &BTreeMap<String, u64>, counted: &BTreeMap<String, u64>) -> anyhow::Result<()> {
+    let lines = |counts: &BTreeMap<String, u64>| -> String {
+        counts.iter().map(|(word, count)| format!("{word} {count}\n")).collect()
+    };
+    perennial_cluster::verify_exact(&lines(expected), [("the job's counts", lines(counted).as_str())])
 }
 
 #[cfg(test)]
@@ -67,14 +64,13 @@ mod tests {
         let text = "One two, two!\n\nthree-THREE three\u{a0}ÉTÉ été x1";
         let mut by_line = BTreeMap::new();
         text.lines().flat_map(words).for_each(|word| *by_line.entry(word).or_insert(0) += 1);
-        assert_eq!(differences(&count(text, 1), &by_line), Vec::<String>::new());
+        verify(&count(text, 1), &by_line).unwrap();
         assert_eq!(by_line["three"], 3);
     }
 
     #[test]
-    fn differences_name_word_and_counts() {
-        let (expect, mut counted) = (count("a b b", 1), count("a b", 1));
-        counted.insert("c".to_owned(), 1);
-        assert_eq!(differences(&expect, &counted), ["b: expected 2, counted 1", "c: expected 0, counted 1"]);
+    fn a_wrong_count_is_named() {
+        let error = verify(&count("a b b", 1), &count("a b", 1)).unwrap_err().to_string();
+        assert!(error.starts_with("`b 1` is wrong in the job's counts"), "{error}");
     }
 }

@@ -122,15 +122,11 @@ impl Shown {
 fn verify(summary: &JobSummary, input: &Input, rounds: u64, counts_dir: &Path) -> Result<Exit, Failure> {
     finished(summary)?;
     let (expect, counted) = (counts::count(&input.text, rounds), counts::read(counts_dir)?);
-    let differences = counts::differences(&expect, &counted);
-    if differences.is_empty() {
-        output::line(format_args!(
-            "verified: {} words, {} different, every count is right",
-            output::thousands(expect.values().sum()),
-            output::thousands(expect.len() as u64)
-        ))?;
-        return Ok(Exit::Done);
-    }
-    let shown: Vec<String> = differences.iter().take(20).map(|difference| format!("\n  {difference}")).collect();
-    Err(anyhow::anyhow!("{} counts are wrong:{}", differences.len(), shown.concat()).into())
+    counts::verify(&expect, &counted)?;
+    output::line(format_args!(
+        "verified: {} words, {} different, every count is right",
+        output::thousands(expect.values().sum()),
+        output::thousands(expect.len() as u64)
+    ))?;
+    Ok(Exit::Done)
 }

@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 
 use perennial_coordination::job::Command;
-use perennial_types::config::CheckpointingMode;
-use perennial_types::{CheckpointId, SnapshotKind, TaskManagerId};
+use perennial_types::{CheckpointId, TaskManagerId};
 use tokio_util::sync::CancellationToken;
 
-use super::JobMaster;
+use super::{JobMaster, wire};
 
 /// The checkpoints whose triggers wait. They are released in their order, because a task ignores a trigger below its newest.
 #[derive(Default)]
@@ -42,8 +41,8 @@ impl JobMaster {
         index: u64,
         trigger: Command,
     ) {
-        let is_aligned = self.about.checkpointing.mode == CheckpointingMode::ExactlyOnce
-            || !matches!(trigger, Command::TriggerCheckpoint { kind: SnapshotKind::Checkpoint, .. });
+        let mode = self.about.checkpointing.mode;
+        let is_aligned = matches!(trigger, Command::TriggerCheckpoint { kind, .. } if wire::is_aligned(kind, mode));
         let calls = &mut self.roll_calls.0;
         if calls.back().is_none_or(|newest| newest.checkpoint != checkpoint) {
             calls.push_back(RollCall { checkpoint, triggers: Vec::new(), answers: Vec::new() });

@@ -40,9 +40,7 @@ pub(super) fn action(about: &About, checkpoints: &str, graph: &JobGraph, command
         Command::TriggerCheckpoint { checkpoint, kind, location } => Action::TriggerCheckpoint(TriggerCheckpoint {
             checkpoint,
             kind,
-            // Savepoints are made of full checkpoints, and what they hold shall not depend on how the job takes its own.
-            exactly_once: kind != SnapshotKind::Checkpoint
-                || about.checkpointing.mode == CheckpointingMode::ExactlyOnce,
+            exactly_once: is_aligned(kind, about.checkpointing.mode),
             directory: about.location(checkpoints, checkpoint, location),
             at_ms: unix_ms(),
         }),
@@ -67,4 +65,9 @@ fn deployment(
         restore.origin = Some(origin.clone());
     }
     Ok(TaskDeployment { attempt, slot: assignment.slot, allocation: assignment.allocation, restore })
+}
+
+/// Whether tasks wait for the barriers of a snapshot. What a savepoint holds shall not depend on how the job takes its checkpoints.
+pub(super) fn is_aligned(kind: SnapshotKind, mode: CheckpointingMode) -> bool {
+    kind != SnapshotKind::Checkpoint || mode == CheckpointingMode::ExactlyOnce
 }

@@ -62,7 +62,7 @@ impl<T: Record> DataStream<T> {
     }
 
     /// The stream with other timestamps, or none.
-    pub(super) fn timed(self, timestamps: Option<Arc<dyn Timestamps<T>>>) -> Self {
+    pub(crate) fn timed(self, timestamps: Option<Arc<dyn Timestamps<T>>>) -> Self {
         Self { timestamps, ..self }
     }
 

@@ -4,18 +4,20 @@
 //! a transactional store that is written.
 
 mod link;
+mod paced;
 mod sink;
 mod source;
 pub mod wire;
 
 use std::fmt::Debug;
 
-use perennial_runtime::UserError;
+use perennial_runtime::{TaskError, UserError};
 use perennial_types::Record;
 
+use crate::graph::code::erased;
 use crate::{Args, DataStream, DataStreamSink, JobError, StreamExecutionEnvironment};
 
-/// Stands in for the source and the sink of a job while `perennial chaos run --job` breaks the cluster under it.
+/// Stands in for the source and the sink of a job, or wraps them, while `perennial chaos run --job` breaks the cluster under it.
 ///
 /// The output under faults is compared with the output of the same input without faults. So the results have to follow from the input
 /// alone, in any order: they may depend on event time, but not on a clock or on the order in which subtasks deliver.
@@ -34,6 +36,8 @@ use crate::{Args, DataStream, DataStreamSink, JobError, StreamExecutionEnvironme
 #[derive(Debug, Clone)]
 pub struct Verifier {
     address: String,
+    /// The job runs without faults, to give the expected results.
+    is_reference: bool,
 }
 
 impl Verifier {
@@ -45,7 +49,7 @@ impl Verifier {
                 "start it with `perennial chaos run --job ARTIFACT`",
             )
         })?;
-        Ok(Self { address: address.to_owned() })
+        Ok(Self { address: address.to_owned(), is_reference: args.has(wire::REFERENCE) })
     }
 
     /// A stream with one record for each of the numbers 0, 1, 2 and so on, at the rate of the scenario.
@@ -61,9 +65,52 @@ impl Verifier {
         env.add_source("Verifiable", move |_| Ok::<_, UserError>(source::Numbers::new(&address, record.clone())))
     }
 
+    /// Holds a source of yours to the rate of the scenario, and measures its pauses. Call it right behind the source.
+    ///
+    /// The source has to be bounded, and to give the same records in every run. Its input has to last until the faults are over; the rest
+    /// is read at full speed.
+    pub fn wrap_source<T: Record>(&self, records: &DataStream<T>) -> DataStream<T> {
+        let address = self.address.clone();
+        let paced = records.transform("Verifiable", move |context, outputs| {
+            let surroundings = (&context.runtime(), context.builder.clock(), context.builder.hold());
+            let paced = paced::Paced::open(&address, surroundings, outputs.main()?);
+            Ok(erased::<T>(paced.map_err(|error| TaskError::user(context.name, error))?))
+        });
+        paced.timed(records.timestamps().cloned())
+    }
+
     /// Commits the results with each checkpoint. They are compared as `Debug` prints them.
     pub fn sink<T: Record + Debug>(&self, results: &DataStream<T>) -> DataStreamSink {
+        self.sink_as(results, |result| format!("{result:?}"))
+    }
+
+    /// Writes the results to a sink of yours, and commits them as [`sink`](Self::sink) does.
+    ///
+    /// `line` gives a result as the script of `perennial chaos run --committed` prints it from your sink. `attach` adds that sink. It is not
+    /// called in the runs without faults, so the sink gets each result once.
+    ///
+    /// ```
+    /// # use perennial::prelude::*;
+    /// # use perennial::testing::Verifier;
+    /// # fn write_to_database(counts: &DataStream<(String, u64)>) -> DataStreamSink { counts.discard() }
+    /// # fn chaos(verifier: &Verifier, counts: &DataStream<(String, u64)>) {
+    /// verifier.wrap_sink(counts, |(page, count)| format!("{page},{count}"), write_to_database);
+    /// # }
+    /// ```
+    pub fn wrap_sink<T: Record, S>(
+        &self,
+        results: &DataStream<T>,
+        line: fn(&T) -> String,
+        attach: impl FnOnce(&DataStream<T>) -> S,
+    ) -> DataStreamSink {
+        if !self.is_reference {
+            attach(results);
+        }
+        self.sink_as(results, line)
+    }
+
+    fn sink_as<T: Record>(&self, results: &DataStream<T>, line: fn(&T) -> String) -> DataStreamSink {
         let address = self.address.clone();
-        results.two_phase_sink_to(move |_| Ok::<_, UserError>(sink::Results::new(&address))).name("Verifiable")
+        results.two_phase_sink_to(move |_| Ok::<_, UserError>(sink::Results::new(&address, line))).name("Verifiable")
     }
 }

@@ -2,17 +2,41 @@
 
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::net::{Shutdown, TcpStream};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use perennial_runtime::{RuntimeContext, SuppressRestarts, UserError};
 
-use super::wire::{self, End, Said, Slice, Task};
+use super::wire::{self, End, Input, Said, Slice, Task};
 
 /// Time for a connection, and for each message on it.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Time that a slice is about.
 const SLICE: Duration = Duration::from_millis(50);
+
+/// What the command tells a source about the input.
+pub(super) struct Inputs {
+    heard: Receiver<io::Result<(Instant, Input)>>,
+    newest: Option<(Instant, Input)>,
+}
+
+impl Inputs {
+    /// The newest word, and when it came.
+    pub(super) fn newest(&mut self) -> Result<Option<(Instant, Input)>, UserError> {
+        for input in self.heard.try_iter() {
+            self.newest = Some(input.map_err(lost)?);
+        }
+        Ok(self.newest)
+    }
+}
+
+/// How a task introduces itself.
+pub(super) fn task(end: End, context: &RuntimeContext) -> Task {
+    let (job, operator) = (context.task().job.to_string(), context.operator().to_string());
+    let (subtask, attempt) = (context.subtask(), context.task().attempt.attempt);
+    Task { end, job, operator, subtask, attempt, restored: None, is_wrapper: false }
+}
 
 /// Closed when it is dropped.
 pub(super) struct Link {
@@ -23,25 +47,28 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn open(
-        address: &str,
-        end: End,
-        context: &RuntimeContext,
-        restored: Option<u64>,
-    ) -> Result<Self, UserError> {
+    pub(super) fn open(address: &str, task: Task) -> Result<Self, UserError> {
         let socket = TcpStream::connect_timeout(&address.parse()?, DEADLINE).map_err(lost)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(DEADLINE))?;
         socket.set_write_timeout(Some(DEADLINE))?;
-        let (job, operator) = (context.task().job.to_string(), context.operator().to_string());
-        let (subtask, attempt) = (context.subtask(), context.task().attempt.attempt);
-        wire::send(&socket, &Said::Hello(Task { end, job, operator, subtask, attempt, restored })).map_err(lost)?;
+        wire::send(&socket, &Said::Hello(task)).map_err(lost)?;
         Ok(Self { socket: BufReader::new(socket), slice: Slice::default(), times: None })
     }
 
-    /// The same connection, for a thread that listens. Reading ends when the link is dropped.
-    pub(super) fn listener(&self) -> io::Result<BufReader<TcpStream>> {
-        Ok(BufReader::new(self.socket.get_ref().try_clone()?))
+    /// Listens on a thread, which ends when the link is dropped.
+    pub(super) fn listen(&self) -> io::Result<Inputs> {
+        let (mut socket, (tell, heard)) = (BufReader::new(self.socket.get_ref().try_clone()?), sync_channel(16));
+        std::thread::Builder::new().name("verifier".to_owned()).spawn(move || {
+            loop {
+                let input = wire::receive(&mut socket).map(|input| (Instant::now(), input));
+                let is_last = input.is_err();
+                if tell.send(input).is_err() || is_last {
+                    return;
+                }
+            }
+        })?;
+        Ok(Inputs { heard, newest: None })
     }
 
     /// Counts a batch, whose oldest record has waited for so long.
@@ -75,7 +102,7 @@ impl Drop for Link {
 }
 
 /// The job ends with the command, so that a cluster which outlives the command does not restart the job for ever.
-pub(super) fn lost(error: io::Error) -> UserError {
+fn lost(error: io::Error) -> UserError {
     let text = format!("`perennial chaos` is not reached: {error}");
     match error.kind() {
         ErrorKind::ConnectionRefused => SuppressRestarts::new(text).into(),

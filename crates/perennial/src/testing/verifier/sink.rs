@@ -1,25 +1,25 @@
 //! Commits results as lines of text, in two phases.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use perennial_runtime::operators::{Prepared, Reopened, TwoPhaseSink};
 use perennial_runtime::{RuntimeContext, UserError};
 use perennial_types::CheckpointId;
 
-use super::link::Link;
-use super::wire::{End, Said};
+use super::link::{Link, task};
+use super::wire::{End, Said, Task};
 
-pub(super) struct Results {
+pub(super) struct Results<T> {
     address: String,
+    line: fn(&T) -> String,
     context: Option<RuntimeContext>,
     link: Option<Link>,
     lines: String,
 }
 
-impl Results {
-    pub(super) fn new(address: &str) -> Self {
-        Self { address: address.to_owned(), context: None, link: None, lines: String::new() }
+impl<T> Results<T> {
+    pub(super) fn new(address: &str, line: fn(&T) -> String) -> Self {
+        Self { address: address.to_owned(), line, context: None, link: None, lines: String::new() }
     }
 
     fn link(&mut self) -> Result<&mut Link, UserError> {
@@ -27,7 +27,7 @@ impl Results {
     }
 }
 
-impl<T: Debug> TwoPhaseSink<T> for Results {
+impl<T> TwoPhaseSink<T> for Results<T> {
     type Transaction = u64;
 
     fn set_runtime_context(&mut self, context: &RuntimeContext) {
@@ -41,14 +41,14 @@ impl<T: Debug> TwoPhaseSink<T> for Results {
     fn open(&mut self, restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
         let context = self.context.as_ref().ok_or("the sink has no context")?;
         let restored = restored.map(|restored| restored.checkpoint.0);
-        self.link = Some(Link::open(&self.address, End::Sink, context, restored)?);
+        self.link = Some(Link::open(&self.address, Task { restored, ..task(End::Sink, context) })?);
         Ok(())
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
         for result in batch.iter() {
-            // A `Debug` that is written by hand may break lines.
-            self.lines += &format!("{result:?}").replace('\n', "\\n");
+            // One result is one line.
+            self.lines += &(self.line)(result).replace('\n', "\\n");
             self.lines.push('\n');
         }
         self.link()?.count(batch.len(), Duration::ZERO)

@@ -1,14 +1,12 @@
 //! Reads numbers like the partitions of a topic.
 
-use std::io;
-use std::sync::mpsc::{Receiver, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
 use perennial_types::CheckpointId;
 
-use super::link::{Link, lost};
-use super::wire::{self, End, Input, PARTITIONS};
+use super::link::{Inputs, Link, task};
+use super::wire::{End, PARTITIONS};
 
 /// Time between two looks for new numbers.
 const POLL: Duration = Duration::from_millis(2);
@@ -23,9 +21,7 @@ pub(super) struct Numbers<F> {
 
 struct Open {
     link: Link,
-    inputs: Receiver<io::Result<(Instant, Input)>>,
-    /// The newest word about the input, and when it came.
-    input: Option<(Instant, Input)>,
+    inputs: Inputs,
 }
 
 impl<F> Numbers<F> {
@@ -42,27 +38,14 @@ impl<T, F: Fn(u64) -> T + Send> Source<T> for Numbers<F> {
         self.next = restored.unwrap_or_else(|| (0..PARTITIONS).collect());
         self.next.retain(|number| number % PARTITIONS % parallelism == subtask);
         self.next.sort_unstable();
-        let link = Link::open(&self.address, End::Source, context, None)?;
-        let (mut socket, (heard, inputs)) = (link.listener()?, sync_channel(16));
-        std::thread::Builder::new().name("verifier".to_owned()).spawn(move || {
-            loop {
-                let input = wire::receive(&mut socket).map(|input| (Instant::now(), input));
-                let is_last = input.is_err();
-                if heard.send(input).is_err() || is_last {
-                    return;
-                }
-            }
-        })?;
-        self.open = Some(Open { link, inputs, input: None });
+        let link = Link::open(&self.address, task(End::Source, context))?;
+        self.open = Some(Open { inputs: link.listen()?, link });
         Ok(())
     }
 
     fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError> {
         let open = self.open.as_mut().ok_or("the source is not open")?;
-        for input in open.inputs.try_iter() {
-            open.input = Some(input.map_err(lost)?);
-        }
-        let Some((heard, input)) = open.input else { return Ok(SourceStatus::Wait(POLL)) };
+        let Some((heard, input)) = open.inputs.newest()? else { return Ok(SourceStatus::Wait(POLL)) };
         let Some(&first) = self.next.first() else { return Ok(SourceStatus::Finished) };
         let elapsed = Duration::from_micros(input.elapsed_us) + heard.elapsed();
         let rate = input.rate.max(1) as f64;

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// The argument of the job that has the address.
 pub const ARGUMENT: &str = "verifier";
 
+/// The argument that a job has when it runs without faults, to give the expected results.
+pub const REFERENCE: &str = "verifier-reference";
+
 /// Partitions of the input. Number `n` is in partition `n % PARTITIONS`.
 pub const PARTITIONS: u64 = 12;
 
@@ -38,6 +41,9 @@ pub struct Task {
     pub attempt: u32,
     /// The checkpoint from which a sink goes on.
     pub restored: Option<u64>,
+    /// Whether it stands behind a source of the user's, and so reads no numbers.
+    #[serde(default)]
+    pub is_wrapper: bool,
 }
 
 /// The records that have passed a task since its last slice.
