@@ -216,6 +216,11 @@ impl TaskBuilder {
         &self.room
     }
 
+    /// Channels of all exchanges that the chain has not asked for yet.
+    pub(crate) fn out_channels(&self) -> u32 {
+        u32::try_from(self.edges.iter().map(|edge| edge.channels.len()).sum::<usize>()).unwrap_or(u32::MAX)
+    }
+
     /// Whether the chain was finished in the checkpoint that it goes on from.
     pub(crate) fn was_finished(&self) -> bool {
         self.restore.as_ref().is_some_and(|restore| restore.finished)

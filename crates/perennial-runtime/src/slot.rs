@@ -1,7 +1,7 @@
 //! Slot threads: one thread per slot, cooperative over the tasks that share the slot.
 //!
 //! The thread polls its tasks in turn, each for some batches. A task that finds no input sends its open batches at
-//! once, a busy one at the latest after the buffer timeout. When no task can do anything the thread waits to be woken: by
+//! once, a busy one as often as that costs little, and at the latest after the buffer timeout. When no task can do anything the thread waits to be woken: by
 //! an element that arrives, by credit that comes back, by a command, or by the clock: of a source or of an operator. A task
 //! that has taken a snapshot encodes its tables between its batches, a piece per turn; until it is through, all send what they have each turn.
 
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use perennial_exchange::Signal;
 use perennial_types::{ExecutionAttemptId, ExecutionState};
@@ -24,6 +24,9 @@ use crate::task::{Checkpointing, Input, Polled, Stage, Task};
 use crate::upload::{SnapshotOf, Taken, Uploaded};
 use crate::valve::Valve;
 use crate::{TaskError, VertexFactory};
+
+/// A busy slot sends its open batches after so much time for each of its channels. A batch takes a few microseconds to send.
+const FLUSH_PER_CHANNEL: Duration = Duration::from_micros(100);
 
 /// A subtask that is to be built and run.
 pub(crate) struct NewTask {
@@ -157,7 +160,9 @@ impl SlotThread {
             }
             // A task that always finds input, for the thread takes long to come back to it, would keep what it emits until its batches are full.
             let sweeping = self.tasks.iter().any(|(_, task)| task.checkpointing.sweeping);
-            let must_flush = sweeping || now.saturating_duration_since(flushed) >= self.settings.buffer_timeout;
+            let channels = self.tasks.iter().map(|(_, task)| task.out_channels).sum();
+            let interval = FLUSH_PER_CHANNEL.saturating_mul(channels).min(self.settings.buffer_timeout);
+            let must_flush = sweeping || now.saturating_duration_since(flushed) >= interval;
             if must_flush {
                 flushed = now;
             }
@@ -313,7 +318,7 @@ impl SlotThread {
                 continue;
             }
             let vertex_name = builder.context.vertex_name.clone();
-            let (meters, clock) = (builder.meters(), builder.clock());
+            let (meters, clock, out_channels) = (builder.meters(), builder.clock(), builder.out_channels());
             let (room, held, ended) = (Arc::clone(builder.room()), builder.held(), builder.ended());
             let checkpointing =
                 Checkpointing::new(SnapshotOf::new(&builder.context), mailbox, &input, self.settings.incremental);
@@ -335,6 +340,7 @@ impl SlotThread {
                         head,
                         input,
                         writers,
+                        out_channels,
                         threads,
                         room,
                         held,

@@ -189,6 +189,8 @@ pub(crate) struct Task {
     pub(crate) head: Box<dyn Head>,
     pub(crate) input: Input,
     pub(crate) writers: Vec<SharedWriter>,
+    /// Channels of all its writers.
+    pub(crate) out_channels: u32,
     /// Ends of the chain that run on their own. They are dropped behind `head`, from which they hear that nothing comes.
     pub(crate) threads: Vec<ChainThread>,
     pub(crate) room: Arc<Room>,

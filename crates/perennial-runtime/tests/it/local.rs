@@ -171,6 +171,22 @@ fn an_endless_job_is_cancelled_and_a_waiting_source_has_sent_what_it_had() {
 }
 
 #[test]
+fn a_busy_source_with_few_channels_does_not_wait_for_the_buffer_timeout() {
+    let local = LocalRun::new(BTreeMap::from([("execution.buffer-timeout.interval".to_owned(), "1 h".to_owned())]));
+    let canceller = local.client();
+    // The source is never idle, and fills no batch.
+    let job = job(1, 10, SourceStatus::More, move |_| {
+        let canceller = canceller.clone();
+        let end = Each(move |_: &mut Vec<u64>| {
+            canceller.cancel();
+            Ok(())
+        });
+        Ok(Box::new(InputHead::new(Box::new(end))) as Box<dyn Head>)
+    });
+    assert_eq!(local.run(&job).unwrap().state, ExecutionState::Canceled);
+}
+
+#[test]
 fn a_factory_that_forgets_an_edge_is_told_so() {
     let mut wrong = job(1, 1, SourceStatus::Finished, |_| Err(TaskError::WrongJob { reason: String::new() }));
     wrong.vertices[0] = Arc::new(Factory(|_: &mut TaskBuilder| {
