@@ -3,6 +3,7 @@ about: The processes of the cluster and the job's server are killed at random
 timeout: 20min
 cluster: {taskmanagers: 3}
 load:
+  rate: 25000
   parallelism: 4
   options:
     execution.checkpointing.interval: 1s

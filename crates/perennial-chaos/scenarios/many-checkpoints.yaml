@@ -51,11 +51,13 @@ steps:
 expect: {restarts: 0, elections: 6..}
 sink:
   committed: cat kept.out/part-* outside.out/part-*
-  # Both jobs were cancelled somewhere. Each key is expected up to the highest count that its lines show.
+  # Both jobs were cancelled somewhere. Each subtask of the source is expected up to the highest number that a line shows.
   expected: |
     . ./functions
     most=$(cut -d , -f 2 kept.out/part-* outside.out/part-* | sort -n | tail -n 1)
     sums "$DIR/whole" "--count $((most * 10000))" >&2
     for job in kept outside; do
-      awk -F , 'FILENAME !~ /^whole/ { if ($2 > most[$1]) most[$1] = $2; next } $2 <= most[$1]' $job.out/part-* whole.out/part-*
+      awk -F , '{ number = ($2 - 1) * 10000 + $1 }
+        FILENAME !~ /^whole/ { if (number > end[$1 % 2]) end[$1 % 2] = number; next }
+        number <= end[$1 % 2]' $job.out/part-* whole.out/part-*
     done

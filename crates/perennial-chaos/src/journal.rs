@@ -38,6 +38,8 @@ pub(crate) struct Now {
     pub(crate) waiting: Option<JobId>,
     /// Every connection of a task, with `None` for those that are closed.
     pub(crate) tasks: Vec<Option<Task>>,
+    /// Whether a source of the user's has connected.
+    pub(crate) has_wrapper: bool,
     /// The checkpoint of each transaction, and whether it is committed.
     pub(crate) transactions: Vec<(u64, bool)>,
     /// For the web UI. A fault that lasts has no end.
@@ -83,6 +85,7 @@ impl Journal {
             seen: None,
             waiting: None,
             tasks: Vec::new(),
+            has_wrapper: false,
             transactions: Vec::new(),
             faults: Vec::new(),
         };

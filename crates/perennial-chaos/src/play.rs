@@ -251,6 +251,7 @@ impl<'a> Play<'a> {
             eprintln!("watch it in a browser: http://{}/ui/cluster", endpoint.endpoint);
         }
         let slots = self.wait_for_taskmanagers(&members)?;
+        self.expect_empty_sink()?;
         self.submit(None)?;
         self.submit_files()?;
         if self.load.clients {
@@ -305,7 +306,7 @@ impl<'a> Play<'a> {
     fn drain(&mut self) -> Result<u64, Stop> {
         self.stop_clients()?;
         self.journal.record(What::Phase(Phase::Drain));
-        let reads_numbers = self.journal.now().tasks.iter().flatten().all(|task| !task.is_wrapper);
+        let reads_numbers = !self.journal.now().has_wrapper;
         let records = self.store.end(self.load.records, Sums::new(self.load.keys, self.load.every).round());
         if reads_numbers {
             self.journal.record(What::Input(records));

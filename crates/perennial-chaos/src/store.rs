@@ -146,6 +146,7 @@ impl Shared {
     fn open(&self, task: &Task) -> usize {
         let mut now = self.journal.now();
         now.record(What::Opened(task.clone()));
+        now.has_wrapper |= task.is_wrapper;
         now.tasks.push(Some(task.clone()));
         now.tasks.len() - 1
     }

@@ -90,6 +90,23 @@ impl Play<'_> {
         self.script(script)?.map(drop).map_err(|said| Stop::Failed(format!("`{first}` has failed: {said:#}")))
     }
 
+    /// Lines of an earlier run would count as doubled. A script that fails has found no sink yet.
+    pub(super) fn expect_empty_sink(&mut self) -> Result<(), Stop> {
+        let Some(script) = &self.plan.options.committed else { return Ok(()) };
+        _ = self.print_into(SINK, Path::new("."), script)?;
+        match fs::metadata(self.scratch.join(SINK)) {
+            Ok(printed) if printed.len() > 0 => {
+                Err(Stop::Inconclusive("--committed prints lines before the job has run; empty your sink".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs a script whose standard output goes to a file in the directory of the cluster.
+    fn print_into(&mut self, name: &str, directory: &Path, script: &str) -> Result<Result<String>, Stop> {
+        self.script_in(directory, &format!("exec >\"$DIR/{name}\"\n{script}"))
+    }
+
     /// Stores what the scripts for another sink print. Those of the command line run where the user is.
     pub(super) fn collect_sink(&mut self) -> Result<(), Stop> {
         let (options, sink) = (self.plan.options, &self.plan.scenario.file.sink);
@@ -100,8 +117,7 @@ impl Play<'_> {
         };
         // The committed lines come last: without the expected ones they would be judged by the default.
         for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
-            let printed = self.script_in(directory, &format!("exec >\"$DIR/{name}\"\n{script}"))?;
-            printed.with_context(|| format!("the script for {name} has failed"))?;
+            self.print_into(name, directory, script)?.with_context(|| format!("the script for {name} has failed"))?;
             fs::copy(self.scratch.join(name), self.plan.directory.join(name)).context("cannot write the evidence")?;
         }
         Ok(())

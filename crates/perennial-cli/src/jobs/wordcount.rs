@@ -125,7 +125,7 @@ mod tests {
         env.execute("demo").unwrap();
         let counted = counts::read(&dir.join("counts")).unwrap();
         fs::remove_dir_all(&dir).unwrap();
-        assert_eq!(counts::differences(&counts::count(text, 50), &counted), Vec::<String>::new());
+        counts::verify(&counts::count(text, 50), &counted).unwrap();
         assert_eq!((counted["be"], counted["über"]), (150, 50));
     }
 
