@@ -175,6 +175,33 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
     judge_keys(&mut cluster, &job, &out, KEYS)
 }
 
+/// The other machine has none of the runs. Its tasks read them through their TaskManager, and then take checkpoints of their own.
+#[test]
+fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
+    const KEYS: u64 = 130_000;
+    let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "300 kb").start()?;
+    let out = cluster.dir().join("out");
+    let options = ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
+    let job = submit_with(&cluster, &out, &options, KEYS)?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    wait_for("runs that are too large to be copied at once", LIMIT, || {
+        let bytes =
+            cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?["latest"]["completed"]["state_size"].take();
+        ensure!(bytes.as_u64() > Some(2 << 20), "it has {bytes} bytes");
+        Ok(())
+    })?;
+    let lost = usize::from(cluster.executors_on(0).is_empty());
+    cluster.kill_whole_taskmanager(lost)?;
+    wait_restarts(&cluster, &job, 1)?;
+    more(&mut cluster, 2)?;
+    let log = cluster.taskmanager(1 - lost)?.log();
+    ensure!(log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0")), "{log}");
+    kill_executor(&cluster)?;
+    wait_restarts(&cluster, &job, 2)?;
+    more(&mut cluster, 2)?;
+    judge_keys(&mut cluster, &job, &out, KEYS)
+}
+
 /// The leader is killed between checkpoints and the tasks do not notice; the next leader goes on with the numbers, and an executor
 /// that is killed later goes on from a checkpoint of either.
 #[test]

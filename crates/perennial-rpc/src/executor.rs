@@ -5,6 +5,7 @@
 //! with all it runs. Reports made while nobody is connected are kept, the latest state of each execution.
 
 mod framing;
+pub mod relay;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -62,6 +63,8 @@ pub struct Hello {
     pub names: JobNames,
     /// Whether it says something once a second. One of a library up to 0459bb9 is silent when it runs nothing.
     pub beats: bool,
+    /// Whether it reads runs through the [`relay`]. Any other executor needs all files on its machine before a task begins.
+    pub uses_relay: bool,
 }
 
 /// What people call a job and its parts.
@@ -140,6 +143,9 @@ pub struct ExecutorSpec {
     /// The directory whose files the TaskManager carries to the JobManagers. A released TaskManager has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<std::path::PathBuf>,
+    /// The socket of the TaskManager's [`relay`]. A released TaskManager has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<std::path::PathBuf>,
     /// What the state of its slots may take. A released TaskManager does not say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,

@@ -11,6 +11,7 @@ mod deploy;
 mod executions;
 mod leaderless;
 mod output;
+mod relayed;
 mod samples;
 mod stuck;
 mod task_executor;
@@ -35,6 +36,7 @@ use perennial_types::{ARTIFACT_PROTOCOL, Fence, with_port};
 
 use self::leaderless::Leadership;
 use self::output::RollingOutput;
+use self::relayed::Relayed;
 use self::stuck::Watch;
 pub(crate) use self::task_executor::{About, StartSlot, TaskExecutor};
 use crate::ExecutableJob;
@@ -142,8 +144,11 @@ impl From<Uploaded> for Event {
 pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError> {
     let config = configuration(&spec.config).map_err(ExecutorError::Config)?;
     let settings = TaskSettings::new(&config);
-    let places =
+    let mut places =
         Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(spec.carried.clone());
+    if let Some(socket) = spec.relay.clone() {
+        places = places.with_cluster(Relayed { socket });
+    }
     let data = bind_data_port(spec)?;
     let data_port = data.local_addr().map(|address| address.port()).unwrap_or_default();
     let socket_error = |source| ExecutorError::Socket { path: spec.socket.display().to_string(), source };
@@ -312,6 +317,7 @@ impl Executor<'_> {
             stale_commands: self.stale_commands,
             names: JobNames::from(&*self.tasks.about.job.graph),
             beats: true,
+            uses_relay: self.spec.relay.is_some(),
         }));
     }
 

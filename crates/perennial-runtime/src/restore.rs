@@ -5,7 +5,7 @@ pub(crate) mod pages;
 
 use std::sync::Arc;
 
-use perennial_state::{Places, Run, StateFileError, StateFileReader, StateHome};
+use perennial_state::{Places, StateFileError, StateFileReader, StateHome};
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{
     CheckpointId, JobOrigin, KeyGroupRange, OperatorId, OperatorInfo, OperatorRestore, Record, StateFile,
@@ -70,7 +70,7 @@ impl OperatorState {
         groups: KeyGroupRange,
     ) -> Result<Self, StateFileError> {
         let mut files = Vec::new();
-        let (runs, others): (Vec<_>, Vec<_>) = of.keyed.iter().cloned().partition(|(_, file)| Run::is(file));
+        let (runs, others): (Vec<_>, Vec<_>) = of.keyed.iter().cloned().partition(|(_, file)| file.is_run());
         for (location, file) in &others {
             let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
             files.push(StateFileReader::open(storage, name, file.bytes)?);

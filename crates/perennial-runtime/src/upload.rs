@@ -21,6 +21,12 @@ use crate::snapshot::{SnapshotPart, SnapshotWriter};
 /// declined, the next one may find it.
 const WAITING_MAX: usize = 1024;
 
+/// For so long a checkpoint waits for the runs of a restore. Then it is declined, before it can expire and so fail the job.
+const ARRIVAL_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Time between two looks at such a run.
+const ARRIVAL_LOOK: Duration = Duration::from_millis(10);
+
 /// Whose snapshot it is.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SnapshotOf {
@@ -274,6 +280,12 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         let stored = link.as_ref().filter(|_| order == EntryOrder::AsSwept).map(Link::runs).unwrap_or_default();
         let mut runs = BTreeMap::new();
         let mut store = |run: &Run| {
+            while order == EntryOrder::AsSwept && run.is_under_way() {
+                if started.elapsed() > ARRIVAL_PATIENCE {
+                    return Err(io::ErrorKind::ResourceBusy.into());
+                }
+                std::thread::sleep(ARRIVAL_LOOK);
+            }
             let file = match stored.get(&run.number()).filter(|file| storage.get(&file.name, Some(0..1)).is_ok()) {
                 Some(file) => file.clone(),
                 None => {
@@ -285,7 +297,14 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
             };
             Ok(runs.entry(run.number()).or_insert(file).name.clone())
         };
-        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store))?;
+        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store)).map_err(|error| {
+            match error.kind() {
+                io::ErrorKind::ResourceBusy => {
+                    Declined::BaseGone("the state of the restore is still being copied here".to_owned())
+                }
+                _ => error.into(),
+            }
+        })?;
         let written = write_state_file(&*storage, name, header, keyed, order)?;
         (file.bytes, file.crc) = (written.bytes, written.crc);
         bytes += written.bytes;

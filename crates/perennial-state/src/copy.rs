@@ -86,7 +86,6 @@ pub(crate) fn copy_file(
     to: &dyn Storage,
     go_on: &dyn Fn() -> bool,
 ) -> io::Result<()> {
-    let given_up = || io::Error::new(io::ErrorKind::Interrupted, "the savepoint is not wanted any more");
     if !go_on() {
         return Err(given_up());
     }
@@ -94,6 +93,34 @@ pub(crate) fn copy_file(
         return Ok(());
     }
     let (from, name) = places.open_file(file, address)?;
+    read_checked((&*from, name), file, address, go_on, |pieces| to.put(&file.name, pieces))
+}
+
+/// Makes sure that a storage has a file under its name, with its checksum. Errors name `address`.
+pub(crate) fn check_file(
+    at: &dyn Storage,
+    file: &StateFile,
+    address: &str,
+    go_on: &dyn Fn() -> bool,
+) -> io::Result<()> {
+    read_checked((at, &file.name), file, address, go_on, |pieces| {
+        pieces.for_each(drop);
+        Ok(())
+    })
+}
+
+fn given_up() -> io::Error {
+    io::Error::new(io::ErrorKind::Interrupted, "the copy is not wanted any more")
+}
+
+/// Gives `take` the pieces of a file, and then compares its checksum.
+fn read_checked(
+    (from, name): (&dyn Storage, &str),
+    file: &StateFile,
+    address: &str,
+    go_on: &dyn Fn() -> bool,
+    take: impl FnOnce(&mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()>,
+) -> io::Result<()> {
     let (mut at, mut crc, mut failed) = (0, crc32fast::Hasher::new(), None);
     let mut pieces = std::iter::from_fn(|| {
         let end = file.bytes.min(at + PIECE_BYTES);
@@ -106,7 +133,7 @@ pub(crate) fn copy_file(
         crc.update(&piece);
         Some(piece)
     });
-    to.put(&file.name, &mut pieces)?;
+    take(&mut pieces)?;
     match failed {
         Some(error) => Err(error),
         None if crc.finalize() != file.crc => {

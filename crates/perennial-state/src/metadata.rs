@@ -162,7 +162,7 @@ pub fn check_files(
         let at = file.location(location);
         let (storage, name) = places.open_file(file, &at).map_err(read)?;
         let partial = |source| MetadataError::Partial { location: location.to_owned(), source };
-        if Run::is(file) {
+        if file.is_run() {
             Run::check(&*storage, name, file.bytes).map_err(partial)?;
             continue;
         }

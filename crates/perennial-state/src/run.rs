@@ -13,6 +13,7 @@
 //! Numbers are little endian, lengths LEB128, checksums CRC-32. Entries are sorted by [`Rank`], then by the bytes of their keys. Entries
 //! of one rank are in one block. A run says nothing of whose it is and of which types: the state file that names it does.
 
+mod arrival;
 mod checkpoint;
 mod cursor;
 mod filter;
@@ -24,13 +25,14 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StateFileError;
 use crate::spill_directory::SpillFile;
+use arrival::Arrival;
 pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
 use filter::Filter;
@@ -71,7 +73,9 @@ pub(crate) struct Entry<'a> {
 /// A run on the local disk, with its index and filter in memory. The file goes with it.
 #[derive(Debug)]
 pub struct Run {
-    place: SpillFile,
+    place: Arc<SpillFile>,
+    /// Of a run that comes from a checkpoint.
+    arrival: Option<Arrival>,
     /// Open from the first look-up on.
     file: OnceLock<File>,
     /// Entries of other key groups are out of date: another subtask has had these keys since.
@@ -108,17 +112,34 @@ impl Run {
         self.groups
     }
 
-    /// Opens a run that a checkpoint has brought here. Only the entries of these key groups count.
-    fn open(place: SpillFile, file: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
-        let opened = File::open(&place.path).map_err(|error| StateFileError::Read(place.cannot_read(error)))?;
+    /// Opens a run of a checkpoint that is here, or on its way. Only the entries of these key groups count.
+    fn open(
+        place: Arc<SpillFile>,
+        arrival: Option<Arrival>,
+        file: &StateFile,
+        groups: KeyGroupRange,
+    ) -> Result<Self, StateFileError> {
         let read = |range: Range<u64>| {
+            if let Some(bytes) = arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))? {
+                return Ok(bytes);
+            }
             let mut bytes = vec![0; (range.end - range.start) as usize];
-            opened.read_exact_at(&mut bytes, range.start).map_err(|error| place.cannot_read(error))?;
-            Ok(bytes)
+            let read = File::open(&place.path).and_then(|file| file.read_exact_at(&mut bytes, range.start));
+            read.map(|()| bytes).map_err(|error| place.cannot_read(error))
         };
         let Tail { ranks, offsets, filter, entries } = Tail::read(&file.name, file.bytes, &read)?;
         let (bytes, crc) = (file.bytes, file.crc);
-        Ok(Self { place, file: opened.into(), groups, ranks, offsets, filter, entries, bytes, crc })
+        Ok(Self { place, arrival, file: OnceLock::new(), groups, ranks, offsets, filter, entries, bytes, crc })
+    }
+
+    /// Whether its file is still being brought here.
+    pub fn is_under_way(&self) -> bool {
+        self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
+    }
+
+    /// Whoever reads the whole file waits for it.
+    fn wait_until_here(&self) -> io::Result<()> {
+        self.arrival.as_ref().map_or(Ok(()), Arrival::wait)
     }
 
     fn file(&self) -> io::Result<&File> {
@@ -147,7 +168,11 @@ impl Run {
         buffer: &mut Vec<u8>,
     ) -> Result<Option<Option<Range<usize>>>, StateFileError> {
         let extent = self.extent(block..block + 1);
-        self.read(self.file().map_err(StateFileError::Read)?, &extent, buffer)?;
+        let there = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(extent.clone()));
+        match there.map_err(StateFileError::Read)? {
+            Some(bytes) => *buffer = bytes,
+            None => self.read(self.file().map_err(StateFileError::Read)?, &extent, buffer)?,
+        }
         let payload = self.checked(buffer, extent.start)?;
         let mut at = 0;
         while at < payload.len() {

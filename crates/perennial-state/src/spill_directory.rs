@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use perennial_types::RequestId;
 
@@ -12,13 +12,14 @@ use perennial_types::RequestId;
 pub struct SpillDirectory {
     path: PathBuf,
     files: AtomicU64,
+    turns: Mutex<()>,
 }
 
 impl SpillDirectory {
     /// A directory with a new name below this one.
     pub fn below(parent: impl AsRef<Path>) -> Arc<Self> {
         let path = parent.as_ref().join(format!("perennial-state-{}", RequestId::random()));
-        Arc::new(Self { path, files: AtomicU64::new(0) })
+        Arc::new(Self { path, files: AtomicU64::new(0), turns: Mutex::default() })
     }
 
     /// Where it is.
@@ -26,10 +27,15 @@ impl SpillDirectory {
         &self.path
     }
 
+    /// Waits for the turn to bring a file here. Files come one after the other, so that look-ups do not queue behind many copies.
+    pub(crate) fn turn(&self) -> MutexGuard<'_, ()> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The place for a new file.
     pub(crate) fn new_file(self: &Arc<Self>) -> io::Result<SpillFile> {
         let number = self.files.fetch_add(1, Ordering::Relaxed);
-        let file = SpillFile { number, path: self.path.join(number.to_string()), _directory: Arc::clone(self) };
+        let file = SpillFile { number, path: self.path.join(number.to_string()), directory: Arc::clone(self) };
         // State may hold secrets, and the directory above may be everybody's.
         let mut builder = std::fs::DirBuilder::new();
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700).recursive(true);
@@ -52,7 +58,7 @@ pub(crate) struct SpillFile {
     /// No other file of the directory ever has this number.
     pub(crate) number: u64,
     pub(crate) path: PathBuf,
-    _directory: Arc<SpillDirectory>,
+    pub(crate) directory: Arc<SpillDirectory>,
 }
 
 impl SpillFile {

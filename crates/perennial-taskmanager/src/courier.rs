@@ -5,8 +5,10 @@
 //!            /chk-<number>/<name>    as an executor has written it, or as it was fetched for one
 //!            /shared/<name>
 //! ```
-//! An executor knows this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
+//! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
+
+mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
@@ -30,6 +32,7 @@ use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tracing::{info, warn};
 
+pub(crate) use self::relay::Relay;
 use crate::artifacts::{Refused, digest_of, write};
 
 /// How long the store keeps a file beyond the checkpoint in flight that it was sent for.
@@ -255,22 +258,29 @@ impl Courier {
         })
     }
 
-    /// Whether tasks of a deployment start from files that the cluster keeps.
+    /// Whether tasks of a deployment wait for files that the cluster keeps. Runs come with a file that names them, so they never count
+    /// by themselves.
     pub(crate) fn has_to_fetch(deploy: &Deploy) -> bool {
         let operators = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| &restore.operators);
-        operators.flat_map(|operator| &operator.keyed).any(|(location, _)| Home::of(location) == Home::Cluster)
+        operators
+            .flat_map(|operator| &operator.keyed)
+            .any(|(location, file)| Home::of(location) == Home::Cluster && !file.is_run())
     }
 
-    /// Has the files here from which the tasks of a deployment start, and tells the tasks where.
+    /// Has the files here from which the tasks of a deployment start, and tells the tasks where. An executor that uses the [`Relay`] fetches
+    /// the runs that are not here by itself, while its tasks work.
     pub(crate) async fn bring_in(
         &self,
         job: JobId,
         cluster: ClusterId,
         mut deploy: Deploy,
+        uses_relay: bool,
         jobmanagers: Vec<String>,
     ) -> Result<Deploy, String> {
         let (jobmanagers, mut wanted, mut fetching): (Arc<[String]>, _, _) =
             (jobmanagers.into(), HashSet::new(), JoinSet::new());
+        let shared = named_by_several(&deploy);
+        let (mut relayed, mut has_place) = (HashSet::new(), false);
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
             let checkpoint = restore.checkpoint;
             for (location, file) in restore.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
@@ -278,12 +288,20 @@ impl Courier {
                     continue;
                 }
                 let path = self.path(job, checkpoint, file);
+                if uses_relay && file.is_run() && file.inline.is_none() && !wanted.contains(&path) {
+                    if self.trusts(job, &path, file) {
+                        wanted.insert(path.clone());
+                    } else if !shared.contains(&file.name) {
+                        relayed.insert(path);
+                        continue;
+                    }
+                }
                 *location = path.display().to_string();
                 let inline = file.inline.take();
                 if !wanted.insert(path.clone()) {
                     continue;
                 }
-                if wanted.len() == 1 {
+                if !std::mem::replace(&mut has_place, true) {
                     self.place(job, cluster, checkpoint).map_err(|error| self.unusable(&error))?;
                 }
                 if let Some(content) = inline {
@@ -302,8 +320,16 @@ impl Courier {
         while let Some(done) = fetching.join_next().await {
             fetched += done.unwrap_or_else(|panic| Err(panic.to_string()))?;
         }
-        info!(%job, files = wanted.len(), fetched, "the files that tasks start from are here");
+        info!(%job, files = wanted.len(), fetched, relayed = relayed.len(), "the files that tasks start from are here");
         Ok(deploy)
+    }
+
+    /// Whether this process has sent the run that lies at a path. Its digest would take seconds, and the task checks the run while it works.
+    ///
+    /// A run is trusted once. If it was damaged meanwhile, the next start reads it from the JobManagers.
+    fn trusts(&self, job: JobId, path: &Path, run: &StateFile) -> bool {
+        let sent = self.job(job, |job| job.sent.remove(&run.name)).flatten();
+        sent.is_some() && sent == run.digest && fs::metadata(path).is_ok_and(|file| file.len() == run.bytes)
     }
 
     /// Has a file here, from a JobManager unless it is here already. Returns how many files were fetched.
@@ -457,6 +483,16 @@ impl Parcel {
             _ => Declined::Failed(format!("checkpoint {checkpoint} is not whole: {path}: {error}")),
         }
     }
+}
+
+/// Names of the files that several tasks of a deployment start from. Each task would fetch a copy of its own through the relay.
+fn named_by_several(deploy: &Deploy) -> HashSet<String> {
+    let of_tasks = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| {
+        let files = restore.operators.iter().flat_map(|operator| &operator.keyed);
+        files.map(|(_, file)| &file.name).collect::<HashSet<_>>()
+    });
+    let mut seen = HashSet::new();
+    of_tasks.filter(|name| !seen.insert(*name)).cloned().collect()
 }
 
 /// Names of the files that ride in a report which names these. The oldest of an incremental checkpoint come first, so each file stays where it is

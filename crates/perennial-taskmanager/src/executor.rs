@@ -82,6 +82,8 @@ pub(crate) enum ExecutorEvent {
         pid: u32,
         /// What its job is called.
         names: JobNames,
+        /// Whether it fetches runs by itself.
+        uses_relay: bool,
     },
     /// It has answered an order.
     Answer {
@@ -167,6 +169,8 @@ pub(crate) struct Surroundings {
     pub(crate) cache: ArtifactCache,
     /// The directory of the files that its courier carries.
     pub(crate) carried: PathBuf,
+    /// Where its relay listens, if it does.
+    pub(crate) relay: Option<PathBuf>,
     /// Whether it has a leader.
     pub(crate) is_led: watch::Receiver<bool>,
     /// Ends the tasks of executors and leaves their processes alone.
@@ -181,6 +185,7 @@ pub(crate) struct Supervisor<S> {
     settings: Arc<Settings>,
     cache: ArtifactCache,
     carried: PathBuf,
+    relay: Option<PathBuf>,
     files: ExecutorFiles,
     events: S,
     orders: mpsc::Receiver<Order>,
@@ -207,9 +212,10 @@ impl<S: Sink> Supervisor<S> {
         files: ExecutorFiles,
         events: S,
     ) -> (Self, ExecutorHandle) {
-        let Surroundings { taskmanager, settings, cache, carried, is_led, leave } = surroundings;
+        let Surroundings { taskmanager, settings, cache, carried, relay, is_led, leave } = surroundings;
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
-        let supervisor = Self { job, taskmanager, settings, cache, carried, files, events, orders, is_led, leave };
+        let supervisor =
+            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, is_led, leave };
         (supervisor, ExecutorHandle { orders: sender })
     }
 
@@ -258,6 +264,7 @@ impl<S: Sink> Supervisor<S> {
             job: self.job,
             cluster,
             carried: Some(self.carried.clone()),
+            relay: self.relay.clone(),
             state: Some(self.settings.state_spec(self.files.state())),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),

@@ -246,6 +246,7 @@ impl Owner {
 
     /// Adopts what an earlier process left, dials every JobManager and serves until asked to stop.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Fatal> {
+        self.start_relay();
         self.adopt_all();
         for address in self.settings.jobmanagers.clone() {
             self.dial(address);
@@ -258,7 +259,10 @@ impl Owner {
                     Some(event) => self.apply(event),
                     None => return Ok(()),
                 },
-                now = tick.tick() => self.tick(now)?,
+                now = tick.tick() => {
+                    self.update_relay();
+                    self.tick(now)?;
+                }
                 () = stop.cancelled() => return Ok(()),
             }
             self.publish();

@@ -7,10 +7,12 @@
 //! <dir>/artifacts/<sha256>    executables of jobs, by their digest
 //! <dir>/checkpoints/<job>/    state that the cluster keeps, on its way there and back
 //! <dir>/executors/<job>/      one per executor: spec.json, executor.json, socket, stdout
+//! <dir>/relay                 the socket on which executors ask for ranges of the cluster's files
 //! <dir>/output/<job>          output of the last ended jobs
 //! ```
 
 use std::fs::{self, File, OpenOptions, TryLockError};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
@@ -132,6 +134,11 @@ impl WorkingDir {
         self.path.join("checkpoints")
     }
 
+    /// Where the relay listens.
+    pub(crate) fn relay(&self) -> PathBuf {
+        socket_for(self.path.join("relay"))
+    }
+
     /// Where the directories of all executors are.
     pub(crate) fn executors(&self) -> PathBuf {
         self.path.join("executors")
@@ -176,6 +183,18 @@ fn lock(dir: &Path) -> Result<File, WorkingDirError> {
 /// A name as part of a path: whatever is not a letter, a digit, `.`, `_` or `-` becomes `_`.
 fn file_name(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }).collect()
+}
+
+/// The place of a socket. One whose path is too long is in the system's temporary directory, under a name made from that path.
+pub(crate) fn socket_for(path: PathBuf) -> PathBuf {
+    /// Longest path of a Unix socket on Linux, less the terminating zero.
+    const PATH_BYTES_MAX: usize = 107;
+    if path.as_os_str().len() <= PATH_BYTES_MAX {
+        return path;
+    }
+    let mut hash = DefaultHasher::new();
+    path.hash(&mut hash);
+    std::env::temp_dir().join(format!("perennial-{:016x}.socket", hash.finish()))
 }
 
 #[cfg(test)]

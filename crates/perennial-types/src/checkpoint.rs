@@ -143,6 +143,14 @@ mod hex {
 }
 
 impl StateFile {
+    /// What sets the name of a run apart from that of any other file in a checkpoint.
+    pub const RUN: &str = "-run";
+
+    /// Whether it is a run: a file of state on disk, which a task reads in blocks.
+    pub fn is_run(&self) -> bool {
+        self.name.contains(Self::RUN)
+    }
+
     /// Where the file is, when this is the directory of its checkpoint. The cluster has all its files in one place, by their digest.
     pub fn location(&self, checkpoint: &str) -> String {
         if let (Some(digest), Home::Cluster) = (self.digest, Home::of(checkpoint)) {
@@ -196,7 +204,7 @@ pub enum Declined {
     Failed(String),
     /// No leader was in reach while it waited for barriers, so it waited no longer.
     Leaderless,
-    /// It holds only what has changed, and a file that it builds on is gone; the text is for people. The next one holds everything.
+    /// A file that it builds on is gone, or is not on the task's machine yet; the text is for people. The next one holds everything.
     BaseGone(String),
 }
 

@@ -52,6 +52,7 @@ impl From<Hello> for pb::ExecutorHello {
             stale_commands: hello.stale_commands,
             names: Some(hello.names.into()),
             beats: hello.beats,
+            uses_relay: hello.uses_relay,
         }
     }
 }
@@ -71,6 +72,7 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             stale_commands: hello.stale_commands,
             names: hello.names.map(TryInto::try_into).transpose()?.unwrap_or_default(),
             beats: hello.beats,
+            uses_relay: hello.uses_relay,
         })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_state::{KeyedStore, Run, StateHome};
+use perennial_state::{KeyedStore, StateHome};
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore,
     SnapshotKind, StateFile, VertexId,
@@ -167,7 +167,7 @@ proptest! {
                 if is_written || subtask.of.attempt.subtask > 0 {
                     let snapshot = upload(&Default::default(), taken, chk).unwrap();
                     let keyed = snapshot.operators[0].keyed.clone();
-                    prop_assert!(keyed.iter().filter(|file| !Run::is(file)).count() == 1 || !kind.is_savepoint());
+                    prop_assert!(keyed.iter().filter(|file| !file.is_run()).count() == 1 || !kind.is_savepoint());
                     files.extend(keyed);
                 } else {
                     whole = false;
@@ -200,7 +200,7 @@ fn runs_are_stored_once() {
     };
     let [first, second] = [take(1), take(2)];
     assert!(first.bytes > 50_000 && second.bytes < first.bytes / 10, "{} and {} bytes", first.bytes, second.bytes);
-    let run = second.operators[0].keyed.iter().find(|file| Run::is(file)).unwrap();
+    let run = second.operators[0].keyed.iter().find(|file| file.is_run()).unwrap();
     std::fs::remove_file(run.location(&chk)).unwrap();
     assert_eq!(restored(&take(3).operators[0].keyed, &chk, 1).len(), 4_000);
 }

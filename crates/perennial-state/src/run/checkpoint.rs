@@ -6,34 +6,28 @@ use std::sync::Arc;
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
 
-use super::{Entry, Footer, Merged, Run};
+use super::{Arrival, Entry, Footer, Merged, Run};
 use crate::copy::copy_file;
-use crate::{LocalDirectory, Places, SpillDirectory, StateFileError, Storage};
-
-/// What sets the name of a run apart from that of a state file in a checkpoint.
-const NAME_PART: &str = "-run";
+use crate::{Places, SpillDirectory, StateFileError, Storage};
 
 impl Run {
-    /// Whether a file of a checkpoint is a run.
-    pub fn is(file: &StateFile) -> bool {
-        file.name.contains(NAME_PART)
-    }
-
     /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
     pub fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
-        let name = format!("{owner}{NAME_PART}{}-{checkpoint}.state", self.number());
+        let name = format!("{owner}{}{}-{checkpoint}.state", StateFile::RUN, self.number());
         let Self { bytes, crc, groups, .. } = *self;
         StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None }
     }
 
     /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
     pub fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
+        self.wait_until_here()?;
         self.file()?.sync_data().map_err(|error| self.place.cannot_write(error))?;
         let address = std::path::absolute(&self.place.path)?;
         copy_file(&Places::default(), file, &address.to_string_lossy(), to, &|| true)
     }
 
-    /// Brings the run at an address here. Only the entries of these key groups count. Blocks.
+    /// Opens the run at an address, and brings it here. A large run is read where it is until it has arrived. Only the entries of these key
+    /// groups count. Blocks.
     pub fn restore(
         places: &Places,
         file: &StateFile,
@@ -41,11 +35,9 @@ impl Run {
         directory: &Arc<SpillDirectory>,
         groups: KeyGroupRange,
     ) -> Result<Self, StateFileError> {
-        let place = directory.new_file().map_err(StateFileError::Write)?;
-        let here = StateFile { name: place.number.to_string(), ..file.clone() };
-        let directory = LocalDirectory::of_copies(directory.path());
-        copy_file(places, &here, address, &directory, &|| true).map_err(StateFileError::Read)?;
-        Self::open(place, file, groups)
+        let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
+        let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
+        Self::open(place, Some(arrival), file, groups)
     }
 
     /// Makes sure that a run in a storage has its beginning and its end.

@@ -60,6 +60,7 @@ impl Cursor {
         if extent.end > self.buffered.end {
             let ends = self.blocks.clone().map(|next| self.run.extent(next..next + 1).end);
             let end = ends.take_while(|end| end - extent.start <= READ_BYTES).last().unwrap_or(extent.end);
+            self.run.wait_until_here().map_err(StateFileError::Read)?;
             let place = &self.run.place;
             let file = File::open(&place.path).map_err(|error| StateFileError::Read(place.cannot_read(error)))?;
             self.buffered = extent.start..end;

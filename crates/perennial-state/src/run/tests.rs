@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use perennial_types::CheckpointId;
+use perennial_types::{CheckpointId, FileDigest};
 
 use super::*;
-use crate::StateHome;
+use crate::{ClusterFiles, LocalDirectory, Places, StateHome};
 
 type Entries = BTreeMap<(Rank, Vec<u8>), Option<Vec<u8>>>;
 
@@ -34,7 +34,7 @@ fn write(home: &StateHome, entries: &Entries) -> Run {
 fn read(home: &StateHome, bytes: &[u8], file: &StateFile, groups: KeyGroupRange) -> Result<Entries, StateFileError> {
     let place = home.directory.new_file().unwrap();
     fs::write(&place.path, bytes).unwrap();
-    let mut merged = Merged::new(&[Arc::new(Run::open(place, file, groups)?)]);
+    let mut merged = Merged::new(&[Arc::new(Run::open(place.into(), None, file, groups)?)]);
     let mut all = Entries::new();
     while let Some(Entry { rank, key, value }) = merged.next()? {
         all.insert((rank, key.to_vec()), value.map(<[u8]>::to_vec));
@@ -93,4 +93,66 @@ fn files_and_their_directory_go_with_their_last_user() {
     assert!(run.place.path.exists());
     drop(run);
     assert!(!directory.exists());
+}
+
+/// A cluster that gives blocks at once. It gives the whole file, or refuses it, when the test says so.
+struct Slow(Vec<u8>, Arc<OnceLock<bool>>);
+
+impl ClusterFiles for Slow {
+    fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn get(&self, _: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        let bytes = range.map(|range| &self.0[range.start as usize..range.end as usize]).unwrap();
+        if bytes.len() == self.0.len() && !self.1.wait() {
+            Err(io::Error::other("it is gone"))
+        } else {
+            Ok(bytes.to_vec())
+        }
+    }
+
+    fn put(&self, _: Vec<u8>) -> io::Result<FileDigest> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[test]
+fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
+    let (home, entries, next) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
+    let written = write(&home, &entries);
+    let (bytes, file) = (fs::read(&written.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let address = format!("cluster:/{}", FileDigest::from_bytes([1; 32]));
+    for arrives in [false, true] {
+        let gate = Arc::new(OnceLock::new());
+        let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate)));
+        let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
+        let find_all = || {
+            entries.iter().try_for_each(|((rank, key), value)| {
+                let mut buffer = Vec::new();
+                let found = run.find(run.block_of(*rank).unwrap(), key, &mut buffer)?.unwrap();
+                assert_eq!(found.map(|found| buffer[found].to_vec()), *value);
+                Ok::<_, StateFileError>(())
+            })
+        };
+        find_all().unwrap();
+        assert!(!run.place.path.exists());
+        gate.set(arrives).unwrap();
+        let stored = run.store(&file, &LocalDirectory::new(next.path()));
+        assert_eq!((stored.is_ok(), find_all().is_ok()), (arrives, arrives), "{stored:?}");
+        assert_eq!(fs::read(next.path().join(&file.name)).ok(), arrives.then(|| bytes.clone()));
+    }
+}
+
+#[test]
+fn a_damaged_run_of_this_disk_gets_into_no_checkpoint() {
+    let (home, next) = (StateHome::alone(0), tempfile::tempdir().unwrap());
+    let written = write(&home, &sample(5000));
+    let (mut bytes, file) = (fs::read(&written.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    bytes[1000] ^= 1;
+    fs::write(&written.place.path, bytes).unwrap();
+    let run =
+        Run::restore(&Places::default(), &file, written.place.path.to_str().unwrap(), &home.directory, home.groups);
+    let stored = run.and_then(|run| run.store(&file, &LocalDirectory::new(next.path())).map_err(StateFileError::Write));
+    assert!(perennial_types::error_chain(&stored.unwrap_err()).contains("its checksum is wrong"));
 }

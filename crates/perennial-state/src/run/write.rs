@@ -140,7 +140,8 @@ impl RunWriter {
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
         let Self { place, groups, entries, written: bytes, crc, .. } = self;
-        Ok(Run { place, file: OnceLock::new(), groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+        let (place, file) = (place.into(), OnceLock::new());
+        Ok(Run { place, arrival: None, file, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
     }
 }
 

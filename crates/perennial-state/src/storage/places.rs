@@ -56,7 +56,7 @@ impl Places {
     }
 
     /// The same for an executor whose TaskManager carries the files below this directory to the JobManagers. These files need not outlive the
-    /// machine: the TaskManager checks each by its digest before a task reads it again.
+    /// machine: a TaskManager that has restarted checks each by its digest before a task reads it again.
     pub fn with_carried(self, directory: Option<PathBuf>) -> Self {
         Self { carried: directory.map(Arc::from), ..self }
     }

@@ -156,6 +156,10 @@ impl Runs {
         let sizes: Vec<u64> = self.list.iter().map(|run| run.bytes()).collect();
         let Some(first) = first_to_merge(&sizes) else { return Ok(()) };
         let runs = self.list.get(first..).unwrap_or_default().to_vec();
+        // A merge that waits for a file would keep its copy going after the task has ended.
+        if self.list.len() < RUNS_MAX && runs.iter().any(|run| run.is_under_way()) {
+            return Ok(());
+        }
         let (count, entries, is_unwanted) = (runs.len(), entries_of(&runs), Arc::<AtomicBool>::default());
         let (home, shape, stop) = (home.clone(), RunShape::within(share, self.disk_bytes()), Arc::clone(&is_unwanted));
         let work = move || {

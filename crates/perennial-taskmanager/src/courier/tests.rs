@@ -82,11 +82,12 @@ impl BlobGateway for Store {
         Ok(())
     }
 
-    async fn get(&self, digest: FileDigest, _: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+    async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
         let mut kept = lock(&self.0);
         kept.gets += 1;
         let bytes = kept.files.get(&digest).cloned().ok_or(GetBlobError::NotFound { digest })?;
-        let chunks: Vec<_> = bytes.chunks(CHUNK_BYTES_MAX).map(|chunk| Ok(chunk.to_vec().into())).collect();
+        let asked = range.map_or(&bytes[..], |range| &bytes[range.start as usize..range.end as usize]);
+        let chunks: Vec<_> = asked.chunks(CHUNK_BYTES_MAX).map(|chunk| Ok(chunk.to_vec().into())).collect();
         Ok(BlobContent { size: bytes.len() as u64, bytes: Box::pin(tokio_stream::iter(chunks)) })
     }
 
@@ -219,7 +220,7 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
     let deploy = deployment(&report);
     assert!(Courier::has_to_fetch(&deploy));
     let bring_in = async |courier: &Courier| {
-        let deploy = courier.bring_in(JOB, CLUSTER, deploy.clone(), jobmanagers.clone()).await.unwrap();
+        let deploy = courier.bring_in(JOB, CLUSTER, deploy.clone(), true, jobmanagers.clone()).await.unwrap();
         assert!(!Courier::has_to_fetch(&deploy));
         let restore = deploy.tasks[0].restore.as_ref().unwrap();
         for ((path, _), checkpoint) in restore.operators[0].keyed.iter().zip([1, 2, 1, 2]) {
@@ -233,6 +234,39 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
     assert_eq!(store.asked().2, 1, "a damaged one comes from the store");
     bring_in(&Courier::new(there.path().to_owned())).await;
     assert_eq!(store.asked().2, 2, "another machine has none");
+}
+
+#[tokio::test]
+async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
+    let (here, there, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Store::default());
+    let (jobmanagers, courier) = (vec![store.serve().await], Courier::new(here.path().to_owned()));
+    let (mut report, run) = (take(&courier, 2, &[]), StateFile { name: "a-run7-2.state".to_owned(), ..file(2) });
+    let path = |courier: &Courier, file| courier.path(JOB, CheckpointId(2), file);
+    fs::rename(path(&courier, &file(2)), path(&courier, &run)).unwrap();
+    report.result.as_mut().unwrap().operators.iter_mut().for_each(|operator| operator.keyed = vec![run.clone()]);
+    let report = courier.bring_out(report, jobmanagers.clone()).await;
+    let other = Courier::new(there.path().to_owned());
+    // (courier, whether the executor uses the relay, whether the run is left to it, files that are read)
+    for (row, (courier, uses_relay, is_left, gets)) in
+        [(&courier, true, false, 0), (&courier, true, true, 0), (&other, true, true, 0), (&other, false, false, 1)]
+            .into_iter()
+            .enumerate()
+    {
+        let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), uses_relay, jobmanagers.clone()).await;
+        let restore = deploy.unwrap().tasks.remove(0).restore.unwrap();
+        let homes = restore.operators[0].keyed.iter().map(|(location, _)| Home::of(location) == Home::Cluster);
+        assert_eq!((homes.collect::<Vec<_>>(), store.asked().2), (vec![is_left; 2], gets), "row {row}");
+    }
+
+    let socket = there.path().join("relay");
+    // The first JobManager has lost its files.
+    let (_keepers, keepers) = tokio::sync::watch::channel(vec![Store::default().serve().await, jobmanagers[0].clone()]);
+    perennial_base::spawn(Relay::bind(socket.clone()).unwrap().serve(other, keepers, CancellationToken::new()));
+    let ask = move |digest| perennial_rpc::executor::relay::ask(&socket, digest, 3..11, Duration::from_secs(20));
+    let answers = spawn_blocking(move || [digest_of_bytes(&content(2)), digest_of_bytes(b"")].map(ask));
+    let [given, refused] = answers.await.unwrap();
+    assert_eq!(given.unwrap(), content(2)[3..11]);
+    assert!(refused.unwrap_err().to_string().contains("is not in the cluster's store"));
 }
 
 #[test]
@@ -267,7 +301,7 @@ async fn a_small_file_reaches_another_machine_without_the_store() {
     assert_eq!(serde_json::from_str::<Vec<StateFile>>(&logged).unwrap(), files(&report));
 
     let courier = Courier::new(there.path().to_owned());
-    let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), Vec::new()).await.unwrap();
+    let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), true, Vec::new()).await.unwrap();
     for (path, file) in &deploy.tasks[0].restore.as_ref().unwrap().operators[0].keyed {
         assert_eq!((fs::read(path).unwrap(), &file.inline), (b"\x00small\xff".to_vec(), &None));
     }

@@ -1,7 +1,6 @@
 //! What an executor has on disk: what it was told, who it is, what it printed.
 
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -12,8 +11,7 @@ use perennial_types::{ArtifactDigest, ClusterId, JobId};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-/// Longest path of a Unix socket on Linux, less the terminating zero.
-const SOCKET_PATH_BYTES_MAX: usize = 107;
+use crate::working_dir::socket_for;
 
 /// Files with the output of ended jobs that are kept.
 const OUTPUT_FILES_KEPT: usize = 16;
@@ -75,16 +73,9 @@ impl ExecutorFiles {
         self.dir.join("state")
     }
 
-    /// Where the executor listens: in its directory, or for a directory with too long a path, in the system's
-    /// temporary directory under a name made from that path.
+    /// Where the executor listens.
     pub(crate) fn socket(&self) -> PathBuf {
-        let path = self.dir.join("socket");
-        if path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX {
-            return path;
-        }
-        let mut hash = DefaultHasher::new();
-        path.hash(&mut hash);
-        std::env::temp_dir().join(format!("perennial-{:016x}.socket", hash.finish()))
+        socket_for(self.dir.join("socket"))
     }
 
     /// Makes the directory anew and writes the spec into it, for nobody else to read: it may hold the secret of a store.
@@ -249,7 +240,7 @@ mod tests {
         let short = ExecutorFiles::new(PathBuf::from("/tmp/x"), PathBuf::new());
         assert_eq!(short.socket(), Path::new("/tmp/x/socket"));
         let long = ExecutorFiles::new(PathBuf::from(format!("/tmp/{}", "x".repeat(100))), PathBuf::new());
-        assert!(long.socket().as_os_str().len() <= SOCKET_PATH_BYTES_MAX);
+        assert!(long.socket().as_os_str().len() <= 107);
         assert_eq!(long.socket(), long.socket());
     }
 }

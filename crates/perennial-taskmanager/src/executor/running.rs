@@ -121,12 +121,12 @@ impl Running {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if let Some(hello) = self.hello.take() {
-                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, .. } = hello;
+                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, uses_relay, .. } = hello;
                 (self.beats, self.unheard) = (beats, 0);
                 self.fence = self.fence.max(fence);
                 self.refused(supervisor, stale_commands).await;
                 let executions = self.ours(executions);
-                supervisor.events.tell(ExecutorEvent::Ready { data_port, executions, pid, names }).await;
+                supervisor.events.tell(ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay }).await;
             }
             match self.next_wake(supervisor, &mut heartbeat).await {
                 Wake::Leave => return End::Left,

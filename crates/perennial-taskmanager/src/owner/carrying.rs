@@ -3,18 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use perennial_base::OnError;
 use perennial_rpc::taskmanager::{
     Action, CheckpointReport, Command, CommandError, Deploy, ExecutionReport, NotifyCheckpoint, StreamId,
     TriggerCheckpoint,
 };
 use perennial_types::{ByteSize, CheckpointId, ExecutionAttemptId, ExecutionState, Home, JobId};
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::commands::ReplyTo;
 use super::executors::{Executor, Stage};
 use super::{Event, Owner};
-use crate::courier::Courier;
+use crate::courier::{Courier, Relay};
 
 /// Commands that wait for one deployment. A leader sends a handful.
 const WAITING_MAX: usize = 256;
@@ -33,6 +35,8 @@ pub(super) struct Carrying {
     fetching: BTreeMap<JobId, Fetching>,
     /// Counts them.
     fetches: u64,
+    /// Tells the relay whom to ask. None if it does not listen.
+    keepers: Option<watch::Sender<Vec<String>>>,
 }
 
 /// A deployment that waits for its files.
@@ -60,6 +64,10 @@ impl Fetching {
 }
 
 impl Carrying {
+    pub(super) fn has_relay(&self) -> bool {
+        self.keepers.is_some()
+    }
+
     fn has_report_of(&self, job: JobId, attempt: ExecutionAttemptId) -> bool {
         let from = (job, attempt, CheckpointId(0));
         self.out.range(from..).next().is_some_and(|((of, by, _), _)| (*of, *by) == (job, attempt))
@@ -77,6 +85,25 @@ impl Owner {
         let others = self.dialled.iter().filter(|address| !keepers.contains(address)).cloned().collect::<Vec<_>>();
         keepers.extend(others);
         keepers
+    }
+
+    /// Starts the relay. Without it, tasks wait for all their files.
+    pub(super) fn start_relay(&mut self) {
+        let relay = match Relay::bind(self.dir.relay()) {
+            Ok(relay) => relay,
+            Err(error) => return warn!(%error, "the relay cannot listen, so tasks begin when all their state is here"),
+        };
+        let (courier, stop) = (self.courier.clone(), self.tasks.token().clone());
+        let keepers = self.carrying.keepers.insert(watch::Sender::new(self.settings.jobmanagers.clone())).subscribe();
+        self.tasks.spawn("relay", OnError::Report, async move {
+            relay.serve(courier, keepers, stop).await;
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
+
+    /// Tells the relay which JobManagers are in reach now.
+    pub(super) fn update_relay(&self) {
+        self.carrying.keepers.iter().for_each(|keepers| _ = keepers.send_replace(self.keepers()));
     }
 
     /// Has an executor write to a directory of this machine what the cluster is to keep.
@@ -187,11 +214,14 @@ impl Owner {
         if !Courier::has_to_fetch(deploy) {
             return Some(command);
         }
+        let uses_relay =
+            self.carrying.has_relay() && self.executors.get(&job).is_some_and(|executor| executor.uses_relay);
+        self.update_relay();
         self.carrying.fetches += 1;
         let (number, deploy) = (self.carrying.fetches, deploy.clone());
         let (courier, keepers, events) = (self.courier.clone(), self.keepers(), self.events.clone());
         let fetching = perennial_base::spawn(async move {
-            let deploy = courier.bring_in(job, cluster, deploy, keepers).await.map(Box::new);
+            let deploy = courier.bring_in(job, cluster, deploy, uses_relay, keepers).await.map(Box::new);
             events.tell(Event::BroughtIn { job, number, deploy }).await;
         });
         let (then, task) = (VecDeque::new(), AbortOnDropHandle::new(fetching));

@@ -31,6 +31,8 @@ pub(super) struct Executor {
     data_port: u16,
     /// What is measured of it; none before it takes commands.
     pub(super) measured: Option<MeasuredExecutor>,
+    /// Whether it fetches runs by itself.
+    pub(super) uses_relay: bool,
 }
 
 /// How far an executor is.
@@ -70,8 +72,17 @@ impl Owner {
         let identity = (start.artifact, start.structural_hash);
         let cluster = self.registrar.cluster();
         let handle = self.supervise(job, Origin::Start { start: Box::new(start), data_port, jobmanagers, cluster });
-        self.executors
-            .insert(job, Executor { handle, identity, stage: Stage::Starting { waiting }, data_port, measured: None });
+        self.executors.insert(
+            job,
+            Executor {
+                handle,
+                identity,
+                stage: Stage::Starting { waiting },
+                data_port,
+                measured: None,
+                uses_relay: false,
+            },
+        );
         Ok(())
     }
 
@@ -82,6 +93,7 @@ impl Owner {
             settings: self.settings.clone(),
             cache: self.cache.clone(),
             carried: self.dir.checkpoints(),
+            relay: self.carrying.has_relay().then(|| self.dir.relay()),
             is_led: self.is_led.subscribe(),
             leave: self.leave.clone(),
         };
@@ -149,8 +161,10 @@ impl Owner {
             }
             let identity = (record.artifact, record.structural_hash);
             let handle = self.supervise(job, Origin::Adopt { process: Box::new(process), record: Box::new(record) });
-            self.executors
-                .insert(job, Executor { handle, identity, stage: Stage::Adopting, data_port: 0, measured: None });
+            self.executors.insert(
+                job,
+                Executor { handle, identity, stage: Stage::Adopting, data_port: 0, measured: None, uses_relay: false },
+            );
         }
         self.courier.forget_all_but(&self.executors.keys().copied().collect::<Vec<_>>());
     }
@@ -161,9 +175,10 @@ impl Owner {
 
     pub(super) fn executor(&mut self, job: JobId, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::Ready { data_port, executions, pid, names } => {
+            ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay } => {
                 if let Some(executor) = self.executors.get_mut(&job) {
                     executor.measured = Some(MeasuredExecutor::new(pid, names));
+                    executor.uses_relay = uses_relay;
                 }
                 self.ready(job, data_port, executions);
             }

@@ -63,6 +63,7 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
             stale_commands,
             names: JobNames::default(),
             beats: false,
+            uses_relay: false,
         };
         let say = |stream: &mut UnixStream, message| _ = write_from_executor(stream, &message);
         say(&mut stream, FromExecutor::Hello(hello));

@@ -5,12 +5,15 @@
 //! Each measurement is a process of its own with one slot, so that its memory can be seen. It first gives each key a count. Prints a table and
 //! ends with exit code 1 when a bar is missed.
 
+mod restore;
+mod timers;
+
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::Parser;
+use clap::{Parser, Subcommand};
 use perennial::prelude::*;
 use perennial::state::MapState;
 use perennial_bench::flink::Jobs;
@@ -61,6 +64,17 @@ struct Cli {
     /// Gives that job all the memory it wants.
     #[arg(long, hide = true)]
     in_memory: bool,
+    #[command(subcommand)]
+    other: Option<Other>,
+}
+
+/// Other measurements in the same memory.
+#[derive(Subcommand, Clone, Copy)]
+enum Other {
+    /// Checkpoints on a cluster while 1 % of the keys change, and the time to the first output after a loss.
+    Restore,
+    /// Ten timers for each of so many keys: all wait, and then all fire.
+    Timers { keys: u64 },
 }
 
 impl Cli {
@@ -70,7 +84,16 @@ impl Cli {
 }
 
 fn main() -> Result<ExitCode> {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if JobRegistry::is_cluster_role(&arguments) {
+        return Ok(JobRegistry::new().job(restore::JOB, restore::build).run_with(&arguments));
+    }
     let cli = Cli::parse();
+    match cli.other {
+        Some(Other::Restore) => return Ok(restore::run(cli.budget, cli.keys())?.finish()),
+        Some(Other::Timers { keys }) => return Ok(timers::run(cli.budget, keys)?.finish()),
+        None => {}
+    }
     if let Some(hot_records) = cli.hot_records {
         return count(cli, hot_records);
     }
@@ -90,13 +113,7 @@ fn main() -> Result<ExitCode> {
             let seen = format!("{times:.1} times (Flink {:.2} M records/s)", flink / 1e6);
             report.row(format!("{what}: beside Flink with RocksDB"), bar, seen, times >= TIMES_MIN);
         }
-        let (memory, most) = (memory / f64::from(1 << 20), cli.budget as f64 * 1.1);
-        report.row(
-            format!("{what}: most memory"),
-            format!("≤ {most:.0} MiB"),
-            format!("{memory:.0} MiB"),
-            memory <= most,
-        );
+        judge_memory(&mut report, &what, memory, cli.budget);
         for (how, pause) in [("", pause), (" in memory", whole_pause)] {
             report.timed(format!("{what}: longest pause{how}"), PAUSE_MAX, Duration::from_secs_f64(pause));
         }
@@ -107,6 +124,11 @@ fn main() -> Result<ExitCode> {
     let what = format!("a put into maps of {1} entries, beside maps of {0}", MAP_ENTRIES[0], MAP_ENTRIES[1]);
     report.row(what, format!("≤ {PUT_TIMES_MAX} times"), seen, small / large <= PUT_TIMES_MAX);
     Ok(report.finish())
+}
+
+fn judge_memory(report: &mut Report, what: &str, bytes: f64, budget: u64) {
+    let (memory, most) = (bytes / f64::from(1 << 20), budget as f64 * 1.1);
+    report.row(format!("{what}: most memory"), format!("≤ {most:.0} MiB"), format!("{memory:.0} MiB"), memory <= most);
 }
 
 /// Flink's records a second, for each of the bars.

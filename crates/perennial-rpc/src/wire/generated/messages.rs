@@ -844,6 +844,8 @@ pub struct ExecutorHello {
     pub names: ::core::option::Option<JobNames>,
     #[prost(bool, tag = "9")]
     pub beats: bool,
+    #[prost(bool, tag = "10")]
+    pub uses_relay: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobNames {

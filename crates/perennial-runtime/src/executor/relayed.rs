@@ -1,0 +1,57 @@
+//! The cluster's files as an executor reads them: in ranges, through its TaskManager.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, ask};
+use perennial_state::ClusterFiles;
+use perennial_types::FileDigest;
+
+/// For so long a range is asked for again: the TaskManager may restart, and JobManagers may be away.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+pub(super) struct Relayed {
+    pub(super) socket: PathBuf,
+}
+
+impl Relayed {
+    fn piece(&self, digest: FileDigest, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let began = Instant::now();
+        loop {
+            match ask(&self.socket, digest, range.clone(), PATIENCE) {
+                Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN_AFTER),
+                Err(error) => {
+                    return Err(io::Error::other(format!("the TaskManager does not give file {digest}: {error}")));
+                }
+                bytes => return bytes,
+            }
+        }
+    }
+}
+
+impl ClusterFiles for Relayed {
+    fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        let Range { start, end } = range.ok_or_else(only_ranges)?;
+        let mut starts = (start..end).step_by(RANGE_BYTES_MAX as usize);
+        starts.try_fold(Vec::new(), |mut bytes, at| {
+            bytes.append(&mut self.piece(digest, at..end.min(at + RANGE_BYTES_MAX))?);
+            Ok(bytes)
+        })
+    }
+
+    fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {
+        Err(only_ranges())
+    }
+
+    fn put(&self, _bytes: Vec<u8>) -> io::Result<FileDigest> {
+        Err(only_ranges())
+    }
+}
+
+fn only_ranges() -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, "an executor reads only ranges of the cluster's files")
+}

@@ -1,0 +1,91 @@
+//! A run on its way from a checkpoint to the local disk. Until it is here, single blocks are read where the checkpoint has them.
+//!
+//! A run has arrived when all its bytes are here and have its checksum. So no later checkpoint takes over a damaged file.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use perennial_types::{StateFile, error_chain};
+
+use crate::copy::{check_file, copy_file};
+use crate::spill_directory::SpillFile;
+use crate::{LocalDirectory, Places, Storage};
+
+/// A smaller run has arrived before its task begins.
+const ASIDE_BYTES_MIN: u64 = 256 << 10;
+
+/// Dropped, it stops its thread.
+pub(super) struct Arrival {
+    /// The storage that has the file, and its name there. None if the file only got a second name, and is being checked.
+    origin: Option<(Arc<dyn Storage>, String)>,
+    progress: Arc<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    outcome: OnceLock<Result<(), String>>,
+    is_unwanted: AtomicBool,
+}
+
+impl Arrival {
+    /// Brings the file at an address to `place`.
+    pub(super) fn begin(places: &Places, file: &StateFile, address: &str, place: &Arc<SpillFile>) -> io::Result<Self> {
+        let here = LocalDirectory::of_copies(place.directory.path());
+        let file = StateFile { name: place.number.to_string(), ..file.clone() };
+        let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.adopt(&file.name, address, file.bytes)?);
+        let origin = (!is_linked && !is_small).then(|| places.open_file(&file, address)).transpose()?;
+        let origin = origin.map(|(storage, name)| (storage, name.to_owned()));
+        let arrival = Self { origin, progress: Arc::default() };
+        let (places, address, progress, place) =
+            (places.clone(), address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
+        let bring = move || {
+            let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
+            let turn = (!is_small).then(|| place.directory.turn());
+            let brought = match is_linked {
+                true => check_file(&here, &file, &address, &go_on),
+                false => copy_file(&places, &file, &address, &here, &go_on),
+            };
+            drop(turn);
+            // The run may be gone by now. Its file goes with the last owner of the place.
+            drop(place);
+            _ = progress.outcome.set(brought.map_err(|error| error_chain(&error)));
+        };
+        match is_small {
+            true => bring(),
+            false => drop(std::thread::Builder::new().name("state".to_owned()).spawn(bring)?),
+        }
+        arrival.is_under_way().map(|_| arrival)
+    }
+
+    /// Fails if the run will never arrive.
+    pub(super) fn is_under_way(&self) -> io::Result<bool> {
+        Ok(self.progress.outcome.get().cloned().transpose().map_err(io::Error::other)?.is_none())
+    }
+
+    pub(super) fn wait(&self) -> io::Result<()> {
+        self.progress.outcome.wait().clone().map_err(io::Error::other)
+    }
+
+    /// Reads where the checkpoint has the file. None says that the bytes are here.
+    pub(super) fn get(&self, range: Range<u64>) -> io::Result<Option<Vec<u8>>> {
+        let (true, Some((storage, name))) = (self.is_under_way()?, &self.origin) else { return Ok(None) };
+        match storage.get(name, Some(range)) {
+            Err(_) if !self.is_under_way()? => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+impl Drop for Arrival {
+    fn drop(&mut self) {
+        self.progress.is_unwanted.store(true, Ordering::Relaxed);
+    }
+}
+
+impl fmt::Debug for Arrival {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Arrival").field("outcome", &self.progress.outcome).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,93 @@
+//! Gives executors ranges of the cluster's files, so that a task begins before all its runs are on this machine.
+
+use std::ops::Range;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, io};
+
+use perennial_base::boxed;
+use perennial_rpc::blob_bytes;
+use perennial_rpc::executor::relay::{GIVEN, Question, REFUSED, decode};
+use perennial_types::FileDigest;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::Courier;
+
+/// Questions that are answered at a time. Each holds its range in memory.
+const QUESTIONS_MAX: usize = 32;
+
+/// Time for one JobManager to give a range, and for an executor to ask and to take its answer.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Time before the next try to accept, after the process has run out of files.
+const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+
+/// Listens for executors. Its socket goes with it.
+pub(crate) struct Relay {
+    listener: UnixListener,
+    socket: PathBuf,
+}
+
+impl Relay {
+    /// Listens in the place of an earlier process.
+    pub(crate) fn bind(socket: PathBuf) -> io::Result<Self> {
+        _ = fs::remove_file(&socket);
+        let relay = Self { listener: UnixListener::bind(&socket)?, socket };
+        fs::set_permissions(&relay.socket, fs::Permissions::from_mode(0o600))?;
+        Ok(relay)
+    }
+
+    /// Answers from these JobManagers, in their order, until it is stopped.
+    pub(crate) async fn serve(self, courier: Courier, keepers: watch::Receiver<Vec<String>>, stop: CancellationToken) {
+        let mut answering = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                Some(_) = answering.join_next() => {}
+                accepted = self.listener.accept(), if answering.len() < QUESTIONS_MAX => match accepted {
+                    Ok((stream, _)) => _ = answering.spawn(boxed(answer(stream, courier.clone(), keepers.borrow().clone()))),
+                    Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
+                },
+            }
+        }
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.socket);
+    }
+}
+
+/// An executor that gets no answer asks again.
+async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) -> Option<()> {
+    let mut question: Question = [0; _];
+    timeout(DEADLINE, stream.read_exact(&mut question)).await.ok()?.ok()?;
+    let (digest, range) = decode(&question)?;
+    let (kind, bytes) = match read(&courier, digest, range, &keepers).await {
+        Ok(bytes) => (GIVEN, bytes),
+        Err(reason) => (REFUSED, reason.into_bytes()),
+    };
+    timeout(DEADLINE, async { stream.write_u8(kind).await.and(stream.write_all(&bytes).await) }).await.ok()?.ok()
+}
+
+async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {
+    let mut reasons = Vec::new();
+    for keeper in keepers {
+        let read = async {
+            let client = courier.client(keeper).map_err(io::Error::other)?;
+            timeout(DEADLINE, blob_bytes::read(&client, digest, Some(range.clone()))).await?
+        };
+        match read.await {
+            Ok(bytes) => return Ok(bytes),
+            Err(error) => reasons.push(format!("{keeper}: {error}")),
+        }
+    }
+    Err(format!("no JobManager gives it: {}", reasons.join("; ")))
+}
