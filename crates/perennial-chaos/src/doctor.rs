@@ -1,7 +1,9 @@
 //! What this machine can do, and why a scenario is skipped on it.
 
-use anyhow::{Result, bail, ensure};
-use perennial_cluster::Disk;
+use std::net::{Ipv4Addr, TcpListener};
+
+use anyhow::{Context, Result, bail, ensure};
+use perennial_cluster::{Disk, Socket};
 use perennial_commands::args::{ChaosBackend, ChaosRun};
 use perennial_commands::output;
 
@@ -101,10 +103,10 @@ fn root() -> Result<()> {
     Ok(())
 }
 
-/// The proxy finds out from this table which process has dialled.
+/// The proxy asks the kernel which process has dialled.
 fn network() -> Result<()> {
-    ensure!(std::fs::File::open("/proc/net/tcp").is_ok(), "/proc/net/tcp cannot be read");
-    Ok(())
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    Socket::between(listener.local_addr()?.port(), 0).map(drop).context("the kernel does not say who holds a socket")
 }
 
 fn disks() -> Result<()> {

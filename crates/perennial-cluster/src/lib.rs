@@ -16,6 +16,7 @@ mod faults;
 mod job;
 mod process;
 mod proxy;
+mod socket;
 mod wait;
 mod wrap;
 
@@ -28,4 +29,5 @@ pub use faults::{MemberView, Placed, placed_in, restarts_in};
 pub use job::Submission;
 pub use process::{Process, Usage, descendants, runs, send_signal, usage_of};
 pub use proxy::{Flow, Held, Proxy};
+pub use socket::Socket;
 pub use wait::wait_for;

@@ -15,7 +15,6 @@
 //! connections stay open, as with a network that has gone silent.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,6 +27,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
+
+use crate::Socket;
 
 /// Bytes that are read at once, and such pieces under way in one direction of a connection.
 const PIECE_BYTES: usize = 64 << 10;
@@ -337,8 +338,8 @@ async fn dialler(peer: SocketAddr, front: u16, shared: &Shared) -> Option<String
     loop {
         let names = shared.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let found = perennial_base::spawn_blocking(move || {
-            let socket = format!("socket:[{}]", inode(&fs::read_to_string("/proc/net/tcp").ok()?, peer.port(), front)?);
-            names.into_iter().find(|(pid, _)| holds(*pid, &socket)).map(|(_, name)| name)
+            let socket = Socket::between(peer.port(), front).ok()?;
+            names.into_iter().find(|(pid, _)| socket.is_held_by(*pid)).map(|(_, name)| name)
         });
         match found.await {
             Ok(Some(name)) => return Some(name),
@@ -346,25 +347,6 @@ async fn dialler(peer: SocketAddr, front: u16, shared: &Shared) -> Option<String
             _ => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     }
-}
-
-/// Inode of the socket from one local port to another, in the text of `/proc/net/tcp`.
-fn inode(table: &str, from: u16, to: u16) -> Option<&str> {
-    let is = |address: &str, port: u16| {
-        address.rsplit_once(':').is_some_and(|(_, text)| u16::from_str_radix(text, 16) == Ok(port))
-    };
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let (local, remote) = (fields.nth(1)?, fields.next()?);
-        // Behind the addresses: state, queues, timer, retransmits, user, timeout.
-        (is(local, from) && is(remote, to)).then(|| fields.nth(6)).flatten()
-    })
-}
-
-/// Whether a process has this socket open.
-fn holds(pid: u32, socket: &str) -> bool {
-    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    files.flatten().any(|file| fs::read_link(file.path()).is_ok_and(|to| to.as_os_str() == socket))
 }
 
 #[cfg(test)]
@@ -534,14 +516,5 @@ mod tests {
             bytes => anyhow::bail!("{bytes} bytes came"),
         })
         .unwrap();
-    }
-
-    #[test]
-    fn sockets_are_found_in_the_systems_table() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-                     0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1 0 100 0\n   \
-                     1: 0100007F:D431 0100007F:1F90 01 00000000:00000000 00:00000000 00000000     0        0 4711 1 0 20\n";
-        assert_eq!(inode(table, 0xd431, 0x1f90), Some("4711"));
-        assert_eq!(inode(table, 0x1f90, 0xd431), None);
     }
 }
