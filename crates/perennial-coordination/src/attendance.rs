@@ -19,6 +19,9 @@ use perennial_types::{JobManagerId, TaskManagerId};
 /// Time between two hand-overs of one JobManager: a network that keeps changing must not keep the group electing.
 pub const ROUND: Duration = Duration::from_secs(60);
 
+/// Hand-overs that are tried again in a round after they have failed.
+const RETRIES: u32 = 2;
+
 /// How long TaskManagers have been silent towards one JobManager.
 pub type Silences = BTreeMap<TaskManagerId, Duration>;
 
@@ -38,12 +41,13 @@ pub enum Effect {
 pub struct Watch {
     timeout: Duration,
     handed_over: Option<Duration>,
+    retries: u32,
 }
 
 impl Watch {
     /// A watch with the silence after which TaskManagers are given up.
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, handed_over: None }
+        Self { timeout, handed_over: None, retries: 0 }
     }
 
     /// This JobManager leads and has heard its TaskManagers so long ago.
@@ -71,9 +75,18 @@ impl Watch {
         // Of those that hear the same, the first.
         let (most, best) = counted.max_by_key(|(count, id)| (*count, std::cmp::Reverse(*id)))?;
         (most > here).then(|| {
-            self.handed_over = Some(now);
+            if self.handed_over.replace(now).is_some() {
+                self.retries = 0;
+            }
             Effect::HandOver(best)
         })
+    }
+
+    /// The other one has not taken over. Without another try, TaskManagers that it hears well would be given up.
+    pub fn failed(&mut self) {
+        if self.retries < RETRIES {
+            (self.handed_over, self.retries) = (None, self.retries + 1);
+        }
     }
 
     fn is_quiet(&self, silence: Duration) -> bool {
@@ -140,6 +153,16 @@ mod tests {
         check(&[("a", 300), ("b", 100)], &[(2, BOTH)], None);
         // Those of whom the leader knows nothing do not count.
         check(&[("a", 4000)], &[(2, &[("x", 1), ("y", 1)])], None);
+    }
+
+    #[test]
+    fn a_hand_over_that_fails_is_tried_three_times_in_a_round() {
+        let mut watch = Watch::new(TIMEOUT);
+        let (own, others) = (silences(&[("a", 4000)]), answers(&[(2, &[("a", 0)])]));
+        let tries = (0..100).filter(|second| {
+            watch.answered(Duration::from_secs(*second), &own, &others).inspect(|_| watch.failed()).is_some()
+        });
+        assert_eq!(tries.collect::<Vec<_>>(), [0, 1, 2, 62, 63, 64]);
     }
 
     #[test]

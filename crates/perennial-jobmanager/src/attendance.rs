@@ -134,6 +134,7 @@ pub(crate) fn spawn_watch(
             info!(to = %next, ?own, ?others, "handing over the leadership to a JobManager that hears more TaskManagers");
             if let Err(error) = meta.transfer_leader(Some(&next.0.to_string())).await {
                 info!(%error, "the leadership stays here");
+                watch.failed();
             }
         }
     };
