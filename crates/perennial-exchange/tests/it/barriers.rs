@@ -144,6 +144,7 @@ fn a_watermark_comes_behind_what_was_pushed_and_replaces_one_that_waits() {
     writer.watermark(Watermark(10)).unwrap();
     writer.watermark(Watermark(20)).unwrap();
     writer.push(&mut vec![2]).unwrap();
+    writer.watermark(Watermark(25)).unwrap();
     writer.watermark(Watermark(30)).unwrap();
     writer.watermark(Idle).unwrap();
     writer.barrier(barrier(1)).unwrap();
@@ -153,7 +154,8 @@ fn a_watermark_comes_behind_what_was_pushed_and_replaces_one_that_waits() {
     assert_eq!((take(&gate), gate.has_input()), (None, false), "the rest waits for the second batch's credit");
     writer.drain().unwrap();
     assert_eq!(take(&gate), Some((0, Seen::Records(vec![2]))));
-    assert_eq!(take(&gate), Some((0, Seen::Time(Idle))), "30 was replaced in the writer");
+    assert_eq!(take(&gate), Some((0, Seen::Time(Watermark(30)))), "25 was replaced in the writer");
+    assert_eq!(take(&gate), Some((0, Seen::Time(Idle))));
     assert_eq!(take(&gate), Some((0, Seen::Barrier(1))));
     // Behind a barrier that blocks its channel it waits.
     gate.block(0);
