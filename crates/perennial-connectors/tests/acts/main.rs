@@ -93,7 +93,10 @@ fn run<'a>(
         }
     };
     std::thread::scope(|scope| {
-        (0..threads).for_each(|_| drop(scope.spawn(work)));
+        // A thread that lacks its server has said so, and the scope would add a panic of its own.
+        for thread in (0..threads).map(|_| scope.spawn(work)).collect::<Vec<_>>() {
+            thread.join().unwrap_or_else(|failure| std::panic::resume_unwind(failure));
+        }
     });
     (coverage.into_inner().unwrap(), problem.into_inner().unwrap())
 }
