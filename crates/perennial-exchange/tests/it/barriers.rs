@@ -188,24 +188,42 @@ fn wait_for<R>(what: &str, mut find: impl FnMut() -> Option<R>) -> R {
     }
 }
 
-/// A barrier sent before the consumer came, one behind a batch, and one without credit: all in their places.
-#[test]
-fn barriers_between_processes_keep_their_places() {
+/// A channel between two processes.
+struct Remote {
+    early: Writer<u64>,
+    room: Arc<Room>,
+    gate: Arc<Gate>,
+    /// The gate of a second channel on the same connection.
+    probe: Arc<Gate>,
+    _ends: ([Network; 2], Writer<u64>),
+}
+
+/// All that `send` writes has arrived at the other process before the consumer comes.
+fn before_the_consumer(send: impl FnOnce(&mut Writer<u64>)) -> Remote {
     let job = JobId::random();
     let ((from, _), (to, peer)) = (network(job, "from"), network(job, "to"));
     let room = Arc::new(Room::new(Arc::new(Signal::new())));
     let key = |edge| ChannelKey { edge, producer: (0, 0), consumer: (0, 0) };
     let (gate, probe) = (Arc::new(Gate::new(1)), Arc::new(Gate::new(1)));
     let mut early = writer(OutChannel::Remote(from.open(&peer, &key(0), Arc::clone(&room)).unwrap()));
-    early.watermark(EventTime::Watermark(4)).unwrap();
-    early.watermark(EventTime::Watermark(5)).unwrap();
-    early.barrier(barrier(1)).unwrap();
-    // On the same connection, behind it: once this one has arrived, the barrier has too.
+    send(&mut early);
+    // On the same connection, behind it: once this barrier has arrived, all before it has too.
     let mut behind = writer(OutChannel::Remote(from.open(&peer, &key(1), Arc::clone(&room)).unwrap()));
     behind.barrier(barrier(9)).unwrap();
     to.register_input(key(1), Arc::clone(&probe), 0);
     assert_eq!(wait_for("the probe", || take(&probe)), (0, Seen::Barrier(9)));
     to.register_input(key(0), Arc::clone(&gate), 0);
+    Remote { early, room, gate, probe, _ends: ([from, to], behind) }
+}
+
+/// A barrier sent before the consumer came, one behind a batch, and one without credit: all in their places.
+#[test]
+fn barriers_between_processes_keep_their_places() {
+    let Remote { mut early, room, gate, probe, _ends } = before_the_consumer(|early| {
+        early.watermark(EventTime::Watermark(4)).unwrap();
+        early.watermark(EventTime::Watermark(5)).unwrap();
+        early.barrier(barrier(1)).unwrap();
+    });
     assert_eq!(take(&gate), Some((0, Seen::Time(EventTime::Watermark(5)))));
     assert_eq!(wait_for("the early barrier", || take(&gate)), (0, Seen::Barrier(1)));
     wait_for("credit", || room.is_free().then_some(()));
@@ -252,17 +270,6 @@ fn the_last_watermark_is_not_lost_to_the_idleness_behind_it() {
         assert!(!gate.has_input());
     }
 
-    let job = JobId::random();
-    let ((from, _), (to, peer)) = (network(job, "from"), network(job, "to"));
-    let room = Arc::new(Room::new(Arc::new(Signal::new())));
-    let key = |edge| ChannelKey { edge, producer: (0, 0), consumer: (0, 0) };
-    let (gate, probe) = (Arc::new(Gate::new(1)), Arc::new(Gate::new(1)));
-    let mut early = writer(OutChannel::Remote(from.open(&peer, &key(0), Arc::clone(&room)).unwrap()));
-    fall_silent(&mut early);
-    let mut behind = writer(OutChannel::Remote(from.open(&peer, &key(1), room).unwrap()));
-    behind.barrier(barrier(9)).unwrap();
-    to.register_input(key(1), Arc::clone(&probe), 0);
-    wait_for("the probe", || take(&probe));
-    to.register_input(key(0), Arc::clone(&gate), 0);
-    assert_eq!(times(&gate, &mut early), last);
+    let mut remote = before_the_consumer(fall_silent);
+    assert_eq!(times(&remote.gate, &mut remote.early), last);
 }
