@@ -282,7 +282,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         let mut store = |run: &Run| {
             while order == EntryOrder::AsSwept && run.is_under_way() {
                 if started.elapsed() > ARRIVAL_PATIENCE {
-                    return Err(io::ErrorKind::ResourceBusy.into());
+                    return Err(Declined::BaseGone("the state of the restore is still being copied here".to_owned()));
                 }
                 std::thread::sleep(ARRIVAL_LOOK);
             }
@@ -297,14 +297,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
             };
             Ok(runs.entry(run.number()).or_insert(file).name.clone())
         };
-        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store)).map_err(|error| {
-            match error.kind() {
-                io::ErrorKind::ResourceBusy => {
-                    Declined::BaseGone("the state of the restore is still being copied here".to_owned())
-                }
-                _ => error.into(),
-            }
-        })?;
+        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store))?;
         let written = write_state_file(&*storage, name, header, keyed, order)?;
         (file.bytes, file.crc) = (written.bytes, written.crc);
         bytes += written.bytes;

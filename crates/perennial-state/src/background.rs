@@ -10,38 +10,63 @@ use std::time::Duration;
 /// Work on fewer entries is done at once: a thread would take longer to start.
 pub(crate) const ASIDE_MIN: usize = 1 << 12;
 
+/// Work beside a task has a third of the task's weight, so the kernel leaves the task a core of its own where it can.
+const NICENESS: i32 = 5;
+
 /// Results lose their type on the way, so that threads and channels are compiled once and not for each type of state.
 type Outcome = Box<dyn Any + Send>;
 
 /// The result of some work, which may still be under way. If it is dropped, the thread drops the result.
 pub(crate) struct Background<T> {
     coming: Receiver<std::thread::Result<Outcome>>,
+    come: Option<std::thread::Result<Outcome>>,
     result: PhantomData<fn() -> T>,
 }
 
 /// How long a task waits for work beside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
-    /// Not at all.
-    None,
-    /// The result is needed soon. Many short waits slow the task down, where a single long wait would stop it.
-    Moment,
+    /// No longer than this.
+    For(Duration),
     /// The task cannot go on without the result.
     Endless,
 }
 
+/// The longest wait of a task that can go on.
 const MOMENT: Duration = Duration::from_millis(3);
+
+impl Patience {
+    pub(crate) const NONE: Self = Self::For(Duration::ZERO);
+
+    /// For a task that needs the result when no room is left. The waits begin when room is `scarce`, and grow as it shrinks. Many short
+    /// waits slow a task down, where a single long wait would stop it.
+    pub(crate) fn with_room(room: usize, scarce: usize) -> Self {
+        Self::For(MOMENT.mul_f64(scarce.saturating_sub(room) as f64 / scarce.max(1) as f64))
+    }
+}
 
 impl<T: Send + 'static> Background<T> {
     /// Begins work on so many entries.
     pub(crate) fn start(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> io::Result<Self> {
-        Ok(Self { coming: start(entries, Box::new(move || Box::new(work())))?, result: PhantomData })
+        Ok(Self { coming: start(entries, Box::new(move || Box::new(work())))?, come: None, result: PhantomData })
+    }
+
+    /// Waits for the result, and leaves it here. Returns whether it has come.
+    pub(crate) fn wait(&mut self, patience: Patience) -> bool {
+        self.come = self.come.take().or_else(|| receive(&self.coming, patience));
+        self.come.is_some()
     }
 
     /// The result, once. A panic of the work goes on in the caller, because it comes from the job's own types.
-    pub(crate) fn take(&self, patience: Patience) -> Option<T> {
-        take(&self.coming, patience)?.downcast().ok().map(|result| *result)
+    pub(crate) fn take(&mut self, patience: Patience) -> Option<T> {
+        self.wait(patience);
+        self.come.take()?.unwrap_or_else(|panic| resume_unwind(panic)).downcast().ok().map(|result| *result)
     }
+}
+
+/// A thread that works for a store.
+pub(crate) fn thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("state".to_owned())
 }
 
 fn start(
@@ -52,18 +77,21 @@ fn start(
     let work = move || drop(done.send(catch_unwind(AssertUnwindSafe(work))));
     match entries < ASIDE_MIN {
         true => work(),
-        false => drop(std::thread::Builder::new().name("state".to_owned()).spawn(work)?),
+        false => drop(thread().spawn(move || {
+            // On Linux this changes one thread.
+            _ = rustix::process::nice(NICENESS);
+            work();
+        })?),
     }
     Ok(coming)
 }
 
-fn take(coming: &Receiver<std::thread::Result<Outcome>>, patience: Patience) -> Option<Outcome> {
-    let outcome = match patience {
-        Patience::None => coming.try_recv().ok(),
-        Patience::Moment => coming.recv_timeout(MOMENT).ok(),
+fn receive<T>(coming: &Receiver<T>, patience: Patience) -> Option<T> {
+    match patience {
+        Patience::For(Duration::ZERO) => coming.try_recv().ok(),
+        Patience::For(time) => coming.recv_timeout(time).ok(),
         Patience::Endless => coming.recv().ok(),
-    };
-    outcome.map(|outcome| outcome.unwrap_or_else(|panic| resume_unwind(panic)))
+    }
 }
 
 /// Frees so many entries beside the task. Without a thread they are freed here.

@@ -121,6 +121,15 @@ impl Account {
         }
     }
 
+    /// Bytes that it may take at this moment. Others may still be on their way down to their shares.
+    pub(crate) fn share_at_once(&self) -> u64 {
+        self.share().min(if self.has_spilled { self.free() } else { u64::MAX })
+    }
+
+    fn free(&self) -> u64 {
+        self.home.budget.limit().saturating_sub(self.home.budget.used().saturating_sub(self.bytes))
+    }
+
     /// Bytes that it may take.
     pub(crate) fn share(&self) -> u64 {
         let Budget { limit, accounts, spilled_accounts, bytes, spilled_bytes } = &*self.home.budget;
@@ -130,7 +139,7 @@ impl Account {
                 limit.saturating_sub(all.saturating_sub(spilled_bytes.load(Relaxed)))
                     / spilled_accounts.load(Relaxed).max(1)
             }
-            false => limit.saturating_sub(all.saturating_sub(self.bytes)),
+            false => self.free(),
         };
         left.max(limit / accounts.load(Relaxed).max(1))
     }

@@ -92,6 +92,17 @@ pub(crate) fn copy_file(
     if to.adopt(&file.name, address, file.bytes)? {
         return Ok(());
     }
+    copy_bytes(places, file, address, to, go_on)
+}
+
+/// The same for a file that the storage cannot adopt.
+pub(crate) fn copy_bytes(
+    places: &Places,
+    file: &StateFile,
+    address: &str,
+    to: &dyn Storage,
+    go_on: &dyn Fn() -> bool,
+) -> io::Result<()> {
     let (from, name) = places.open_file(file, address)?;
     read_checked((&*from, name), file, address, go_on, |pieces| to.put(&file.name, pieces))
 }

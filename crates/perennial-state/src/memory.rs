@@ -1,34 +1,71 @@
-//! Memory of large tables, in huge pages.
+//! Large blocks of memory, straight from the kernel.
+//!
+//! An allocator keeps freed memory for a while, and a budget does not count it. So large blocks are mappings of their own.
 //!
 //! A look-up in a table of a million keys misses the processor's caches, and with pages of 4 KiB its page tables, too. Linux gives huge pages
-//! to those who ask for them, which is its default, so tables ask. glibc can ask for all memory of a process (`glibc.malloc.hugetlb=1`), but
+//! to those who ask for them, which is its default, so large blocks ask. glibc can ask for all memory of a process (`glibc.malloc.hugetlb=1`), but
 //! in version 2.36 it depends on what happens to lie on its stack whether it does: it compares a text that it has read and not ended.
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
-use rustix::mm::{Advice, madvise};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 /// Bytes of a huge page wherever it matters; others round more off.
 const HUGE_PAGE: usize = 2 << 20;
 
-/// The usual memory. What is large asks for huge pages.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct TableMemory;
+/// No page is smaller, so a mapping has this alignment.
+const PAGE_MIN: usize = 4 << 10;
 
-#[expect(unsafe_code, reason = "tables get their memory by an unsafe trait")]
-// SAFETY: all memory is that of `Global`, unchanged, and goes back to it. An allocator without state is the same as its copies.
-unsafe impl Allocator for TableMemory {
+/// The usual memory for small blocks, and a mapping for each block of `MAPPED_MIN` bytes or more.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Memory<const MAPPED_MIN: usize>;
+
+/// Small tables come and go with windows, and are quicker in memory that was used before.
+pub(crate) type TableMemory = Memory<HUGE_PAGE>;
+
+/// A list that lives as long as a run, or as the work on a run.
+pub(crate) type MappedVec<T> = allocator_api2::vec::Vec<T, Memory<{ 32 * PAGE_MIN }>>;
+
+/// A list of these items.
+pub(crate) fn mapped<T>(items: impl Iterator<Item = T>) -> MappedVec<T> {
+    let mut all = MappedVec::new_in(Memory);
+    all.extend(items);
+    all
+}
+
+impl<const MAPPED_MIN: usize> Memory<MAPPED_MIN> {
+    fn maps(layout: Layout) -> bool {
+        layout.size() >= MAPPED_MIN && layout.align() <= PAGE_MIN
+    }
+}
+
+#[expect(unsafe_code, reason = "collections get their memory by an unsafe trait")]
+// SAFETY: a block has exactly the size of its layout, so the layout says again where the block came from. An allocator without state is the
+// same as its copies.
+unsafe impl<const MAPPED_MIN: usize> Allocator for Memory<MAPPED_MIN> {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
-        let memory = Global.allocate(layout)?;
+        if !Self::maps(layout) {
+            return Ok(NonNull::slice_from_raw_parts(Global.allocate(layout)?.cast(), layout.size()));
+        }
+        let (anywhere, access) = (std::ptr::null_mut(), ProtFlags::READ | ProtFlags::WRITE);
+        // SAFETY: the kernel chooses the address, so no other memory is touched.
+        let first = unsafe { mmap_anonymous(anywhere, layout.size(), access, MapFlags::PRIVATE) };
+        let first = first.ok().and_then(|first| NonNull::new(first.cast())).ok_or(AllocError)?;
+        let memory = NonNull::slice_from_raw_parts(first, layout.size());
         ask_for_huge_pages(memory);
         Ok(memory)
     }
 
     unsafe fn deallocate(&self, memory: NonNull<u8>, layout: Layout) {
-        // SAFETY: the caller promises of this allocator what `Global` asks for, and both are one.
-        unsafe { Global.deallocate(memory, layout) }
+        // SAFETY: the caller promises that `allocate` gave this block for this layout, and that nobody uses the block any more.
+        unsafe {
+            match Self::maps(layout) {
+                true => _ = munmap(memory.as_ptr().cast(), layout.size()),
+                false => Global.deallocate(memory, layout),
+            }
+        }
     }
 }
 
@@ -78,7 +115,7 @@ mod tests {
         if !fs::exists("/sys/kernel/mm/transparent_hugepage/enabled").unwrap() {
             return;
         }
-        let mut memory = allocator_api2::vec::Vec::<u8, TableMemory>::with_capacity_in(5 * HUGE_PAGE, TableMemory);
+        let mut memory = allocator_api2::vec::Vec::<u8, TableMemory>::with_capacity_in(5 * HUGE_PAGE, Memory);
         memory.push(1);
         let inside = memory.as_ptr().wrapping_add(2 * HUGE_PAGE);
         assert!(flags_of(inside).split(' ').any(|flag| flag == "hg"), "{}", flags_of(inside));
@@ -88,7 +125,7 @@ mod tests {
 
     #[test]
     fn small_memory_is_as_it_always_is() {
-        let mut memory = allocator_api2::vec::Vec::<u64, TableMemory>::new_in(TableMemory);
+        let mut memory = allocator_api2::vec::Vec::<u64, TableMemory>::new_in(Memory);
         memory.extend(0..1000);
         assert_eq!(memory.iter().sum::<u64>(), 499_500);
     }

@@ -16,27 +16,28 @@
 mod arrival;
 mod checkpoint;
 mod cursor;
+mod file;
 mod filter;
+mod search;
 #[cfg(test)]
 mod tests;
 mod write;
 
-use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::sync::{Arc, OnceLock};
 
 use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StateFileError;
-use crate::spill_directory::SpillFile;
+use crate::memory::{MappedVec, mapped};
 use arrival::Arrival;
 pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
+use file::RunFile;
 use filter::Filter;
-pub(crate) use write::{RunShape, RunWriter};
+pub(crate) use search::{Each, Search};
+pub(crate) use write::{RunShape, RunSizes, RunWriter};
 
 /// The version that is written and read.
 const RUN_VERSION: u32 = 1;
@@ -44,6 +45,7 @@ const RUN_VERSION: u32 = 1;
 const MAGIC: [u8; 4] = *b"PRNR";
 const END_MAGIC: [u8; 4] = *b"RNRP";
 const HEAD_BYTES: u64 = 8;
+const ROW_BYTES: u64 = 16;
 const FOOTER_BYTES: u64 = 32;
 
 /// Where a key stands in a run: its key group, then the upper 48 bits of XXH3-64 of its bytes.
@@ -73,16 +75,12 @@ pub(crate) struct Entry<'a> {
 /// A run on the local disk, with its index and filter in memory. The file goes with it.
 #[derive(Debug)]
 pub struct Run {
-    place: Arc<SpillFile>,
-    /// Of a run that comes from a checkpoint.
-    arrival: Option<Arrival>,
-    /// Open from the first look-up on.
-    file: OnceLock<File>,
+    file: RunFile,
     /// Entries of other key groups are out of date: another subtask has had these keys since.
     groups: KeyGroupRange,
-    ranks: Vec<Rank>,
+    ranks: MappedVec<Rank>,
     /// Where each block begins, and where the last one ends.
-    offsets: Vec<u64>,
+    offsets: MappedVec<u64>,
     filter: Filter,
     entries: u64,
     bytes: u64,
@@ -92,7 +90,7 @@ pub struct Run {
 impl Run {
     /// No other run of the process has this number.
     pub fn number(&self) -> u64 {
-        self.place.number
+        self.file.place.number
     }
 
     pub(crate) fn entries(&self) -> u64 {
@@ -105,7 +103,7 @@ impl Run {
 
     /// Bytes of index and filter.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        16 * self.ranks.len() as u64 + self.filter.bytes()
+        ROW_BYTES * self.ranks.len() as u64 + self.filter.bytes()
     }
 
     pub(crate) fn groups(&self) -> KeyGroupRange {
@@ -113,72 +111,48 @@ impl Run {
     }
 
     /// Opens a run of a checkpoint that is here, or on its way. Only the entries of these key groups count.
-    fn open(
-        place: Arc<SpillFile>,
-        arrival: Option<Arrival>,
-        file: &StateFile,
-        groups: KeyGroupRange,
-    ) -> Result<Self, StateFileError> {
+    fn open(file: RunFile, named: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
         let read = |range: Range<u64>| {
-            if let Some(bytes) = arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))? {
-                return Ok(bytes);
-            }
-            let mut bytes = vec![0; (range.end - range.start) as usize];
-            let read = File::open(&place.path).and_then(|file| file.read_exact_at(&mut bytes, range.start));
-            read.map(|()| bytes).map_err(|error| place.cannot_read(error))
+            let mut bytes = Vec::new();
+            file.read(range, &mut bytes).map(|()| bytes)
         };
-        let Tail { ranks, offsets, filter, entries } = Tail::read(&file.name, file.bytes, &read)?;
-        let (bytes, crc) = (file.bytes, file.crc);
-        Ok(Self { place, arrival, file: OnceLock::new(), groups, ranks, offsets, filter, entries, bytes, crc })
+        let Tail { ranks, offsets, filter, entries } = Tail::read(&named.name, named.bytes, &read)?;
+        Ok(Self { file, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
     }
 
     /// Whether its file is still being brought here.
     pub fn is_under_way(&self) -> bool {
-        self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
+        self.file.is_under_way()
     }
 
-    /// Whoever reads the whole file waits for it.
-    fn wait_until_here(&self) -> io::Result<()> {
-        self.arrival.as_ref().map_or(Ok(()), Arrival::wait)
-    }
-
-    fn file(&self) -> io::Result<&File> {
-        if let Some(file) = self.file.get() {
-            return Ok(file);
-        }
-        let opened = File::open(&self.place.path).map_err(|error| self.place.cannot_read(error))?;
-        Ok(self.file.get_or_init(|| opened))
-    }
-
-    /// The block in which a key would be; none if the key is not here.
+    /// False says that no key of this rank is here.
     #[inline]
-    pub(crate) fn block_of(&self, rank: Rank) -> Option<usize> {
-        if !self.groups.contains(rank.group()) || !self.filter.may_have(rank) {
-            return None;
-        }
+    fn may_have(&self, rank: Rank) -> bool {
+        self.groups.contains(rank.group()) && self.filter.may_have(rank)
+    }
+
+    /// The block in which a key of this rank would be.
+    #[inline]
+    fn block_of(&self, rank: Rank) -> Option<usize> {
         let block = self.ranks.partition_point(|first| *first <= rank).checked_sub(1)?;
         self.ranks.get(block).is_some_and(|first| first.group() == rank.group()).then_some(block)
     }
 
-    /// Reads a block into `buffer` and looks for a key. Returns where its value lies there; an inner none says that the key is removed.
-    pub(crate) fn find(
+    /// Reads a block into `buffer` and returns the value of a key. An inner none says that the key is removed.
+    fn find<'b>(
         &self,
         block: usize,
         key: &[u8],
-        buffer: &mut Vec<u8>,
-    ) -> Result<Option<Option<Range<usize>>>, StateFileError> {
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
         let extent = self.extent(block..block + 1);
-        let there = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(extent.clone()));
-        match there.map_err(StateFileError::Read)? {
-            Some(bytes) => *buffer = bytes,
-            None => self.read(self.file().map_err(StateFileError::Read)?, &extent, buffer)?,
-        }
+        self.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
         let payload = self.checked(buffer, extent.start)?;
         let mut at = 0;
         while at < payload.len() {
             let found = Located::at(payload, at).ok_or_else(|| self.damaged(extent.start, "an entry is cut off"))?;
             if payload.get(found.key).is_some_and(|other| is_same(other, key)) {
-                return Ok(Some(found.value));
+                return Ok(Some(found.value.and_then(|value| payload.get(value))));
             }
             at = found.end;
         }
@@ -191,11 +165,6 @@ impl Run {
         offset(blocks.start)..offset(blocks.end)
     }
 
-    fn read(&self, file: &File, extent: &Range<u64>, buffer: &mut Vec<u8>) -> Result<(), StateFileError> {
-        buffer.resize(extent.end.saturating_sub(extent.start) as usize, 0);
-        file.read_exact_at(buffer, extent.start).map_err(|error| StateFileError::Read(self.place.cannot_read(error)))
-    }
-
     /// The entries of a block, if they are as they were written.
     fn checked<'b>(&self, block: &'b [u8], offset: u64) -> Result<&'b [u8], StateFileError> {
         match block.split_last_chunk() {
@@ -205,7 +174,7 @@ impl Run {
     }
 
     fn damaged(&self, offset: u64, problem: &str) -> StateFileError {
-        damaged(&self.place.path.display().to_string(), offset, problem)
+        damaged(&self.file.place.path.display().to_string(), offset, problem)
     }
 }
 
@@ -278,7 +247,7 @@ impl Footer {
             return Err(end());
         };
         let [index_at, blocks, entries] = [index_at, blocks, entries].map(u64::from_le_bytes);
-        if index_at < HEAD_BYTES || index_at.saturating_add(blocks.saturating_mul(16)) > footer_at {
+        if index_at < HEAD_BYTES || index_at.saturating_add(blocks.saturating_mul(ROW_BYTES)) > footer_at {
             return Err(end());
         }
         Ok(Self { index_at, blocks, entries, crc: u32::from_le_bytes(crc) })
@@ -287,8 +256,8 @@ impl Footer {
 
 /// What stands behind the blocks.
 struct Tail {
-    ranks: Vec<Rank>,
-    offsets: Vec<u64>,
+    ranks: MappedVec<Rank>,
+    offsets: MappedVec<u64>,
     filter: Filter,
     entries: u64,
 }
@@ -301,13 +270,14 @@ impl Tail {
             return Err(damaged(path, index_at, "the checksum of the index is wrong"));
         }
         let words = tail.as_chunks().0;
-        let mut words = words.iter().take(words.len().saturating_sub(3)).map(|word| u64::from_le_bytes(*word));
-        let rows = (0..blocks).map_while(|_| Some((Rank(words.next()?), words.next()?)));
-        let (ranks, mut offsets): (Vec<Rank>, Vec<u64>) = rows.unzip();
-        offsets.push(index_at);
+        let words = words.get(..words.len().saturating_sub(3)).unwrap_or_default();
+        let (index, filter) = words.split_at_checked(2 * blocks as usize).unwrap_or_default();
+        let rows = index.as_chunks().0;
+        let ranks = mapped(rows.iter().map(|[rank, _]| Rank(u64::from_le_bytes(*rank))));
+        let offsets = mapped(rows.iter().map(|[_, offset]| u64::from_le_bytes(*offset)).chain([index_at]));
         if !offsets.is_sorted() {
             return Err(damaged(path, index_at, "the blocks do not follow each other"));
         }
-        Ok(Self { ranks, offsets, filter: Filter(words.collect()), entries })
+        Ok(Self { ranks, offsets, filter: Filter(mapped(filter.iter().copied().map(u64::from_le_bytes))), entries })
     }
 }

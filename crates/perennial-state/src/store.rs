@@ -8,6 +8,7 @@
 //! spilled   [ table ] ◄── [ old ] ◄── runs       once the budget does not let the table grow: spilled.rs
 //! ```
 
+mod generation;
 mod runs;
 mod sizes;
 mod spilled;
@@ -22,7 +23,7 @@ use perennial_types::{Key, Record};
 use crate::background::{Background, Patience, drop_aside};
 use crate::budget::Account;
 use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
-pub(crate) use runs::FrozenRuns;
+pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge};
 use sizes::Sizes;
 pub(crate) use spilled::decode;
 use spilled::{Means, Spilled};
@@ -31,7 +32,7 @@ use spilled::{Means, Spilled};
 const PIECES_MIN: usize = 1 << 15;
 
 /// A table begins to grow when no more than this part of it is free. Records go on while the memory of the next table is made ready.
-const LAST_PART: usize = 32;
+const LAST_PART: usize = 16;
 
 /// Buckets of the smaller table that move with each record.
 const MOVED_PER_RECORD: usize = 8;
@@ -74,14 +75,19 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         if self.is_table() {
             return Ok(());
         }
-        batch.iter().try_for_each(|record| self.bring(selector.key(record).borrow()))
+        batch.iter().for_each(|record| self.want(selector.key(record).borrow()));
+        self.fetch()
     }
 
     /// Has one key at hand.
     #[inline]
     pub fn load(&mut self, key: &K) -> Result<(), StateFileError> {
         self.make_room(1)?;
-        if self.is_table() { Ok(()) } else { self.bring(key) }
+        if self.is_table() {
+            return Ok(());
+        }
+        self.want(key);
+        self.fetch()
     }
 
     /// The entry of a record's key, made with `init` when there is none: key, value, and whether it was made.
@@ -150,7 +156,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let table = all.saturating_mul(3 * KeyedTable::<K, V>::BUCKET_BYTES as u64);
         if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) <= self.account.share() {
             // The last part stays free, or the first record would have it grow again.
-            self.table.reserve((entries + all / (LAST_PART as u64 / 2)) as usize);
+            self.table.reserve((entries + all / (LAST_PART as u64 / 4 * 3)) as usize);
             self.credit = 0;
         }
     }
@@ -274,20 +280,31 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         matches!(self.behind, Behind::Nothing | Behind::Larger(_))
     }
 
+    /// Brings a key to the table from elsewhere in memory, or leaves it to the next [`fetch`](Self::fetch).
     #[inline(always)]
-    fn bring(&mut self, key: &K) -> Result<(), StateFileError> {
-        if self.table.get(key).is_some() { Ok(()) } else { self.fetch(key) }
+    fn want(&mut self, key: &K) {
+        if self.table.get(key).is_none() {
+            self.bring(key);
+        }
     }
 
     #[inline(never)]
-    fn fetch(&mut self, key: &K) -> Result<(), StateFileError> {
+    fn bring(&mut self, key: &K) {
         let found = match &mut self.behind {
             Behind::Nothing | Behind::Larger(_) => None,
             Behind::Smaller(smaller, _) => smaller.remove_entry(key),
-            Behind::Spilled(spilled) => spilled.fetch(key, &self.account.home)?,
+            Behind::Spilled(spilled) => spilled.want(key, &self.account.home),
         };
         found.into_iter().for_each(|(key, value)| self.table.insert(key, value));
-        Ok(())
+    }
+
+    /// Brings the wanted keys from the runs to the table.
+    fn fetch(&mut self) -> Result<(), StateFileError> {
+        let Self { table, behind: Behind::Spilled(spilled), account, .. } = self else { return Ok(()) };
+        spilled.runs.fetch(&account.home.meter, &mut |key, value| {
+            table.insert(decode::<K, V, K>(key)?, decode::<K, V, V>(value)?);
+            Ok(())
+        })
     }
 
     #[inline(always)]
@@ -319,7 +336,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             },
         };
         self.credit = room.min(step).max(wanted);
-        let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.disk_bytes() } else { 0 };
+        let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.sizes().disk_bytes } else { 0 };
         self.account.set(self.memory_bytes(), disk_bytes);
         Ok(())
     }
@@ -339,7 +356,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
         match &mut self.behind {
-            Behind::Nothing if len > 0 && bytes > share => return Ok(None),
+            // The last part of the share is for the first young table, and for sorting.
+            Behind::Nothing if len > 0 && bytes > share - share / 8 => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
             Behind::Nothing if wanted > 0 && room < wanted + len / LAST_PART => {
@@ -353,9 +371,9 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             Behind::Larger(larger) => {
                 let patience = match wanted {
-                    0 => Patience::None,
+                    0 => Patience::NONE,
                     _ if room < wanted => Patience::Endless,
-                    _ => Patience::Moment,
+                    _ => Patience::with_room(room, len / LAST_PART),
                 };
                 if let Some(larger) = larger.take(patience) {
                     self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);

@@ -80,7 +80,10 @@ impl Frozen {
     }
 
     /// Has `store` make each run a part of the checkpoint and say its name there. Waits for runs that are still being written.
-    pub fn store_runs(&mut self, store: &mut dyn FnMut(&Run) -> io::Result<String>) -> io::Result<()> {
+    pub fn store_runs<E: From<io::Error>>(
+        &mut self,
+        store: &mut dyn FnMut(&Run) -> Result<String, E>,
+    ) -> Result<(), E> {
         for (part, runs) in std::mem::take(&mut self.runs) {
             for run in runs.wait()? {
                 let (key_groups, entries, bytes) = (run.groups(), run.entries(), run.bytes());

@@ -23,7 +23,7 @@ use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
-use crate::memory::TableMemory;
+use crate::memory::{Memory, TableMemory};
 use crate::sweep::Marks;
 use crate::{Freeze, Frozen, KeySelector};
 
@@ -44,7 +44,7 @@ impl<K: Key, V: Record> Default for KeyedTable<K, V> {
 impl<K: Key, V: Record> KeyedTable<K, V> {
     /// An empty table.
     pub fn new() -> Self {
-        Self { hasher: RandomState::default(), entries: HashTable::new_in(TableMemory), marks: None }
+        Self { hasher: RandomState::default(), entries: HashTable::new_in(Memory), marks: None }
     }
 
     /// Memory of a bucket, with its control byte.
@@ -52,7 +52,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// An empty table with room for so many entries.
     pub(crate) fn with_capacity(entries: usize) -> Self {
-        Self { entries: HashTable::with_capacity_in(entries, TableMemory), ..Self::new() }
+        Self { entries: HashTable::with_capacity_in(entries, Memory), ..Self::new() }
     }
 
     /// Makes the table that takes the place of this one. Both hash alike, so entries that move in the order of their buckets arrive in order.
@@ -115,7 +115,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// and a process that ends does not go on with it.
     pub fn retire(&mut self) {
         self.marks = None;
-        let entries = std::mem::replace(&mut self.entries, HashTable::new_in(TableMemory));
+        let entries = std::mem::replace(&mut self.entries, HashTable::new_in(Memory));
         if needs_drop::<(K, V)>() {
             drop_aside(entries.len(), entries);
         }
@@ -192,6 +192,11 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
             other.insert(key, value);
         }
         end < entries.num_buckets()
+    }
+
+    /// Number of buckets: a power of two.
+    pub(crate) fn bucket_count(&self) -> usize {
+        self.entries.num_buckets()
     }
 
     /// The entry of a bucket.

@@ -3,17 +3,18 @@
 //! A queue holds hints. The truth is in a store, and whoever takes a key from the queue looks there first. So no checkpoint has a queue: a
 //! restore makes it anew.
 
+mod files;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::Arc;
 
-use perennial_types::{Key, KeyGroupRange};
+use perennial_types::Key;
 
 use crate::background::{Background, Patience};
 use crate::budget::Account;
-use crate::run::{Cursor, Entry, Rank, RunShape, RunWriter};
 use crate::store::decode;
 use crate::{Run, StateFileError, StateHome};
+use files::{Files, Writer};
 
 /// Stale entries from which on a queue is worth making anew, if they are more than half of it.
 const STALE_MIN: usize = 1024;
@@ -21,12 +22,11 @@ const STALE_MIN: usize = 1024;
 /// Entries after which a queue looks at its budget.
 const LOOK_EVERY: usize = 256;
 
-/// Memory of a time with its list, and of a cursor.
+/// Memory of a time with its list, without the keys.
 const TIME_BYTES: u64 = 96;
-const CURSOR_BYTES: u64 = 64 << 10;
 
-/// Files of a queue are only read from front to back.
-const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0 };
+/// A list has room for so many keys at least.
+const LIST_MIN: u64 = 4;
 
 type Keys<K> = BTreeMap<i64, VecDeque<K>>;
 
@@ -34,20 +34,25 @@ type Keys<K> = BTreeMap<i64, VecDeque<K>>;
 pub struct TimeQueue<K> {
     newest: Keys<K>,
     in_memory: usize,
-    /// Entries that are being written, with the first of their times.
-    evicted: Option<(i64, Background<io::Result<Run>>)>,
-    /// Files by the time of their next entry, and then by their age.
-    files: BTreeMap<(i64, u64), Cursor>,
+    evicted: Option<Evicted>,
+    files: Files,
     len: usize,
     stale: usize,
     next_look: usize,
     account: Account,
 }
 
+/// Entries that are being written.
+struct Evicted {
+    first: i64,
+    bytes: u64,
+    run: Background<io::Result<Run>>,
+}
+
 impl<K: Key> TimeQueue<K> {
     /// An empty queue.
     pub fn new(home: &StateHome) -> Self {
-        let (newest, files, account) = (Keys::new(), BTreeMap::new(), Account::open(home));
+        let (newest, files, account) = (Keys::new(), Files::default(), Account::open(home));
         Self { newest, in_memory: 0, evicted: None, files, len: 0, stale: 0, next_look: LOOK_EVERY, account }
     }
 
@@ -70,23 +75,20 @@ impl<K: Key> TimeQueue<K> {
 
     /// Time of the first entry.
     pub fn first(&self) -> Option<i64> {
-        let in_files = self.files.first_key_value().map(|((time, _), _)| *time);
         let in_memory = self.newest.first_key_value().map(|(time, _)| *time);
-        [in_files, self.evicted.as_ref().map(|(time, _)| *time), in_memory].into_iter().flatten().min()
+        [self.files.first(), self.evicted.as_ref().map(|evicted| evicted.first), in_memory].into_iter().flatten().min()
     }
 
     /// Takes the first entry, if it is due at `until`.
     pub fn pop(&mut self, until: i64) -> Result<Option<(i64, K)>, StateFileError> {
         let Some(time) = self.first().filter(|time| *time <= until) else { return Ok(None) };
-        if self.evicted.as_ref().is_some_and(|(first, _)| *first == time) {
+        if self.evicted.as_ref().is_some_and(|evicted| evicted.first == time) {
             self.take_evicted(Patience::Endless)?;
         }
         self.len -= 1;
-        if let Some(file) = self.files.first_entry().filter(|file| file.key().0 == time) {
-            let cursor = file.remove();
-            let key = decode::<K, i64, K>(cursor.entry().key)?;
-            self.read_on(cursor)?;
-            return Ok(Some((time, key)));
+        if self.files.first() == Some(time) {
+            self.next_look = self.next_look.saturating_sub(1);
+            return self.files.pop(|time, key| Ok((time, decode::<K, i64, K>(key)?)))?.transpose();
         }
         let Some(mut keys) = self.newest.first_entry() else { return Ok(None) };
         let key = keys.get_mut().pop_front();
@@ -127,46 +129,39 @@ impl<K: Key> TimeQueue<K> {
         }
         // Lists have room to spare.
         let each = (size_of::<K>() * 3 / 2 + 2 * key.len()) as u64;
-        let bytes = self.in_memory as u64 * each + self.newest.len() as u64 * TIME_BYTES;
-        // As much again may be on its way to the disk.
-        let is_full = 2 * bytes > self.account.share() && self.in_memory >= LOOK_EVERY;
-        self.take_evicted(if is_full { Patience::Endless } else { Patience::None })?;
-        let disk_bytes = self.files.values().map(|cursor| cursor.run().bytes()).sum();
-        self.account.set(bytes + self.files.len() as u64 * CURSOR_BYTES, disk_bytes);
+        let per_time = TIME_BYTES + LIST_MIN * size_of::<K>() as u64;
+        let bytes = self.in_memory as u64 * each + self.newest.len() as u64 * per_time;
+        // As much again may be on its way to the disk. The files take some memory, too.
+        let most = (self.account.share_at_once() / 2).saturating_sub(self.files.memory_bytes());
+        let is_full = bytes > most.max(self.account.share() / 16) && self.in_memory >= LOOK_EVERY;
+        self.take_evicted(if is_full { Patience::Endless } else { Patience::NONE })?;
+        self.files.merge(&self.account.home)?;
+        let evicted = self.evicted.as_ref().map_or(0, |evicted| evicted.bytes);
+        self.account.set(bytes + evicted + self.files.memory_bytes(), self.files.disk_bytes());
         if let Some(first) = self.newest.keys().next().copied().filter(|_| is_full) {
             self.account.spill();
             let (keys, home) = (std::mem::take(&mut self.newest), self.account.home.clone());
-            let writing = Background::start(std::mem::take(&mut self.in_memory), move || write(&keys, home));
-            self.evicted = Some((first, writing.map_err(StateFileError::Write)?));
+            let run = Background::start(std::mem::take(&mut self.in_memory), move || write(keys, home));
+            self.evicted = Some(Evicted { first, bytes, run: run.map_err(StateFileError::Write)? });
         }
         self.next_look = self.in_memory + LOOK_EVERY;
         Ok(())
     }
 
     fn take_evicted(&mut self, patience: Patience) -> Result<(), StateFileError> {
-        let Some(run) = self.evicted.as_ref().and_then(|(_, run)| run.take(patience)) else { return Ok(()) };
+        let Some(run) = self.evicted.as_mut().and_then(|evicted| evicted.run.take(patience)) else { return Ok(()) };
         self.evicted = None;
-        self.read_on(Cursor::new(Arc::new(run.map_err(StateFileError::Write)?)))
-    }
-
-    /// Puts a file in its place by its next entry.
-    fn read_on(&mut self, mut cursor: Cursor) -> Result<(), StateFileError> {
-        if cursor.advance()? {
-            let time = decode::<K, i64, i64>(cursor.entry().value.unwrap_or_default())?;
-            self.files.insert((time, cursor.run().number()), cursor);
-        }
-        Ok(())
+        self.files.push(run.map_err(StateFileError::Write)?)
     }
 }
 
-/// Writes keys with their times as values. They are ranked by their order, all in the first key group.
-fn write<K: Key>(keys: &Keys<K>, home: StateHome) -> io::Result<Run> {
-    let home = StateHome { groups: KeyGroupRange { first: 0, last: 0 }, ..home };
-    let (mut writer, mut bytes) = (RunWriter::new(&home, 0, SHAPE)?, Vec::new());
-    for ((time, key), rank) in keys.iter().flat_map(|(time, keys)| keys.iter().map(move |key| (time, key))).zip(0..) {
+/// Frees the entries as it writes them.
+fn write<K: Key>(keys: Keys<K>, home: StateHome) -> io::Result<Run> {
+    let (mut writer, mut bytes) = (Writer::new(home)?, Vec::new());
+    for (time, key) in keys.into_iter().flat_map(|(time, keys)| keys.into_iter().map(move |key| (time, key))) {
         bytes.clear();
         key.encode(&mut bytes);
-        writer.push(Entry { rank: Rank(rank), key: &bytes, value: Some(&time.to_le_bytes()) })?;
+        writer.push(time, &bytes)?;
     }
     writer.finish()
 }
@@ -205,5 +200,24 @@ mod tests {
                 prop_assert!(queue.first().is_none_or(|first| first > until));
             }
         }
+    }
+
+    /// Files are large enough here to be merged by another thread, while keys are taken from them.
+    #[test]
+    fn files_stay_few_and_their_merges_lose_no_key() {
+        let home = StateHome::alone(0);
+        let (mut queue, mut model, mut most) = (TimeQueue::new(&home), BTreeSet::new(), 0);
+        for key in 0..150_000u64 {
+            let time = (key * 7919 % 1000) as i64;
+            queue.push(time, &key);
+            queue.tidy().unwrap();
+            model.insert((time, key));
+            if key % 3 == 0 {
+                assert_eq!(queue.pop(i64::MAX).unwrap(), model.pop_first());
+            }
+            most = home.budget.used().max(most);
+        }
+        assert!(std::iter::from_fn(|| queue.pop(i64::MAX).unwrap()).eq(model));
+        assert!(most < 18 << 20, "{most} bytes, and a buffer for each file would be 25 MiB");
     }
 }

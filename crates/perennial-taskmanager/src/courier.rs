@@ -288,32 +288,29 @@ impl Courier {
                     continue;
                 }
                 let path = self.path(job, checkpoint, file);
-                if uses_relay && file.is_run() && file.inline.is_none() && !wanted.contains(&path) {
-                    if self.trusts(job, &path, file) {
-                        wanted.insert(path.clone());
-                    } else if !shared.contains(&file.name) {
-                        relayed.insert(path);
-                        continue;
-                    }
-                }
-                *location = path.display().to_string();
-                let inline = file.inline.take();
-                if !wanted.insert(path.clone()) {
+                let way = match wanted.contains(&path) {
+                    true => Way::Here,
+                    false => self.way_of(job, &path, file, uses_relay, &shared)?,
+                };
+                if matches!(way, Way::Relayed) {
+                    relayed.insert(path);
                     continue;
                 }
-                if !std::mem::replace(&mut has_place, true) {
+                (*location, file.inline) = (path.display().to_string(), None);
+                wanted.insert(path.clone());
+                if !matches!(way, Way::Here) && !std::mem::replace(&mut has_place, true) {
                     self.place(job, cluster, checkpoint).map_err(|error| self.unusable(&error))?;
                 }
-                if let Some(content) = inline {
-                    let this = self.clone();
-                    fetching.spawn_blocking(move || {
+                let (this, jobmanagers) = (self.clone(), Arc::clone(&jobmanagers));
+                match way {
+                    Way::Here | Way::Relayed => {}
+                    Way::Inline(content) => drop(fetching.spawn_blocking(move || {
                         unpack(&path, &content).map(|()| 0).map_err(|error| this.unusable(&error))
-                    });
-                    continue;
+                    })),
+                    Way::Fetched(blob) => {
+                        fetching.spawn(boxed(async move { this.fetch(&path, blob, &jobmanagers).await }));
+                    }
                 }
-                let digest = file.digest.ok_or_else(|| format!("it is not known which file {} is", file.name))?;
-                let (this, bytes, jobmanagers) = (self.clone(), file.bytes, Arc::clone(&jobmanagers));
-                fetching.spawn(boxed(async move { this.fetch(&path, Blob { digest, bytes }, &jobmanagers).await }));
             }
         }
         let mut fetched = 0;
@@ -322,6 +319,25 @@ impl Courier {
         }
         info!(%job, files = wanted.len(), fetched, relayed = relayed.len(), "the files that tasks start from are here");
         Ok(deploy)
+    }
+
+    /// How a file gets to its path. `shared` has the names of the files that several tasks start from.
+    fn way_of(
+        &self,
+        job: JobId,
+        path: &Path,
+        file: &StateFile,
+        uses_relay: bool,
+        shared: &HashSet<String>,
+    ) -> Result<Way, String> {
+        let may_come_later = uses_relay && file.is_run();
+        match (&file.inline, file.digest) {
+            (Some(content), _) => Ok(Way::Inline(content.clone())),
+            _ if may_come_later && self.trusts(job, path, file) => Ok(Way::Here),
+            _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
+            (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
+            (None, None) => Err(format!("it is not known which file {} is", file.name)),
+        }
     }
 
     /// Whether this process has sent the run that lies at a path. Its digest would take seconds, and the task checks the run while it works.
@@ -439,6 +455,18 @@ impl Courier {
     fn unusable(&self, error: &io::Error) -> String {
         format!("files of checkpoints cannot be kept in {}: {error}", self.dir.display())
     }
+}
+
+/// How a file gets to the tasks that start from it.
+enum Way {
+    /// It lies on this machine.
+    Here,
+    /// The executor reads it through the [`Relay`].
+    Relayed,
+    /// It has come in the deployment.
+    Inline(Vec<u8>),
+    /// The tasks wait until a JobManager has given it.
+    Fetched(Blob),
 }
 
 /// A file of a checkpoint on its way to the JobManagers.

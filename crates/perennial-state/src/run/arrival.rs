@@ -9,7 +9,8 @@ use std::{fmt, io};
 
 use perennial_types::{StateFile, error_chain};
 
-use crate::copy::{check_file, copy_file};
+use crate::background::thread;
+use crate::copy::{check_file, copy_bytes};
 use crate::spill_directory::SpillFile;
 use crate::{LocalDirectory, Places, Storage};
 
@@ -45,7 +46,7 @@ impl Arrival {
             let turn = (!is_small).then(|| place.directory.turn());
             let brought = match is_linked {
                 true => check_file(&here, &file, &address, &go_on),
-                false => copy_file(&places, &file, &address, &here, &go_on),
+                false => copy_bytes(&places, &file, &address, &here, &go_on),
             };
             drop(turn);
             // The run may be gone by now. Its file goes with the last owner of the place.
@@ -54,7 +55,7 @@ impl Arrival {
         };
         match is_small {
             true => bring(),
-            false => drop(std::thread::Builder::new().name("state".to_owned()).spawn(bring)?),
+            false => drop(thread().spawn(bring)?),
         }
         arrival.is_under_way().map(|_| arrival)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
 
-use super::{Arrival, Entry, Footer, Merged, Run};
+use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
 use crate::copy::copy_file;
 use crate::{Places, SpillDirectory, StateFileError, Storage};
 
@@ -20,9 +20,8 @@ impl Run {
 
     /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
     pub fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
-        self.wait_until_here()?;
-        self.file()?.sync_data().map_err(|error| self.place.cannot_write(error))?;
-        let address = std::path::absolute(&self.place.path)?;
+        self.file.sync()?;
+        let address = std::path::absolute(&self.file.place.path)?;
         copy_file(&Places::default(), file, &address.to_string_lossy(), to, &|| true)
     }
 
@@ -37,7 +36,7 @@ impl Run {
     ) -> Result<Self, StateFileError> {
         let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
         let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
-        Self::open(place, Some(arrival), file, groups)
+        Self::open(RunFile::new(place, Some(arrival)), file, groups)
     }
 
     /// Makes sure that a run in a storage has its beginning and its end.

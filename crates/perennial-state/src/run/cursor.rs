@@ -1,6 +1,5 @@
 //! Reads runs from front to back.
 
-use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,7 +11,8 @@ use crate::StateFileError;
 /// Blocks are read together up to this size.
 const READ_BYTES: u64 = 64 << 10;
 
-/// Stands at one entry of a run. It has no file open between its reads, because a queue may have a thousand cursors.
+/// Stands at one entry of a run.
+#[derive(Clone)]
 pub(crate) struct Cursor {
     run: Arc<Run>,
     /// The blocks that are still to come.
@@ -34,6 +34,16 @@ impl Cursor {
         let end = run.ranks.partition_point(|rank| rank.group().0 <= run.groups.last);
         let (buffer, at) = (Vec::new(), Located::default());
         Self { run, blocks: first..end, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at }
+    }
+
+    /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks.
+    pub(crate) fn before(run: Arc<Run>, number: u64) -> Result<Self, StateFileError> {
+        let block = run.block_of(Rank(number)).unwrap_or(0);
+        let Rank(first) = run.ranks.get(block).copied().unwrap_or(Rank(number));
+        let mut cursor = Self::new(run);
+        cursor.blocks.start = block;
+        (first..number).try_for_each(|_| cursor.advance().map(drop))?;
+        Ok(cursor)
     }
 
     pub(crate) fn run(&self) -> &Run {
@@ -60,11 +70,8 @@ impl Cursor {
         if extent.end > self.buffered.end {
             let ends = self.blocks.clone().map(|next| self.run.extent(next..next + 1).end);
             let end = ends.take_while(|end| end - extent.start <= READ_BYTES).last().unwrap_or(extent.end);
-            self.run.wait_until_here().map_err(StateFileError::Read)?;
-            let place = &self.run.place;
-            let file = File::open(&place.path).map_err(|error| StateFileError::Read(place.cannot_read(error)))?;
             self.buffered = extent.start..end;
-            self.run.read(&file, &self.buffered, &mut self.buffer)?;
+            self.run.file.read_in_order(self.buffered.clone(), &mut self.buffer).map_err(StateFileError::Read)?;
         }
         let [start, end] = [extent.start, extent.end].map(|offset| (offset - self.buffered.start) as usize);
         let payload = self.run.checked(self.buffer.get(start..end).unwrap_or_default(), extent.start)?;
@@ -88,32 +95,49 @@ impl Cursor {
 
 /// Several runs as one: of each key the entry of the newest run that has it.
 pub(crate) struct Merged {
-    /// Newest first, each with whether its entry was dealt with.
-    cursors: Vec<(Cursor, bool)>,
+    /// Oldest first.
+    cursors: Vec<Cursor>,
+    /// Numbers of the cursors that have not ended, sorted by their current entries. Of equal entries the newest is first.
+    order: Vec<usize>,
+    /// So many of them stand at the key that was handed out last.
+    done: usize,
 }
 
 impl Merged {
     /// Of these runs, oldest first.
     pub(crate) fn new(runs: &[Arc<Run>]) -> Self {
-        Self { cursors: runs.iter().rev().map(|run| (Cursor::new(Arc::clone(run)), true)).collect() }
+        let cursors = runs.iter().map(|run| Cursor::new(Arc::clone(run))).collect();
+        Self { cursors, order: (0..runs.len()).collect(), done: runs.len() }
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<Entry<'_>>, StateFileError> {
-        let mut at = 0;
-        while let Some((cursor, is_done)) = self.cursors.get_mut(at) {
-            match std::mem::take(is_done) && !cursor.advance()? {
-                true => drop(self.cursors.remove(at)),
-                false => at += 1,
-            }
+        while let Some(place) = self.done.checked_sub(1) {
+            self.done = place;
+            self.advance(place)?;
         }
-        let Some(rank) = self.cursors.iter().map(|(cursor, _)| cursor.rank).min() else { return Ok(None) };
-        let of_rank = self.cursors.iter().enumerate().filter(|(_, (cursor, _))| cursor.rank == rank);
-        let first = of_rank.min_by_key(|(_, (cursor, _))| cursor.key()).map_or(0, |(at, _)| at);
-        let Some(((first, is_done), older)) = self.cursors.get_mut(first..).and_then(<[_]>::split_first_mut) else {
-            return Ok(None);
-        };
-        *is_done = true;
-        older.iter_mut().for_each(|(cursor, is_done)| *is_done = cursor.rank == rank && cursor.key() == first.key());
+        let mut in_order = self.order.iter().filter_map(|number| self.cursors.get(*number));
+        let Some(first) = in_order.next() else { return Ok(None) };
+        self.done = 1 + in_order.take_while(|other| other.rank == first.rank && other.key() == first.key()).count();
         Ok(Some(first.entry()))
+    }
+
+    /// Advances the cursor at a place of the order, and moves it to its place among those behind it.
+    #[inline]
+    fn advance(&mut self, mut place: usize) -> Result<(), StateFileError> {
+        let Self { cursors, order, .. } = self;
+        let Some(&number) = order.get(place) else { return Ok(()) };
+        if !cursors.get_mut(number).map_or(Ok(false), Cursor::advance)? {
+            order.remove(place);
+            return Ok(());
+        }
+        let is_before = |other: usize| {
+            let Some((theirs, mine)) = cursors.get(other).zip(cursors.get(number)) else { return false };
+            theirs.rank.cmp(&mine.rank).then_with(|| (theirs.key(), number).cmp(&(mine.key(), other))).is_lt()
+        };
+        while order.get(place + 1).is_some_and(|other| is_before(*other)) {
+            order.swap(place, place + 1);
+            place += 1;
+        }
+        Ok(())
     }
 }

@@ -1,19 +1,28 @@
 //! A Bloom filter of the keys of a run: four bits of one word for each key, so a question touches one line of the cache.
 
 use super::Rank;
+use crate::memory::{MappedVec, mapped};
 
 /// With so many bits for each key, two or three of a hundred strangers pass.
 const BITS_PER_KEY: u64 = 10;
 
+/// With so many, a third of the strangers pass. A smaller filter is not worth its memory.
+const BITS_PER_KEY_MIN: u64 = 3;
+
 /// Without words it lets every key pass.
-#[derive(Debug, Default)]
-pub(super) struct Filter(pub(super) Vec<u64>);
+#[derive(Debug)]
+pub(super) struct Filter(pub(super) MappedVec<u64>);
 
 impl Filter {
-    /// A filter for so many keys, if that takes no more than so many bytes.
-    pub(super) fn new(keys: u64, bytes_max: u64) -> Self {
-        let words = keys.saturating_mul(BITS_PER_KEY).div_ceil(64);
-        Self(vec![0; if words <= bytes_max / 8 { words as usize } else { 0 }])
+    /// An empty filter of so many bytes.
+    pub(super) fn new(bytes: u64) -> Self {
+        Self(mapped(std::iter::repeat_n(0, (bytes / 8) as usize)))
+    }
+
+    /// Bytes of a filter for so many keys, if it may take no more than `bytes_max`.
+    pub(super) fn bytes_for(keys: u64, bytes_max: u64) -> u64 {
+        let [fewest, most] = [BITS_PER_KEY_MIN, BITS_PER_KEY].map(|bits| keys.saturating_mul(bits).div_ceil(64));
+        Some(most.min(bytes_max / 8)).filter(|words| *words >= fewest).map_or(0, |words| 8 * words)
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -1,13 +1,16 @@
 //! A run gives back what was written, and refuses everything else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use perennial_types::{CheckpointId, FileDigest};
 
 use super::*;
-use crate::{ClusterFiles, LocalDirectory, Places, StateHome};
+use crate::{ClusterFiles, LocalDirectory, Places, StateHome, StateMeter};
 
 type Entries = BTreeMap<(Rank, Vec<u8>), Option<Vec<u8>>>;
 
@@ -34,7 +37,7 @@ fn write(home: &StateHome, entries: &Entries) -> Run {
 fn read(home: &StateHome, bytes: &[u8], file: &StateFile, groups: KeyGroupRange) -> Result<Entries, StateFileError> {
     let place = home.directory.new_file().unwrap();
     fs::write(&place.path, bytes).unwrap();
-    let mut merged = Merged::new(&[Arc::new(Run::open(place.into(), None, file, groups)?)]);
+    let mut merged = Merged::new(&[Arc::new(Run::open(RunFile::new(place.into(), None), file, groups)?)]);
     let mut all = Entries::new();
     while let Some(Entry { rank, key, value }) = merged.next()? {
         all.insert((rank, key.to_vec()), value.map(<[u8]>::to_vec));
@@ -42,18 +45,47 @@ fn read(home: &StateHome, bytes: &[u8], file: &StateFile, groups: KeyGroupRange)
     Ok(all)
 }
 
+/// Looks for each key twice in one search, and compares what comes with the entries that have values.
+fn find_all(runs: &[Arc<Run>], entries: &Entries, meter: &StateMeter) -> Result<(), StateFileError> {
+    let (mut search, mut found) = (Search::default(), BTreeMap::new());
+    for (rank, key) in entries.keys().chain(entries.keys()) {
+        search.add(rank.group(), |out| out.extend(key));
+    }
+    search.finish(runs, meter, &mut |key, value| {
+        assert!(found.insert(key.to_vec(), value.to_vec()).is_none(), "each key comes once");
+        Ok(())
+    })?;
+    assert!(found == entries.iter().filter_map(|((_, key), value)| Some((key.clone(), value.clone()?))).collect());
+    Ok(())
+}
+
 #[test]
 fn each_key_is_found_and_few_strangers_cost_a_read() {
     let (home, entries) = (StateHome::alone(0), sample(2000));
-    let (run, mut buffer) = (write(&home, &entries), Vec::new());
-    for ((rank, key), value) in &entries {
-        let found = run.find(run.block_of(*rank).unwrap(), key, &mut buffer).unwrap().unwrap();
-        assert_eq!(found.map(|found| buffer[found].to_vec()), *value);
+    let (runs, reads) = ([Arc::new(write(&home, &entries))], || home.meter.disk_reads.swap(0, Ordering::Relaxed));
+    find_all(&runs, &entries, &home.meter).unwrap();
+    assert_eq!(reads(), 2000);
+    let strangers = sample(4000).into_keys().filter(|key| !entries.contains_key(key));
+    find_all(&runs, &strangers.map(|key| (key, None)).collect(), &home.meter).unwrap();
+    assert!(reads() < 100);
+}
+
+#[test]
+fn the_newest_run_that_has_a_key_decides_in_a_search_and_in_a_merge() {
+    let (home, mut expected) = (StateHome::alone(0), Entries::new());
+    let runs = [1, 7, 2, 3, 500].map(|step: usize| {
+        let changed = |(at, (key, _))| (key, (at % 4 != step % 4).then(|| vec![step as u8]));
+        let entries: Entries = sample(900).into_iter().step_by(step).enumerate().map(changed).collect();
+        expected.extend(entries.clone());
+        Arc::new(write(&home, &entries))
+    });
+    find_all(&runs, &expected, &home.meter).unwrap();
+    let (mut merged, mut expected) = (Merged::new(&runs), expected.iter());
+    while let Some(entry) = merged.next().unwrap() {
+        let ((rank, key), value) = expected.next().unwrap();
+        assert_eq!(entry, Entry { rank: *rank, key, value: value.as_deref() });
     }
-    let strangers = (2000..4000).map(|number: u16| number.to_string().into_bytes());
-    let blocks = strangers.filter_map(|key| Some((run.block_of(Rank::of(KeyGroup(1), &key))?, key)));
-    let read = blocks.inspect(|(block, key)| assert_eq!(run.find(*block, key, &mut buffer).unwrap(), None)).count();
-    assert!(read < 100, "{read}");
+    assert!(expected.next().is_none());
 }
 
 /// The bytes of this version are read for ever.
@@ -61,7 +93,7 @@ fn each_key_is_found_and_few_strangers_cost_a_read() {
 fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
     let (home, mut entries) = (StateHome::alone(0), sample(12));
     let run = write(&home, &entries);
-    let (written, file) = (fs::read(&run.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
+    let (written, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
     let fixture = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/run-v1.bin")).unwrap();
     assert_eq!((&written, file.crc), (&fixture, crc32fast::hash(&fixture)));
     assert_eq!(read(&home, &fixture, &file, home.groups).unwrap(), entries);
@@ -73,7 +105,7 @@ fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
 fn a_run_that_is_changed_or_cut_off_is_refused_wherever_that_is() {
     let home = StateHome::alone(0);
     let run = write(&home, &sample(12));
-    let (bytes, file) = (fs::read(&run.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
+    let (bytes, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[at] ^= 1 << (at % 8);
@@ -90,13 +122,13 @@ fn files_and_their_directory_go_with_their_last_user() {
     let home = StateHome::alone(0);
     let (directory, run) = (home.directory.path().to_owned(), write(&home, &sample(1)));
     drop(home);
-    assert!(run.place.path.exists());
+    assert!(run.file.place.path.exists());
     drop(run);
     assert!(!directory.exists());
 }
 
-/// A cluster that gives blocks at once. It gives the whole file, or refuses it, when the test says so.
-struct Slow(Vec<u8>, Arc<OnceLock<bool>>);
+/// A cluster that gives blocks after a moment, and notes who has asked. It gives the whole file, or refuses it, when the test says so.
+struct Slow(Vec<u8>, Arc<OnceLock<bool>>, Arc<Mutex<HashSet<ThreadId>>>);
 
 impl ClusterFiles for Slow {
     fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
@@ -105,6 +137,8 @@ impl ClusterFiles for Slow {
 
     fn get(&self, _: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
         let bytes = range.map(|range| &self.0[range.start as usize..range.end as usize]).unwrap();
+        self.2.lock().unwrap().insert(thread::current().id());
+        thread::sleep(Duration::from_micros(100));
         if bytes.len() == self.0.len() && !self.1.wait() {
             Err(io::Error::other("it is gone"))
         } else {
@@ -121,22 +155,16 @@ impl ClusterFiles for Slow {
 fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
     let (home, entries, next) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
     let written = write(&home, &entries);
-    let (bytes, file) = (fs::read(&written.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     let address = format!("cluster:/{}", FileDigest::from_bytes([1; 32]));
     for arrives in [false, true] {
-        let gate = Arc::new(OnceLock::new());
-        let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate)));
-        let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
-        let find_all = || {
-            entries.iter().try_for_each(|((rank, key), value)| {
-                let mut buffer = Vec::new();
-                let found = run.find(run.block_of(*rank).unwrap(), key, &mut buffer)?.unwrap();
-                assert_eq!(found.map(|found| buffer[found].to_vec()), *value);
-                Ok::<_, StateFileError>(())
-            })
-        };
+        let (gate, readers) = (Arc::new(OnceLock::new()), Arc::default());
+        let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::clone(&readers)));
+        let run = Arc::new(Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap());
+        let find_all = || find_all(&[Arc::clone(&run)], &entries, &home.meter);
         find_all().unwrap();
-        assert!(!run.place.path.exists());
+        assert!(readers.lock().unwrap().len() > 10, "slow reads are made side by side");
+        assert!(!run.file.place.path.exists());
         gate.set(arrives).unwrap();
         let stored = run.store(&file, &LocalDirectory::new(next.path()));
         assert_eq!((stored.is_ok(), find_all().is_ok()), (arrives, arrives), "{stored:?}");
@@ -148,11 +176,16 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
 fn a_damaged_run_of_this_disk_gets_into_no_checkpoint() {
     let (home, next) = (StateHome::alone(0), tempfile::tempdir().unwrap());
     let written = write(&home, &sample(5000));
-    let (mut bytes, file) = (fs::read(&written.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let (mut bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     bytes[1000] ^= 1;
-    fs::write(&written.place.path, bytes).unwrap();
-    let run =
-        Run::restore(&Places::default(), &file, written.place.path.to_str().unwrap(), &home.directory, home.groups);
+    fs::write(&written.file.place.path, bytes).unwrap();
+    let run = Run::restore(
+        &Places::default(),
+        &file,
+        written.file.place.path.to_str().unwrap(),
+        &home.directory,
+        home.groups,
+    );
     let stored = run.and_then(|run| run.store(&file, &LocalDirectory::new(next.path())).map_err(StateFileError::Write));
     assert!(perennial_types::error_chain(&stored.unwrap_err()).contains("its checksum is wrong"));
 }

@@ -2,22 +2,37 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::sync::OnceLock;
+use std::sync::Arc;
 
 use perennial_types::KeyGroupRange;
 
-use super::{END_MAGIC, Entry, Filter, MAGIC, RUN_VERSION, Rank, Run};
+use super::{END_MAGIC, Entry, Filter, MAGIC, ROW_BYTES, RUN_VERSION, Rank, Run, RunFile};
 use crate::StateHome;
+use crate::memory::{MappedVec, Memory};
 use crate::spill_directory::SpillFile;
 
 /// Smallest block. A look-up reads, checks and searches one block, so blocks are as small as the memory for their index allows.
 const BLOCK_BYTES_MIN: u64 = 1 << 10;
 
 /// Bytes of one write.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BYTES: usize = 64 << 10;
 
 /// The disk gets no more at once. A JobManager's log may be on it, and a sync of the log waits for all that the disk was given before.
 const UNSYNCED_BYTES: u64 = 8 << 20;
+
+/// What some runs take together.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RunSizes {
+    pub(crate) memory_bytes: u64,
+    pub(crate) disk_bytes: u64,
+}
+
+impl RunSizes {
+    pub(crate) fn of(runs: &[Arc<Run>]) -> Self {
+        let memory_bytes = runs.iter().map(|run| run.memory_bytes()).sum();
+        Self { memory_bytes, disk_bytes: runs.iter().map(|run| run.bytes()).sum() }
+    }
+}
 
 /// How much memory the index and the filter of a run take.
 #[derive(Debug, Clone, Copy)]
@@ -27,13 +42,20 @@ pub(crate) struct RunShape {
 }
 
 impl RunShape {
-    /// For a store with this share of memory, whose runs have so many bytes together.
-    pub(crate) fn within(share: u64, disk_bytes: u64) -> Self {
-        let blocks_max = (share / 12 / 16).max(1 << 12);
-        Self {
-            block_bytes: (disk_bytes / blocks_max).max(BLOCK_BYTES_MIN),
-            filter_bytes_max: (share / 10).max(1 << 12),
-        }
+    /// For a new run of a store that has `all` runs, and so much memory for their indexes and filters. The run takes the place of `merged`.
+    pub(crate) fn within(memory: u64, all: RunSizes, merged: RunSizes) -> Self {
+        let index_bytes = memory / 5;
+        let block_bytes = (all.disk_bytes / (index_bytes / ROW_BYTES).max(1 << 12)).max(BLOCK_BYTES_MIN);
+        let free_meanwhile = memory.saturating_sub(all.memory_bytes + merged.disk_bytes / block_bytes * ROW_BYTES);
+        // A merge of all runs needs a second index, and newer runs need filters.
+        let free_afterwards = memory.saturating_sub(all.memory_bytes - merged.memory_bytes + index_bytes);
+        let filter_bytes_max = free_meanwhile.min(free_afterwards / 3 * 2).max(memory / 64).max(1 << 12);
+        Self { block_bytes, filter_bytes_max }
+    }
+
+    /// Bytes of the filter of a run with so many entries.
+    pub(crate) fn filter_bytes(self, entries: u64) -> u64 {
+        Filter::bytes_for(entries, self.filter_bytes_max)
     }
 }
 
@@ -43,8 +65,8 @@ pub(crate) struct RunWriter {
     file: File,
     groups: KeyGroupRange,
     block_bytes: usize,
-    ranks: Vec<Rank>,
-    offsets: Vec<u64>,
+    ranks: MappedVec<Rank>,
+    offsets: MappedVec<u64>,
     filter: Filter,
     entries: u64,
     last: Rank,
@@ -66,9 +88,9 @@ impl RunWriter {
             file,
             groups: home.groups,
             block_bytes: usize::try_from(shape.block_bytes).unwrap_or(usize::MAX),
-            ranks: Vec::new(),
-            offsets: Vec::new(),
-            filter: Filter::new(entries_max, shape.filter_bytes_max),
+            ranks: MappedVec::new_in(Memory),
+            offsets: MappedVec::new_in(Memory),
+            filter: Filter::new(shape.filter_bytes(entries_max)),
             entries: 0,
             last: Rank(0),
             buffer: [MAGIC, RUN_VERSION.to_le_bytes()].concat(),
@@ -122,8 +144,9 @@ impl RunWriter {
     pub(crate) fn finish(mut self) -> io::Result<Run> {
         self.end_block()?;
         self.write()?;
-        let (mut ranks, mut offsets) = (std::mem::take(&mut self.ranks), std::mem::take(&mut self.offsets));
-        let (filter, index_at) = (std::mem::take(&mut self.filter), self.written);
+        let mut ranks = std::mem::replace(&mut self.ranks, MappedVec::new_in(Memory));
+        let mut offsets = std::mem::replace(&mut self.offsets, MappedVec::new_in(Memory));
+        let (filter, index_at) = (std::mem::replace(&mut self.filter, Filter::new(0)), self.written);
         let rows = ranks.iter().zip(&offsets).flat_map(|(rank, offset)| [rank.0, *offset]);
         let mut crc = crc32fast::Hasher::new();
         for word in rows.chain(filter.0.iter().copied()).chain([index_at, ranks.len() as u64, self.entries]) {
@@ -140,8 +163,8 @@ impl RunWriter {
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
         let Self { place, groups, entries, written: bytes, crc, .. } = self;
-        let (place, file) = (place.into(), OnceLock::new());
-        Ok(Run { place, arrival: None, file, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+        let file = RunFile::new(place.into(), None);
+        Ok(Run { file, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
     }
 }
 

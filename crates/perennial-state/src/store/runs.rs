@@ -4,17 +4,25 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use perennial_types::KeyGroup;
-
 use crate::background::{Background, Patience, drop_aside};
-use crate::run::{Merged, Rank, RunShape, RunWriter};
-use crate::{Run, StateFileError, StateHome};
+use crate::run::{Each, Merged, RunShape, RunSizes, RunWriter, Search};
+use crate::{Run, StateFileError, StateHome, StateMeter};
 
 /// Fewer runs are not worth a merge.
 const MERGED_MIN: usize = 4;
 
+/// A run joins a merge when it has at most so many times the bytes of the newer runs. So sizes fall by two thirds from run to run, and an
+/// entry is written a few times in its life.
+pub(crate) const JOINS_TIMES: u64 = 2;
+
+/// The same if the result would be too large for a filter. Each such run costs every look-up a read.
+const JOINS_TIMES_UNFILTERED: u64 = 5;
+
 /// With so many runs the task waits for their merge: each run costs every look-up a question, and a file.
 const RUNS_MAX: usize = 32;
+
+/// Merges at a time. Small runs are merged while a merge of large ones goes on.
+const MERGES_MAX: usize = 3;
 
 /// Runs that are being written. None says that they never will be.
 type Promised = Arc<OnceLock<Option<Vec<Arc<Run>>>>>;
@@ -52,6 +60,8 @@ impl Drop for Promise {
 struct Merge {
     first: usize,
     count: usize,
+    /// Memory that the filter of its result may take.
+    filter_bytes: u64,
     is_unwanted: Arc<AtomicBool>,
     result: Background<Result<Run, StateFileError>>,
 }
@@ -70,10 +80,10 @@ pub(super) struct Runs {
     /// Oldest first.
     list: Vec<Arc<Run>>,
     eviction: Option<(Promised, Background<Written>)>,
-    merge: Option<Merge>,
-    /// The key that is looked for, and the block that was read last.
-    pub(super) key: Vec<u8>,
-    block: Vec<u8>,
+    /// In the order of their runs.
+    merges: Vec<Merge>,
+    /// The keys for the next [`fetch`](Self::fetch).
+    pub(super) search: Search,
 }
 
 impl Runs {
@@ -82,25 +92,16 @@ impl Runs {
         self.list.push(Arc::new(run));
     }
 
-    pub(super) fn disk_bytes(&self) -> u64 {
-        self.list.iter().map(|run| run.bytes()).sum()
+    /// What the runs take, with the filters that merges are making.
+    pub(super) fn sizes(&self) -> RunSizes {
+        let mut sizes = RunSizes::of(&self.list);
+        sizes.memory_bytes += self.merges.iter().map(|merge| merge.filter_bytes).sum::<u64>();
+        sizes
     }
 
-    pub(super) fn memory_bytes(&self) -> u64 {
-        self.list.iter().map(|run| run.memory_bytes()).sum()
-    }
-
-    /// The value of [`key`](Self::key), which is of this key group.
-    pub(super) fn find(&mut self, group: KeyGroup, home: &StateHome) -> Result<Option<&[u8]>, StateFileError> {
-        let rank = Rank::of(group, &self.key);
-        for run in self.list.iter().rev() {
-            let Some(block) = run.block_of(rank) else { continue };
-            home.meter.disk_reads.fetch_add(1, Ordering::Relaxed);
-            if let Some(found) = run.find(block, &self.key, &mut self.block)? {
-                return Ok(found.and_then(|value| self.block.get(value)));
-            }
-        }
-        Ok(None)
+    /// Hands out the keys of the search that have a value.
+    pub(super) fn fetch(&mut self, meter: &StateMeter, each: Each<'_>) -> Result<(), StateFileError> {
+        self.search.finish(&self.list, meter, each)
     }
 
     /// All entries of the runs that are written.
@@ -128,40 +129,38 @@ impl Runs {
 
     /// Whether all that was evicted is in the list now.
     pub(super) fn has_evicted(&mut self, patience: Patience) -> Result<bool, StateFileError> {
-        if let Some(runs) = self.eviction.as_ref().and_then(|(_, runs)| runs.take(patience)) {
+        if let Some(runs) = self.eviction.as_mut().and_then(|(_, runs)| runs.take(patience)) {
             self.eviction = None;
             self.list.extend(runs.map_err(StateFileError::Write)?);
         }
         Ok(self.eviction.is_none())
     }
 
-    /// Takes the result of a merge that is over, and begins the next merge if it is time.
-    pub(super) fn merge(&mut self, home: &StateHome, share: u64) -> Result<(), StateFileError> {
-        if let Some(Merge { first, count, result, .. }) = &self.merge {
-            let patience = match self.list.len() - count {
-                RUNS_MAX.. => Patience::Endless,
-                waiting if waiting >= RUNS_MAX / 2 => Patience::Moment,
-                _ => Patience::None,
-            };
-            let Some(run) = result.take(patience) else { return Ok(()) };
-            let run = Some(run?).filter(|run| run.entries() > 0).map(Arc::new);
-            let merged: Vec<Arc<Run>> = self.list.splice(*first..first + count, run).collect();
-            // It takes long to remove a large file.
-            drop_aside(entries_of(&merged), merged);
-            self.merge = None;
-        }
-        if self.list.len() < MERGED_MIN {
+    /// Takes the results of merges that are over, and begins the next merge if it is time. Indexes and filters may take so much memory.
+    pub(super) fn merge(&mut self, home: &StateHome, memory: u64) -> Result<(), StateFileError> {
+        self.take_merged()?;
+        let unmerged = self.merges.last().map_or(0, |merge| merge.first + merge.count);
+        if self.list.len() - unmerged < MERGED_MIN || self.merges.len() == MERGES_MAX {
             return Ok(());
         }
-        let sizes: Vec<u64> = self.list.iter().map(|run| run.bytes()).collect();
-        let Some(first) = first_to_merge(&sizes) else { return Ok(()) };
-        let runs = self.list.get(first..).unwrap_or_default().to_vec();
+        let sizes: Vec<u64> = self.list.iter().skip(unmerged).map(|run| run.bytes()).collect();
+        let plan = |times| {
+            let first = unmerged + first_to_merge(&sizes, times)?;
+            let runs = self.list.get(first..)?;
+            let shape = RunShape::within(memory, self.sizes(), RunSizes::of(runs));
+            Some((first, runs.to_vec(), shape, shape.filter_bytes(entries_of(runs) as u64)))
+        };
+        let planned = match plan(JOINS_TIMES) {
+            Some((.., 0)) => plan(JOINS_TIMES_UNFILTERED),
+            planned => planned,
+        };
+        let Some((first, runs, shape, filter_bytes)) = planned else { return Ok(()) };
         // A merge that waits for a file would keep its copy going after the task has ended.
         if self.list.len() < RUNS_MAX && runs.iter().any(|run| run.is_under_way()) {
             return Ok(());
         }
         let (count, entries, is_unwanted) = (runs.len(), entries_of(&runs), Arc::<AtomicBool>::default());
-        let (home, shape, stop) = (home.clone(), RunShape::within(share, self.disk_bytes()), Arc::clone(&is_unwanted));
+        let (home, stop) = (home.clone(), Arc::clone(&is_unwanted));
         let work = move || {
             let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
             let mut merged = Merged::new(&runs);
@@ -174,7 +173,27 @@ impl Runs {
             writer.finish().map_err(StateFileError::Write)
         };
         let result = Background::start(entries, work).map_err(StateFileError::Write)?;
-        self.merge = Some(Merge { first, count, is_unwanted, result });
+        self.merges.push(Merge { first, count, filter_bytes, is_unwanted, result });
+        Ok(())
+    }
+
+    fn take_merged(&mut self) -> Result<(), StateFileError> {
+        // New runs queue behind the newest merge, so the task waits for no other.
+        let waiting = self.list.len() - self.merges.iter().map(|merge| merge.count).sum::<usize>();
+        let mut patience = match RUNS_MAX.checked_sub(waiting + 1) {
+            Some(room) => Patience::with_room(room, RUNS_MAX / 2),
+            None => Patience::Endless,
+        };
+        for number in (0..self.merges.len()).rev() {
+            let patience = std::mem::replace(&mut patience, Patience::NONE);
+            let Some(run) = self.merges.get_mut(number).and_then(|merge| merge.result.take(patience)) else { continue };
+            let (Merge { first, count, .. }, before) = (self.merges.remove(number), self.list.len());
+            let run = Some(run?).filter(|run| run.entries() > 0).map(Arc::new);
+            let merged: Vec<Arc<Run>> = self.list.splice(first..first + count, run).collect();
+            self.merges.iter_mut().skip(number).for_each(|newer| newer.first -= before - self.list.len());
+            // It takes long to remove a large file.
+            drop_aside(entries_of(&merged), merged);
+        }
         Ok(())
     }
 }
@@ -183,13 +202,12 @@ fn entries_of(runs: &[Arc<Run>]) -> usize {
     usize::try_from(runs.iter().map(|run| run.entries()).sum::<u64>()).unwrap_or(usize::MAX)
 }
 
-/// The oldest run that is merged with all behind it, of runs with these sizes. A run joins when the newer ones have half of its bytes. So
-/// sizes fall by two thirds from run to run, and an entry is written a few times in its life.
-fn first_to_merge(sizes: &[u64]) -> Option<usize> {
+/// The oldest run that is merged with all behind it, of runs with these sizes. A run joins when it has at most so many times their bytes.
+pub(crate) fn first_to_merge(sizes: &[u64], times: u64) -> Option<usize> {
     let mut newer: u64 = sizes.iter().sum();
     let first = sizes.iter().position(|size| {
         newer -= size;
-        newer >= size / 2
+        newer >= size / times
     })?;
     (sizes.len() - first >= MERGED_MIN).then_some(first)
 }
@@ -204,7 +222,7 @@ mod tests {
         for _ in 0..1000 {
             sizes.push(100);
             most = sizes.len().max(most);
-            if let Some(first) = first_to_merge(&sizes) {
+            if let Some(first) = first_to_merge(&sizes, JOINS_TIMES) {
                 let merged = sizes.drain(first..).sum();
                 sizes.push(merged);
                 written += merged;

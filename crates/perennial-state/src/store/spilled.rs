@@ -8,21 +8,21 @@
 //! No table ever grows, and no record marks its entry as used: an entry that is still in the old table was not used for a long time. The
 //! old table is written beside the task. It gives keys back until the young one is nearly full, and is then emptied to be the next young one.
 
-use std::io;
 use std::sync::Arc;
 
 use perennial_types::{Key, Record, key_group};
 
+use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
 use crate::background::{Background, Patience, drop_aside};
-use crate::run::{Entry, Rank, RunShape, RunWriter};
-use crate::{Freeze, Frozen, KeyedTable, Run, StateFileError, StateHome};
+use crate::run::{Entry, RunShape, RunSizes};
+use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
 
 /// Fewest entries of a generation, however small the budget is.
 const GENERATION_MIN: usize = 16;
 
-/// Bytes for each entry while a generation is sorted.
-const SORT_BYTES: u64 = 16;
+/// The next young table is made ready while this last part of the young table fills.
+const LAST_PART: usize = 16;
 
 /// What a store may take, and what its entries do.
 #[derive(Clone, Copy)]
@@ -33,9 +33,9 @@ pub(super) struct Means<'a> {
 }
 
 impl Means<'_> {
-    /// Entries of a generation, in a table whose buckets have this size. A quarter of the share is left to indexes and filters.
+    /// Entries of a generation, in a table whose buckets have this size. A third of the share is left to indexes and filters.
     fn generation(self, bucket_bytes: usize) -> usize {
-        let (tables, each) = (self.share / 4 * 3, SORT_BYTES + 2 * self.owned_bytes);
+        let (tables, each) = (self.share / 3 * 2, SORT_BYTES + 2 * self.owned_bytes);
         let entries = |buckets: u64| {
             let left = tables.saturating_sub(buckets.saturating_mul(2 * bucket_bytes as u64));
             (buckets / 8 * 7).min(left / each)
@@ -44,12 +44,13 @@ impl Means<'_> {
         let above = (tables / (2 * bucket_bytes as u64 + each / 8 * 7)).next_power_of_two();
         usize::try_from(entries(above).max(entries(above / 2))).unwrap_or(usize::MAX).max(GENERATION_MIN)
     }
-}
 
-/// The entries and the removed keys of some time. A key that is in both was removed first.
-struct Generation<K, V> {
-    table: KeyedTable<K, V>,
-    gone: KeyedTable<K, ()>,
+    /// Bytes that two such generations leave to indexes and filters.
+    fn for_runs(self, entries: usize, table_bytes: u64) -> u64 {
+        let generations = 2 * table_bytes + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
+        // Those who write and merge runs have buffers, too.
+        self.share.saturating_sub(generations).max(self.share / 3) / 8 * 7
+    }
 }
 
 enum Old<K, V> {
@@ -88,7 +89,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
     /// Bytes in memory beside the young table. A spare table is as large as the young one.
     pub(super) fn memory_bytes(&self, young: &KeyedTable<K, V>, owned_bytes: u64) -> u64 {
         let old = self.old().map_or(young.bytes(0), |old| old.table.bytes(owned_bytes) + old.gone.bytes(0));
-        old + self.gone.bytes(0) + self.runs.memory_bytes()
+        old + self.gone.bytes(0) + self.runs.sizes().memory_bytes
     }
 
     /// Makes room for so many entries in the young table, and returns for how many there is room.
@@ -99,45 +100,52 @@ impl<K: Key, V: Record> Spilled<K, V> {
         means: Means<'_>,
     ) -> Result<usize, StateFileError> {
         let most = means.generation(KeyedTable::<K, V>::BUCKET_BYTES);
+        let for_runs = means.for_runs(most, KeyedTable::<K, V>::bytes_for(most));
         let mut has_turned = false;
         loop {
             let used = young.len() + self.gone.len();
             let room = most.saturating_sub(used).min(young.room());
             let is_full = !has_turned && used > 0 && (room < wanted || used > most);
-            let part_left = |part: usize| room <= most.min(young.capacity()) / part;
+            let whole = most.min(young.capacity());
+            let patience = |room, scarce| match is_full {
+                true => Patience::Endless,
+                false if wanted > 0 => Patience::with_room(room, scarce),
+                false => Patience::NONE,
+            };
             match &mut self.old {
                 Old::Kept(old) => {
-                    let is_due = part_left(3) || old.table.len() + old.gone.len() > most + most / 4;
+                    let is_due = room <= whole / 3 || old.table.len() + old.gone.len() > most + most / 4;
                     // A snapshot that is under way is finished at once only when there is no other way.
                     let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
                     if can_wait && !is_full {
                         break;
                     }
-                    self.evict(means)?;
+                    self.evict(means, for_runs)?;
                 }
                 Old::Evicted(old) => {
-                    let is_oversized = old.table.len() > most + most / 4 || !old.table.suits(most);
-                    let patience = match is_full {
-                        true => Patience::Endless,
-                        false if part_left(8) && wanted > 0 => Patience::Moment,
-                        false => Patience::None,
-                    };
-                    if !self.runs.has_evicted(patience)? || !(is_full || part_left(32) || is_oversized) {
+                    let is_oversized = old.table.len() > most + most / 4;
+                    // An oversized table is evicted early, and takes longer.
+                    let scarce = if is_oversized { whole } else { whole / 5 };
+                    let has_evicted =
+                        self.runs.has_evicted(patience(room.saturating_sub(whole / LAST_PART), scarce))?;
+                    if !has_evicted || !(is_full || room <= whole / LAST_PART || is_oversized || !old.table.suits(most))
+                    {
                         break;
                     }
                     self.recycle(most)?;
                 }
                 Old::Spare(spare) => {
+                    spare.wait(patience(room, whole / LAST_PART));
                     if !is_full {
                         break;
                     }
-                    let table = std::mem::replace(young, spare.take(Patience::Endless).unwrap_or_default());
+                    let table = std::mem::replace(young, spare.take(Patience::NONE).unwrap_or_default());
                     self.old = Old::Kept(Generation { table, gone: std::mem::take(&mut self.gone) });
                     has_turned = true;
                 }
             }
         }
-        self.runs.merge(means.home, means.share)?;
+        self.runs.merge(means.home, for_runs)?;
         young.reserve(wanted);
         Ok(most.saturating_sub(young.len() + self.gone.len()).min(young.room()).max(wanted))
     }
@@ -147,14 +155,14 @@ impl<K: Key, V: Record> Spilled<K, V> {
         KeyedTable::with_capacity(means.generation(KeyedTable::<K, V>::BUCKET_BYTES) / 4)
     }
 
-    fn evict(&mut self, means: Means<'_>) -> Result<(), StateFileError> {
+    fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
         let Old::Kept(old) = &mut self.old else { return Ok(()) };
         old.table.forget_buckets();
         old.gone.forget_buckets();
         let old = Arc::new(Generation { table: std::mem::take(&mut old.table), gone: std::mem::take(&mut old.gone) });
         (self.old, self.has_evicted) = (Old::Evicted(Arc::clone(&old)), true);
-        let (home, shape) = (means.home.clone(), RunShape::within(means.share, self.runs.disk_bytes()));
-        let at_once = usize::try_from(means.share / 4 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
+        let (home, shape) = (means.home.clone(), RunShape::within(for_runs, self.runs.sizes(), RunSizes::of(&[])));
+        let at_once = usize::try_from(means.share / 8 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
         self.runs.evict(old.table.len() + old.gone.len(), Box::new(move || old.write(&home, shape, at_once)))
     }
 
@@ -174,23 +182,20 @@ impl<K: Key, V: Record> Spilled<K, V> {
         Ok(())
     }
 
-    /// Takes a key that is not in the young table from wherever it is.
-    pub(super) fn fetch(&mut self, key: &K, home: &StateHome) -> Result<Option<(K, V)>, StateFileError> {
+    /// Takes a key that is not in the young table from the old one. A key that only the runs may have is left to their next fetch.
+    pub(super) fn want(&mut self, key: &K, home: &StateHome) -> Option<(K, V)> {
         if self.gone.get(key).is_some() {
-            return Ok(None);
+            return None;
         }
         let found = match &mut self.old {
             Old::Kept(old) => old.table.remove_entry(key),
             Old::Evicted(old) => old.table.get(key).map(|value| (key.clone(), value.clone())),
             Old::Spare(_) => None,
         };
-        if found.is_some() || self.old().is_some_and(|old| old.gone.get(key).is_some()) {
-            return Ok(found);
+        if found.is_none() && self.old().is_none_or(|old| old.gone.get(key).is_none()) {
+            self.runs.search.add(key_group(key.key_hash(), home.max_parallelism), |out| key.encode(out));
         }
-        self.runs.key.clear();
-        key.encode(&mut self.runs.key);
-        let found = self.runs.find(key_group(key.key_hash(), home.max_parallelism), home)?;
-        found.map(|value| Ok((key.clone(), decode::<K, V, V>(value)?))).transpose()
+        found
     }
 
     /// The young table is about to have the truth about a key.
@@ -259,64 +264,6 @@ impl<K: Key, V: Record> Spilled<K, V> {
     pub(super) fn retire(self: Box<Self>) {
         drop_aside(usize::MAX, self);
     }
-}
-
-impl<K: Key, V: Record> Generation<K, V> {
-    /// Writes a run for each so many entries. They have no key in common.
-    fn write(&self, home: &StateHome, shape: RunShape, at_once: usize) -> io::Result<Vec<Run>> {
-        let removed = self.gone.buckets().filter(|(_, key, ())| self.table.get(key).is_none());
-        let removed = removed.map(|(bucket, key, ())| (bucket << 1 | 1, key));
-        let mut all = self.table.buckets().map(|(bucket, key, _)| (bucket << 1, key)).chain(removed).peekable();
-        let entry = |place: usize| match place & 1 {
-            0 => self.table.bucket(place >> 1).map(|(key, value)| (key, Some(value))),
-            _ => self.gone.bucket(place >> 1).map(|(key, ())| (key, None)),
-        };
-        let (mut runs, mut bytes) = (Vec::new(), Vec::new());
-        let mut order = Vec::with_capacity(at_once.min(self.table.len() + self.gone.len()));
-        while all.peek().is_some() {
-            order.clear();
-            order.extend(all.by_ref().take(at_once).map(|(place, key)| {
-                bytes.clear();
-                key.encode(&mut bytes);
-                (Rank::of(key_group(key.key_hash(), home.max_parallelism), &bytes), place)
-            }));
-            runs.push(write_sorted(home, shape, &mut order, &|place, out| {
-                let (key, value) = entry(place)?;
-                key.encode(out);
-                let key_bytes = out.len();
-                value.map(|value| value.encode(out)).map(|()| key_bytes)
-            })?);
-        }
-        Ok(runs)
-    }
-}
-
-/// Appends the key at a place and its value. Returns the length of the key, or none if the key is removed and has no value.
-type Encode<'a> = &'a dyn Fn(usize, &mut Vec<u8>) -> Option<usize>;
-
-fn write_sorted(home: &StateHome, shape: RunShape, order: &mut [(Rank, usize)], encode: Encode<'_>) -> io::Result<Run> {
-    order.sort_unstable_by_key(|(rank, _)| *rank);
-    let (mut writer, mut bytes) = (RunWriter::new(home, order.len() as u64, shape)?, Vec::new());
-    for of_rank in order.chunk_by_mut(|one, next| one.0 == next.0) {
-        if of_rank.len() > 1 {
-            of_rank.sort_by_cached_key(|(_, place)| {
-                let mut key = Vec::new();
-                let key_bytes = encode(*place, &mut key);
-                key.truncate(key_bytes.unwrap_or(usize::MAX));
-                key
-            });
-        }
-        for (rank, place) in of_rank {
-            if !home.groups.contains(rank.group()) {
-                return Err(io::Error::other("a key is not of this subtask: its selector gives another key each time"));
-            }
-            bytes.clear();
-            let parts = encode(*place, &mut bytes).and_then(|key_bytes| bytes.split_at_checked(key_bytes));
-            let (key, value) = parts.map_or((bytes.as_slice(), None), |(key, value)| (key, Some(value)));
-            writer.push(Entry { rank: *rank, key, value })?;
-        }
-    }
-    writer.finish()
 }
 
 /// The key or the value of an entry of a run.

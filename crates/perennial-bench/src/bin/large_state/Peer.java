@@ -22,12 +22,15 @@ public final class Peer {
         long keys = Long.parseLong(args[1]), hotKeys = Long.parseLong(args[2]), millis = Long.parseLong(args[3]) * 1000;
         Configuration options = new Configuration();
         options.setString("state.backend.type", "rocksdb");
+        // Without these two, the indexes do not fit into RocksDB's cache, and it counts some hundred records a second.
+        options.setString("state.backend.rocksdb.memory.partitioned-index-filters", "true");
+        options.setString("state.backend.rocksdb.use-bloom-filter", "true");
         options.setString("taskmanager.memory.managed.size", args[0] + " mb");
         StreamExecutionEnvironment env = StreamExecutionEnvironment.createLocalEnvironment(1, options);
         env.fromSequence(0, Long.MAX_VALUE).map(index -> {
             long random = mixed(index) >>> 1;
             return index < keys ? index : random / 100 % (random % 100 < hotRecords ? hotKeys : keys);
-        }).returns(Types.LONG).keyBy(key -> key, Types.LONG).map(new Count()).sinkTo(new DiscardingSink<>());
+        }).returns(Types.LONG).keyBy(key -> key, Types.LONG).map(new Count(keys)).sinkTo(new DiscardingSink<>());
         var job = env.executeAsync();
         while (counted < keys && !job.getJobExecutionResult().isDone()) {
             Thread.sleep(500);
@@ -54,7 +57,12 @@ public final class Peer {
 
     private static final class Count extends RichMapFunction<Long, Long> {
         private transient ValueState<Long> count;
+        private final long keys;
         private long records;
+
+        Count(long keys) {
+            this.keys = keys;
+        }
 
         @Override
         public void open(OpenContext context) {
@@ -66,7 +74,8 @@ public final class Peer {
             if ((++records & 1023) == 0) {
                 counted = records;
             }
-            Long before = count.value();
+            // The first count of each key is not measured. Reading it would take RocksDB many minutes.
+            Long before = records <= keys ? null : count.value();
             long now = before == null ? 1 : before + 1;
             count.update(now);
             return now;

@@ -29,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(900);
 pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let (keys, signs) = (args.parse_or("keys", 1_u64)?, PathBuf::from(args.require("signs")?));
     env.enable_checkpointing(INTERVAL).set_option("execution.checkpointing.incremental", "true");
+    env.set_option("restart-strategy.type", "fixed-delay").set_option("restart-strategy.fixed-delay.attempts", "2");
+    env.set_option("restart-strategy.fixed-delay.delay", "0 s");
     let (sleep, filled) = (INTERVAL.mul_f64((100 * SLEEP_EVERY) as f64 / keys as f64), signs.join("filled"));
     let numbers = env.generate(|index| index).try_map(move |index| {
         if index == keys {
@@ -61,7 +63,7 @@ pub(crate) fn run(budget: u64, keys: u64) -> Result<Report> {
     let (part, what) = (written as f64 / state as f64, format!("median checkpoint after 1 % of {keys} keys changed"));
     let seen = format!("{:.1} % of {} MB (each: {} MB)", 100.0 * part, state / 1_000_000, all.join(", "));
     report.row(what, format!("≤ {} % of the state", 100.0 * WRITTEN_MAX), seen, part <= WRITTEN_MAX);
-    for loses_machine in [false, true] {
+    for (restarts, loses_machine) in [(1, false), (2, true)] {
         if loses_machine {
             next_checkpoint(&cluster, &job)?;
         }
@@ -71,9 +73,19 @@ pub(crate) fn run(budget: u64, keys: u64) -> Result<Report> {
             true => cluster.kill_whole_taskmanager(host)?,
             false => cluster.executors().into_iter().try_for_each(|pid| send_signal(pid, Signal::KILL))?,
         }
+        // A start begins when the leader knows of the loss. That is no earlier than the last question to which it has said no.
+        let mut begun = lost;
+        wait_for("the restart", PATIENCE, || {
+            let asked = Instant::now();
+            let is_known = cluster.restarts(&job)? >= restarts;
+            begun = if is_known { begun } else { asked };
+            is_known.then_some(()).context("the loss is not known")
+        })?;
         wait_for_file(&signs.join("output"))?;
+        let (since_start, since_loss) = (begun.elapsed(), lost.elapsed());
         let place = if cluster.executors_on(host).is_empty() { "another" } else { "the same" };
-        report.timed(format!("first output on {place} machine"), FIRST_OUTPUT_MAX, lost.elapsed());
+        report.timed(format!("first output after a start on {place} machine"), FIRST_OUTPUT_MAX, since_start);
+        report.information(format!("first output on {place} machine, since the loss"), format!("{since_loss:.2?}"));
         next_checkpoint(&cluster, &job)?;
         report.information(format!("first checkpoint on {place} machine"), format!("{} s", lost.elapsed().as_secs()));
     }

@@ -72,6 +72,6 @@ pub(crate) fn run(budget: u64, keys: u64) -> Result<Report> {
         seen,
         (in_order, others) == (timers, 0),
     );
-    judge_memory(&mut report, "timers", memory as f64, budget);
+    judge_memory(&mut report, memory, budget);
     Ok(report)
 }

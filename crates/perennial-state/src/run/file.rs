@@ -1,0 +1,78 @@
+//! The bytes of a run, whether they are on the local disk or still on their way.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, OnceLock};
+
+use rustix::fs::{OFlags, fcntl_setfl};
+
+use super::Arrival;
+use crate::spill_directory::SpillFile;
+
+#[derive(Debug)]
+pub(super) struct RunFile {
+    pub(super) place: Arc<SpillFile>,
+    /// Of a run that comes from a checkpoint.
+    arrival: Option<Arrival>,
+    /// Open from the first look-up on.
+    file: OnceLock<File>,
+}
+
+impl RunFile {
+    pub(super) fn new(place: Arc<SpillFile>, arrival: Option<Arrival>) -> Self {
+        Self { place, arrival, file: OnceLock::new() }
+    }
+
+    pub(super) fn is_under_way(&self) -> bool {
+        self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
+    }
+
+    /// Reads a range into `buffer`: where the checkpoint has it, until the file is here.
+    pub(super) fn read(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        if let Some(bytes) = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))? {
+            *buffer = bytes;
+            return Ok(());
+        }
+        self.read_from(self.local()?, range, buffer)
+    }
+
+    /// Reads a range for somebody who goes through the whole file, and so waits for it. No file stays open, because a job may have
+    /// hundreds of cursors.
+    pub(super) fn read_in_order(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        self.wait_until_here()?;
+        self.read_from(&self.open()?, range, buffer)
+    }
+
+    /// Waits until the file is here, and on the disk.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.wait_until_here()?;
+        self.local()?.sync_data().map_err(|error| self.place.cannot_write(error))
+    }
+
+    fn wait_until_here(&self) -> io::Result<()> {
+        self.arrival.as_ref().map_or(Ok(()), Arrival::wait)
+    }
+
+    fn read_from(&self, file: &File, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        let bytes = range.end.saturating_sub(range.start) as usize;
+        buffer.reserve_exact(bytes.saturating_sub(buffer.len()));
+        buffer.resize(bytes, 0);
+        file.read_exact_at(buffer, range.start).map_err(|error| self.place.cannot_read(error))
+    }
+
+    fn local(&self) -> io::Result<&File> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        self.open().map(|opened| self.file.get_or_init(|| opened))
+    }
+
+    fn open(&self) -> io::Result<File> {
+        let file = File::open(&self.place.path).map_err(|error| self.place.cannot_read(error))?;
+        // A read that updates the access time may wait for the journal of the file system. Only the file's owner may set this flag.
+        _ = fcntl_setfl(&file, OFlags::NOATIME);
+        Ok(file)
+    }
+}

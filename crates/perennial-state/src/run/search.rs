@@ -1,0 +1,146 @@
+//! Looks for many keys in the runs of a store at once.
+//!
+//! The keys go through each run in stages: filter, index, blocks. Within a stage the cache misses of different keys overlap, and slow
+//! reads are made side by side.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use perennial_types::KeyGroup;
+
+use super::{Rank, Run};
+use crate::background::thread;
+use crate::{StateFileError, StateMeter};
+
+/// A longer read has waited for a disk or a network.
+const SLOW: Duration = Duration::from_micros(50);
+
+/// The other reads are made side by side after so many slow ones, or after an eighth of the reads if that is more.
+const SLOW_READS_MIN: usize = 4;
+
+/// Threads that read from a slow place.
+const READERS_MAX: usize = 16;
+
+/// Takes an encoded key and its value.
+pub(crate) type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StateFileError>;
+
+/// Encoded keys that are wanted.
+#[derive(Default)]
+pub(crate) struct Search {
+    keys: Vec<u8>,
+    wanted: Vec<Wanted>,
+    probes: Vec<Probe>,
+    block: Vec<u8>,
+}
+
+struct Wanted {
+    rank: Rank,
+    key: Range<usize>,
+    is_found: bool,
+}
+
+/// A wanted key, by its number, and the block of a run that may have it.
+struct Probe {
+    wanted: usize,
+    block: usize,
+}
+
+impl Search {
+    /// Adds the key that `encode` appends. A key may be added several times.
+    #[inline]
+    pub(crate) fn add(&mut self, group: KeyGroup, encode: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.keys.len();
+        encode(&mut self.keys);
+        let rank = Rank::of(group, self.keys.get(start..).unwrap_or_default());
+        self.wanted.push(Wanted { rank, key: start..self.keys.len(), is_found: false });
+    }
+
+    /// Hands out each wanted key that has a value. The runs are oldest first, and the newest entry counts. Afterwards no key is wanted.
+    pub(crate) fn finish(
+        &mut self,
+        runs: &[Arc<Run>],
+        meter: &StateMeter,
+        each: Each<'_>,
+    ) -> Result<(), StateFileError> {
+        let Self { keys, wanted, .. } = self;
+        let key = |wanted: &Wanted| wanted.key(keys);
+        wanted.sort_unstable_by(|one, other| one.rank.cmp(&other.rank).then_with(|| key(one).cmp(key(other))));
+        wanted.dedup_by(|one, other| one.rank == other.rank && key(one) == key(other));
+        let result = runs.iter().rev().try_for_each(|run| self.look_in(run, meter, each));
+        self.keys.clear();
+        self.wanted.clear();
+        result
+    }
+
+    fn look_in(&mut self, run: &Run, meter: &StateMeter, each: Each<'_>) -> Result<(), StateFileError> {
+        let Self { keys, wanted, probes, block } = self;
+        probes.clear();
+        let passed = wanted.iter().enumerate().filter(|(_, wanted)| run.may_have(wanted.rank));
+        probes.extend(passed.map(|(wanted, _)| Probe { wanted, block: 0 }));
+        probes.retain_mut(|probe| {
+            let block = wanted.get(probe.wanted).and_then(|wanted| run.block_of(wanted.rank));
+            block.inspect(|block| probe.block = *block).is_some()
+        });
+        if probes.is_empty() {
+            return Ok(());
+        }
+        meter.disk_reads.fetch_add(probes.len() as u64, Ordering::Relaxed);
+        let (mut rest, mut slow_reads, mut last) = (probes.as_slice(), 0, Instant::now());
+        while let Some((probe, later)) = rest.split_first()
+            && (later.is_empty() || slow_reads < SLOW_READS_MIN.max((probes.len() - rest.len()) / 8))
+        {
+            let Some(wanted) = wanted.get_mut(probe.wanted) else { break };
+            let found = run.find(probe.block, wanted.key(keys), block)?;
+            slow_reads += usize::from(last.elapsed() > SLOW);
+            found.map_or(Ok(()), |value| wanted.found(keys, value, each))?;
+            (rest, last) = (later, Instant::now());
+        }
+        let key_of = |probe: &Probe| wanted.get(probe.wanted).map_or(&[][..], |wanted| wanted.key(keys));
+        for (number, value) in read_side_by_side(run, rest, &key_of)?.into_iter().flatten() {
+            wanted.get_mut(number).map_or(Ok(()), |wanted| wanted.found(keys, value.as_deref(), each))?;
+        }
+        wanted.retain(|wanted| !wanted.is_found);
+        Ok(())
+    }
+}
+
+impl Wanted {
+    fn key<'k>(&self, keys: &'k [u8]) -> &'k [u8] {
+        keys.get(self.key.clone()).unwrap_or_default()
+    }
+
+    /// A run has the key with this value, or says that the key is removed.
+    fn found(&mut self, keys: &[u8], value: Option<&[u8]>, each: Each<'_>) -> Result<(), StateFileError> {
+        self.is_found = true;
+        value.map_or(Ok(()), |value| each(self.key(keys), value))
+    }
+}
+
+/// Numbers of the wanted keys that a run has, with their values. A removed key has no value.
+type Found = Vec<(usize, Option<Vec<u8>>)>;
+
+fn read_side_by_side<'k>(
+    run: &Run,
+    probes: &[Probe],
+    key_of: &(dyn Fn(&Probe) -> &'k [u8] + Sync),
+) -> Result<Vec<Found>, StateFileError> {
+    if probes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let read = |probes: &[Probe]| {
+        let (mut found, mut block) = (Found::new(), Vec::new());
+        for probe in probes {
+            let value = run.find(probe.block, key_of(probe), &mut block)?;
+            found.extend(value.map(|value| (probe.wanted, value.map(<[u8]>::to_vec))));
+        }
+        Ok(found)
+    };
+    std::thread::scope(|scope| {
+        let parts = probes.chunks(probes.len().div_ceil(READERS_MAX));
+        let readers: Result<Vec<_>, _> = parts.map(|part| thread().spawn_scoped(scope, move || read(part))).collect();
+        let ended = readers.map_err(StateFileError::Read)?.into_iter().map(|reader| reader.join());
+        ended.map(|ended| ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}

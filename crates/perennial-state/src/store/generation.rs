@@ -1,0 +1,86 @@
+//! The entries of a store that were used in some span of time, and how they become runs.
+
+use std::io;
+
+use perennial_types::{Key, KeyGroup, Record, key_group};
+
+use crate::memory::{MappedVec, Memory};
+use crate::run::{Entry, Rank, RunShape, RunWriter};
+use crate::{KeyedTable, Run, StateHome};
+
+/// Bytes for each entry while a generation is sorted.
+pub(super) const SORT_BYTES: u64 = 8;
+
+/// The entries and the removed keys of some time. A key that is in both was removed first.
+pub(super) struct Generation<K, V> {
+    pub(super) table: KeyedTable<K, V>,
+    pub(super) gone: KeyedTable<K, ()>,
+}
+
+impl<K: Key, V: Record> Generation<K, V> {
+    /// Writes a run for each so many entries. They have no key in common.
+    pub(super) fn write(&self, home: &StateHome, shape: RunShape, at_once: usize) -> io::Result<Vec<Run>> {
+        let removed = self.gone.buckets().filter(|(_, key, ())| self.table.get(key).is_none());
+        let removed = removed.map(|(bucket, key, ())| (bucket << 1 | 1, key));
+        let mut all = self.table.buckets().map(|(bucket, key, _)| (bucket << 1, key)).chain(removed).peekable();
+        let encode = |place: usize, out: &mut Vec<u8>| {
+            let (key, value) = match place & 1 {
+                0 => self.table.bucket(place >> 1).map(|(key, value)| (key, Some(value)))?,
+                _ => self.gone.bucket(place >> 1).map(|(key, ())| (key, None))?,
+            };
+            key.encode(out);
+            let key_end = out.len();
+            value.map(|value| value.encode(out)).map(|()| key_end)
+        };
+        let places = 2 * self.table.bucket_count().max(self.gone.bucket_count()) as u64;
+        let words = MappedVec::with_capacity_in(at_once.min(self.table.len() + self.gone.len()), Memory);
+        let (mut order, mut runs, mut bytes) = (Order { words, place_mask: places - 1 }, Vec::new(), Vec::new());
+        while all.peek().is_some() {
+            order.words.clear();
+            order.words.extend(all.by_ref().take(at_once).map(|(place, key)| {
+                bytes.clear();
+                key.encode(&mut bytes);
+                let Rank(rank) = Rank::of(key_group(key.key_hash(), home.max_parallelism), &bytes);
+                rank & !order.place_mask | place as u64
+            }));
+            runs.push(order.write(home, shape, &encode)?);
+        }
+        Ok(runs)
+    }
+}
+
+/// Appends the key at a place and its value. Returns where the key ends, or none if the key is removed and has no value.
+type Encode<'a> = &'a dyn Fn(usize, &mut Vec<u8>) -> Option<usize>;
+
+/// A word for each entry: its place in the lower bits, and the upper bits of its rank.
+struct Order {
+    words: MappedVec<u64>,
+    place_mask: u64,
+}
+
+impl Order {
+    fn write(&mut self, home: &StateHome, shape: RunShape, encode: Encode<'_>) -> io::Result<Run> {
+        let mask = self.place_mask;
+        let group = |word: u64| -> KeyGroup { Rank(word).group() };
+        self.words.sort_unstable();
+        for alike in self.words.chunk_by_mut(|one, next| one ^ next <= mask).filter(|alike| alike.len() > 1) {
+            alike.sort_by_cached_key(|word| {
+                let mut key = Vec::new();
+                let key_end = encode((word & mask) as usize, &mut key);
+                key.truncate(key_end.unwrap_or(usize::MAX));
+                (Rank::of(group(*word), &key), key)
+            });
+        }
+        if !self.words.iter().all(|word| home.groups.contains(group(*word))) {
+            return Err(io::Error::other("a key is not of this subtask: its selector gives another key each time"));
+        }
+        let (mut writer, mut bytes) = (RunWriter::new(home, self.words.len() as u64, shape)?, Vec::new());
+        for word in &self.words {
+            bytes.clear();
+            let parts = encode((word & mask) as usize, &mut bytes).and_then(|key_end| bytes.split_at_checked(key_end));
+            let (key, value) = parts.map_or((bytes.as_slice(), None), |(key, value)| (key, Some(value)));
+            writer.push(Entry { rank: Rank::of(group(*word), key), key, value })?;
+        }
+        writer.finish()
+    }
+}

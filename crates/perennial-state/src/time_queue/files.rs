@@ -1,0 +1,158 @@
+//! The part of a queue that is on disk: files sorted by time, each read from front to back.
+//!
+//! Each file costs a buffer, so many files are merged beside the task. The task goes on taking entries from them meanwhile. Both go through
+//! the entries in the same order, so the task leaves out as many entries of the result as it has taken.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use perennial_types::KeyGroupRange;
+
+use crate::background::{Background, Patience, drop_aside};
+use crate::run::{Cursor, Entry, Rank, RunShape, RunWriter};
+use crate::store::{JOINS_TIMES, decode, first_to_merge};
+use crate::{Run, StateFileError, StateHome};
+
+/// Memory of a cursor.
+const CURSOR_BYTES: u64 = 64 << 10;
+
+/// Fewer files are not worth a merge.
+const MERGED_MIN: usize = 16;
+
+/// With half as many files the task slows down for their merge, and with more it stands still.
+const FILES_MAX: usize = 128;
+
+const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0 };
+
+/// Writes keys with their times as values. They are ranked by their order, all in the first key group.
+pub(super) struct Writer(RunWriter, u64);
+
+impl Writer {
+    pub(super) fn new(home: StateHome) -> io::Result<Self> {
+        let home = StateHome { groups: KeyGroupRange { first: 0, last: 0 }, ..home };
+        Ok(Self(RunWriter::new(&home, 0, SHAPE)?, 0))
+    }
+
+    pub(super) fn push(&mut self, time: i64, key: &[u8]) -> io::Result<()> {
+        self.1 += 1;
+        self.0.push(Entry { rank: Rank(self.1 - 1), key, value: Some(&time.to_le_bytes()) })
+    }
+
+    pub(super) fn finish(self) -> io::Result<Run> {
+        self.0.finish()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Files {
+    /// By the time of their next entry, and then by their numbers. A newer file has a higher number.
+    cursors: BTreeMap<(i64, u64), Cursor>,
+    next_number: u64,
+    merge: Option<Merge>,
+}
+
+/// A merge of the files with these numbers. Dropped, it stops.
+struct Merge {
+    numbers: RangeInclusive<u64>,
+    /// Entries that the task has taken from these files since.
+    taken: u64,
+    is_unwanted: Arc<AtomicBool>,
+    result: Background<Result<Run, StateFileError>>,
+}
+
+impl Drop for Merge {
+    fn drop(&mut self) {
+        self.is_unwanted.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Files {
+    /// Adds a file that is newer than the others.
+    pub(super) fn push(&mut self, run: Run) -> Result<(), StateFileError> {
+        self.next_number += 1;
+        self.read_on(Cursor::new(Arc::new(run)), self.next_number)
+    }
+
+    /// Time of the first entry.
+    pub(super) fn first(&self) -> Option<i64> {
+        self.cursors.first_key_value().map(|((time, _), _)| *time)
+    }
+
+    /// Takes the first entry, and gives its time and key to `read`.
+    pub(super) fn pop<T>(&mut self, read: impl FnOnce(i64, &[u8]) -> T) -> Result<Option<T>, StateFileError> {
+        let Some(((time, number), cursor)) = self.cursors.pop_first() else { return Ok(None) };
+        self.merge.iter_mut().for_each(|merge| merge.taken += u64::from(merge.numbers.contains(&number)));
+        let read = read(time, cursor.entry().key);
+        self.read_on(cursor, number)?;
+        Ok(Some(read))
+    }
+
+    /// A merge has cursors of its own.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.cursors.len() as u64 * CURSOR_BYTES * if self.merge.is_some() { 2 } else { 1 }
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.cursors.values().map(|cursor| cursor.run().bytes()).sum()
+    }
+
+    /// Takes the result of a merge that is over, and begins the next merge if it is time.
+    pub(super) fn merge(&mut self, home: &StateHome) -> Result<(), StateFileError> {
+        if let Some(Merge { numbers, taken, result, .. }) = &mut self.merge {
+            let room = FILES_MAX.checked_sub(self.cursors.len());
+            let patience = room.map_or(Patience::Endless, |room| Patience::with_room(room, FILES_MAX / 2));
+            let Some(run) = result.take(patience).transpose()? else { return Ok(()) };
+            let merged: Vec<_> = self.cursors.extract_if(.., |(_, number), _| numbers.contains(number)).collect();
+            drop_aside(entries_of(merged.iter().map(|(_, cursor)| cursor)), merged);
+            let (cursor, number) = (Cursor::before(Arc::new(run), *taken)?, *numbers.end());
+            self.merge = None;
+            self.read_on(cursor, number)?;
+        }
+        if self.cursors.len() < MERGED_MIN {
+            return Ok(());
+        }
+        let by_age: BTreeMap<u64, u64> =
+            self.cursors.iter().map(|((_, number), cursor)| (*number, cursor.run().bytes())).collect();
+        let first = first_to_merge(&Vec::from_iter(by_age.values().copied()), JOINS_TIMES);
+        let Some(&first) = first.and_then(|first| by_age.keys().nth(first)) else { return Ok(()) };
+        let cursors = self.cursors.iter().filter(|((_, number), _)| *number >= first);
+        let files = Self { cursors: cursors.map(|(at, cursor)| (*at, cursor.clone())).collect(), ..Self::default() };
+        let entries = entries_of(files.cursors.values());
+        let is_unwanted = Arc::<AtomicBool>::default();
+        let (home, stop) = (home.clone(), Arc::clone(&is_unwanted));
+        let result = Background::start(entries, move || files.write(home, &stop));
+        let (numbers, result) = (first..=self.next_number, result.map_err(StateFileError::Write)?);
+        self.merge = Some(Merge { numbers, taken: 0, is_unwanted, result });
+        Ok(())
+    }
+
+    /// Writes all entries into one file.
+    fn write(mut self, home: StateHome, stop: &AtomicBool) -> Result<Run, StateFileError> {
+        let mut writer = Writer::new(home).map_err(StateFileError::Write)?;
+        while !stop.load(Ordering::Relaxed)
+            && let Some(written) = self.pop(|time, key| writer.push(time, key))?
+        {
+            written.map_err(StateFileError::Write)?;
+        }
+        writer.finish().map_err(StateFileError::Write)
+    }
+
+    /// Puts a file in its place by its next entry.
+    fn read_on(&mut self, mut cursor: Cursor, number: u64) -> Result<(), StateFileError> {
+        if cursor.advance()? {
+            let time = decode::<(), i64, i64>(cursor.entry().value.unwrap_or_default())?;
+            self.cursors.insert((time, number), cursor);
+        } else {
+            // It takes long to remove a large file. A merge is of no use once all entries are taken.
+            drop_aside(entries_of([&cursor]), (cursor, self.merge.take_if(|_| self.cursors.is_empty())));
+        }
+        Ok(())
+    }
+}
+
+fn entries_of<'c>(cursors: impl IntoIterator<Item = &'c Cursor>) -> usize {
+    usize::try_from(cursors.into_iter().map(|cursor| cursor.run().entries()).sum::<u64>()).unwrap_or(usize::MAX)
+}
