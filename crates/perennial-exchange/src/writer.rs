@@ -155,6 +155,9 @@ pub trait WriterControl: Send {
     /// Sends batches that are not full, on channels that have room; true when no record is left here.
     fn flush(&mut self) -> Result<bool, WriteError>;
 
+    /// Batches have at most so many records from now on.
+    fn limit_batches(&mut self, records: usize);
+
     /// Sends a barrier behind all records pushed so far, on every channel.
     ///
     /// It takes no credit, but overtakes nothing: behind batches that wait for room it waits too.
@@ -238,6 +241,7 @@ pub struct Writer<T> {
     lanes: Vec<Lane<T>>,
     partitioner: Partitioner<T>,
     segment_bytes: usize,
+    records_max: usize,
     /// Channels of the records of one input batch.
     targets: Vec<u32>,
     /// Which records of a piece of the input go to the lane at hand.
@@ -273,6 +277,7 @@ impl<T: Record> Writer<T> {
             lanes: channels.into_iter().map(lane).collect(),
             partitioner,
             segment_bytes: settings.segment_bytes,
+            records_max: BATCH_RECORDS_MAX,
             targets: Vec::new(),
             order: Box::new([0; GATHER_RECORDS]),
             sample: Vec::new(),
@@ -287,7 +292,7 @@ impl<T: Record> Writer<T> {
     fn set_record_bytes(&mut self, bytes: usize) {
         let fit = self.segment_bytes / bytes.max(1);
         for lane in &mut self.lanes {
-            lane.full = fit.clamp(1, BATCH_RECORDS_MAX);
+            lane.full = fit.clamp(1, self.records_max);
             lane.has_short_texts = T::OWNED_TEXTS.is_some_and(|texts| bytes < texts * ENCODED_TEXT_BYTES_MAX);
         }
     }
@@ -480,6 +485,11 @@ impl<T: Record> Writer<T> {
 }
 
 impl<T: Record> WriterControl for Writer<T> {
+    fn limit_batches(&mut self, records: usize) {
+        self.records_max = records.clamp(1, BATCH_RECORDS_MAX);
+        self.lanes.iter_mut().for_each(|lane| lane.full = lane.full.min(self.records_max));
+    }
+
     fn drain(&mut self) -> Result<bool, WriteError> {
         self.check()?;
         let mut empty = true;

@@ -106,6 +106,10 @@ impl TaskBuilder {
         Self { memory: Some(memory), ..self }
     }
 
+    pub(crate) fn budget(&self) -> Option<Arc<Budget>> {
+        self.memory.as_ref().map(|(budget, _)| Arc::clone(budget))
+    }
+
     /// With another clock than that of the machine.
     pub(crate) fn with_clock(self, clock: TaskClock) -> Self {
         Self { clock, ..self }

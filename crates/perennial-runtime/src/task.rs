@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use perennial_exchange::{
     Barrier, Counters, Element, EventTime, Gate, Payload, Room, Signal, WriteError, WriterControl,
 };
+use perennial_state::Budget;
 use perennial_state::Freeze;
 use perennial_types::{CheckpointId, SnapshotKind};
 
@@ -25,8 +26,15 @@ use crate::{ChainEvent, Delivered, Head, SnapshotWriter, SourceStatus, Sweeping,
 /// Batches a task may take at one poll before its neighbours in the slot get their turn.
 const BATCHES_PER_POLL: usize = 16;
 
+/// After this time a task takes no further batch at one poll. Batches are slow when their keys come from a disk.
+const POLL_TIME: Duration = Duration::from_millis(1);
+
 /// Most records that a source is asked for at once.
 const SOURCE_BATCH: usize = 1024;
+
+/// Most records of a batch once state is on disk: each may cost its consumer a read. All slots of a job have about the same state, so the
+/// producer judges by its own slot.
+const SPILLED_BATCH: usize = 1024;
 
 /// Time for tables that are being encoded, at one poll. A record meets several tasks, and may wait so long for each.
 const SWEEP_TIME: Duration = Duration::from_micros(500);
@@ -191,6 +199,8 @@ pub(crate) struct Task {
     pub(crate) writers: Vec<SharedWriter>,
     /// Channels of all its writers.
     pub(crate) out_channels: u32,
+    /// The budget of its slot, until some state is on disk.
+    pub(crate) budget: Option<Arc<Budget>>,
     /// Ends of the chain that run on their own. They are dropped behind `head`, from which they hear that nothing comes.
     pub(crate) threads: Vec<ChainThread>,
     pub(crate) room: Arc<Room>,
@@ -276,6 +286,11 @@ impl Task {
         }
         if self.held.load(Ordering::Relaxed) > 0 {
             return Ok(self.held(now));
+        }
+        if self.budget.take_if(|budget| budget.has_spilled()).is_some() {
+            for writer in &self.writers {
+                writer.lock().unwrap_or_else(PoisonError::into_inner).limit_batches(SPILLED_BATCH);
+            }
         }
         let mut worked = false;
         for _ in 0..BATCHES_PER_POLL {
@@ -382,7 +397,8 @@ impl Task {
                 Some(source) => return Ok(Polled::Idle(self.earliest(source, now))),
             }
             let is_held = self.held.load(Ordering::Relaxed) > 0;
-            if is_held || !self.room.is_free() || self.checkpointing.sweeping && now.elapsed() >= SWEPT_POLL_TIME {
+            let poll_time = if self.checkpointing.sweeping { SWEPT_POLL_TIME } else { POLL_TIME };
+            if is_held || !self.room.is_free() || now.elapsed() >= poll_time {
                 break;
             }
         }

@@ -39,6 +39,11 @@ impl Budget {
         limit
     }
 
+    /// Whether some state is on disk.
+    pub fn has_spilled(&self) -> bool {
+        self.spilled_accounts.load(Relaxed) > 0
+    }
+
     /// Bytes that the stores take, by their own estimates.
     pub fn used(&self) -> u64 {
         self.bytes.load(Relaxed)

@@ -31,8 +31,11 @@ use spilled::{Means, Spilled};
 /// A smaller table grows at once, within a millisecond or two.
 const PIECES_MIN: usize = 1 << 15;
 
-/// A table begins to grow when no more than this part of it is free. Records go on while the memory of the next table is made ready.
-const LAST_PART: usize = 16;
+/// A table with so many entries begins to grow when it has no more room than this. Records go on while the memory of the next table is
+/// made ready. A small table has a larger part, since its room lasts for few batches.
+fn last_part(entries: usize) -> usize {
+    entries / 32 + (entries / 4).min(1 << 17)
+}
 
 /// Buckets of the smaller table that move with each record.
 const MOVED_PER_RECORD: usize = 8;
@@ -156,7 +159,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let table = all.saturating_mul(3 * KeyedTable::<K, V>::BUCKET_BYTES as u64);
         if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) <= self.account.share() {
             // The last part stays free, or the first record would have it grow again.
-            self.table.reserve((entries + all / (LAST_PART as u64 / 4 * 3)) as usize);
+            self.table.reserve(entries as usize + last_part(all as usize) / 2 * 3);
             self.credit = 0;
         }
     }
@@ -360,7 +363,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Nothing if len > 0 && bytes > share - share / 8 => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
-            Behind::Nothing if wanted > 0 && room < wanted + len / LAST_PART => {
+            Behind::Nothing if wanted > 0 && room < wanted + last_part(len) => {
                 let entries = (len + wanted) / 2 * 3;
                 if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
                     return Ok(None);
@@ -373,7 +376,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 let patience = match wanted {
                     0 => Patience::NONE,
                     _ if room < wanted => Patience::Endless,
-                    _ => Patience::with_room(room, len / LAST_PART),
+                    _ => Patience::with_room(room.saturating_sub(last_part(len) / 2), last_part(len) / 2),
                 };
                 if let Some(larger) = larger.take(patience) {
                     self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);

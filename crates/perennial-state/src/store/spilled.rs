@@ -48,8 +48,8 @@ impl Means<'_> {
     /// Bytes that two such generations leave to indexes and filters.
     fn for_runs(self, entries: usize, table_bytes: u64) -> u64 {
         let generations = 2 * table_bytes + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
-        // Those who write and merge runs have buffers, too.
-        self.share.saturating_sub(generations).max(self.share / 3) / 8 * 7
+        // The rest is for the buffers of merges and checkpoints.
+        self.share.saturating_sub(generations).max(self.share / 3) / 3 * 2
     }
 }
 
@@ -124,10 +124,9 @@ impl<K: Key, V: Record> Spilled<K, V> {
                 }
                 Old::Evicted(old) => {
                     let is_oversized = old.table.len() > most + most / 4;
-                    // An oversized table is evicted early, and takes longer.
-                    let scarce = if is_oversized { whole } else { whole / 5 };
-                    let has_evicted =
-                        self.runs.has_evicted(patience(room.saturating_sub(whole / LAST_PART), scarce))?;
+                    // An oversized table takes longer to write than the young one takes to fill.
+                    let room_to_wait = if is_oversized { 0 } else { room.saturating_sub(whole / LAST_PART) };
+                    let has_evicted = self.runs.has_evicted(patience(room_to_wait, whole / 4))?;
                     if !has_evicted || !(is_full || room <= whole / LAST_PART || is_oversized || !old.table.suits(most))
                     {
                         break;
@@ -152,7 +151,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
 
     /// The first young table. It is small, because the table before it may have most of the memory.
     pub(super) fn first_table(means: Means<'_>) -> KeyedTable<K, V> {
-        KeyedTable::with_capacity(means.generation(KeyedTable::<K, V>::BUCKET_BYTES) / 4)
+        KeyedTable::with_capacity(means.generation(KeyedTable::<K, V>::BUCKET_BYTES) / 2)
     }
 
     fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {

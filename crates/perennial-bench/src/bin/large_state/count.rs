@@ -27,6 +27,8 @@ pub(crate) struct Plan {
     /// Percent of the records that go to the hot keys, in each window of time.
     pub(crate) loads: Vec<u64>,
     pub(crate) window: Duration,
+    /// Each pause that is too long is printed.
+    pub(crate) is_verbose: bool,
 }
 
 /// What was measured.
@@ -100,8 +102,8 @@ fn look(index: u64, plan: &Plan) {
     let Watch { seen, last, window } = watch.get_or_insert_default();
     let pause = last.replace(now).map_or(Duration::ZERO, |last| now - last);
     seen.pauses += 1;
-    if pause > PAUSE_MAX {
-        seen.long_pauses += 1;
+    seen.long_pauses += u64::from(pause > PAUSE_MAX);
+    if pause > PAUSE_MAX && plan.is_verbose {
         eprintln!("a pause of {pause:.1?} before record {index}, in window {}", seen.rates.len());
     }
     seen.longest_pause = pause.max(seen.longest_pause);

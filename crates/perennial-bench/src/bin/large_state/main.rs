@@ -53,6 +53,9 @@ struct Cli {
     /// Measures Flink too, which needs a JDK and Maven.
     #[arg(long)]
     flink: bool,
+    /// Prints each pause that is too long.
+    #[arg(long)]
+    verbose: bool,
     #[command(subcommand)]
     other: Option<Other>,
 }
@@ -91,6 +94,7 @@ impl Cli {
             checkpoint_interval: None,
             loads: BARS.into_iter().flat_map(|(hot_records, _)| [hot_records; 2]).collect(),
             window: Duration::from_secs(self.seconds),
+            is_verbose: self.verbose,
         }
     }
 }
