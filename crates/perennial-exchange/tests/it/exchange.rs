@@ -192,6 +192,26 @@ fn plain_records_reach_the_subtask_of_their_key_in_order() {
     }
 }
 
+#[test]
+fn a_lower_limit_holds_from_the_next_batch_on_and_loses_no_record() {
+    let (gate, room) = (Arc::new(Gate::new(1)), Arc::new(Room::new(Arc::new(Signal::new()))));
+    let channel = Arc::new(LocalChannel::new(Credit::new(1000, room)));
+    let channels = vec![OutChannel::Local { gate: Arc::clone(&gate), index: 0, channel }];
+    let settings = WriterSettings { segment_bytes: 64 << 10, credit: 1000 };
+    let mut writer =
+        Writer::new(channels, Route::Hash(Box::new(ByNumber)), max(), settings, Arc::<Counters>::default());
+    writer.push(&mut (0..500).map(|number| (number, 0)).collect()).unwrap();
+    writer.limit_batches(100);
+    writer.push(&mut (500..3000).map(|number| (number, 0)).collect()).unwrap();
+    writer.finish().unwrap();
+    let mut batches = Vec::new();
+    while let Some((_, Element::Data(Payload::Local(batch)))) = gate.take() {
+        batches.push(*batch.downcast::<Vec<(u64, u64)>>().unwrap());
+    }
+    assert!(batches.iter().skip(1).all(|batch| batch.len() <= 100) && batches.len() > 20);
+    assert!(batches.concat().into_iter().map(|(number, _)| number).eq(0..3000));
+}
+
 /// Whether a record comes out of a channel encoded, when its gate is read by the writer's thread or by another one.
 fn is_encoded<T: Record + PartialEq>(record: T, is_same_thread: bool) -> bool {
     let (signal, gate) = (Arc::new(Signal::new()), Arc::new(Gate::new(1)));
