@@ -155,7 +155,7 @@ pub trait WriterControl: Send {
     /// Sends batches that are not full, on channels that have room; true when no record is left here.
     fn flush(&mut self) -> Result<bool, WriteError>;
 
-    /// Batches have at most so many records from now on.
+    /// Batches are full with so many records from now on. A batch may have up to twice as many.
     fn limit_batches(&mut self, records: usize);
 
     /// Sends a barrier behind all records pushed so far, on every channel.

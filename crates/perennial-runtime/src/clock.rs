@@ -51,6 +51,10 @@ impl TaskClock {
         Self { shared: Arc::new(Shared { standing: self.shared.standing.clone(), ..Shared::default() }) }
     }
 
+    pub(crate) fn stands(&self) -> bool {
+        self.shared.standing.is_some()
+    }
+
     /// Sets a clock that stands. Does nothing to one that runs.
     pub fn set(&self, now_ms: i64) {
         if let Some(standing) = &self.shared.standing {

@@ -32,7 +32,7 @@ const POLL_TIME: Duration = Duration::from_millis(1);
 /// Most records that a source is asked for at once.
 const SOURCE_BATCH: usize = 1024;
 
-/// Most records of a batch once state is on disk: each may cost its consumer a read. All slots of a job have about the same state, so the
+/// Records of a full batch once state is on disk: each may cost its consumer a read. All slots of a job have about the same state, so the
 /// producer judges by its own slot.
 const SPILLED_BATCH: usize = 1024;
 
@@ -397,7 +397,12 @@ impl Task {
                 Some(source) => return Ok(Polled::Idle(self.earliest(source, now))),
             }
             let is_held = self.held.load(Ordering::Relaxed) > 0;
-            let poll_time = if self.checkpointing.sweeping { SWEPT_POLL_TIME } else { POLL_TIME };
+            let poll_time = match self.checkpointing.sweeping {
+                true => SWEPT_POLL_TIME,
+                // A test with a standing clock takes the same course each time.
+                false if self.clock.stands() => Duration::MAX,
+                false => POLL_TIME,
+            };
             if is_held || !self.room.is_free() || now.elapsed() >= poll_time {
                 break;
             }

@@ -34,7 +34,12 @@ const PIECES_MIN: usize = 1 << 15;
 /// A table with so many entries begins to grow when it has no more room than this. Records go on while the memory of the next table is
 /// made ready. A small table has a larger part, since its room lasts for few batches.
 fn last_part(entries: usize) -> usize {
-    entries / 32 + (entries / 4).min(1 << 17)
+    entries / 32 + (entries / 4).min(100_000)
+}
+
+/// Bytes of a store before it spills. The rest of its share is for the first young table, and for sorting.
+fn unspilled_max(share: u64) -> u64 {
+    share - share / 8
 }
 
 /// Buckets of the smaller table that move with each record.
@@ -156,10 +161,11 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// So many entries with so many encoded bytes are about to be set. The table grows once, if they fit.
     pub fn expect(&mut self, entries: u64, bytes: u64) {
         let all = entries.saturating_add(self.table.len() as u64);
-        let table = all.saturating_mul(3 * KeyedTable::<K, V>::BUCKET_BYTES as u64);
-        if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) <= self.account.share() {
-            // The last part stays free, or the first record would have it grow again.
-            self.table.reserve(entries as usize + last_part(all as usize) / 2 * 3);
+        // The last part stays free, or the first batch would have the table grow again.
+        let spare = last_part(all as usize) + (all as usize / 8).min(8 * LOOK_EVERY);
+        let table = KeyedTable::<K, V>::bytes_for((all as usize).saturating_add(spare));
+        if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) < unspilled_max(self.account.share()) {
+            self.table.reserve(entries as usize + spare);
             self.credit = 0;
         }
     }
@@ -359,14 +365,14 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
         match &mut self.behind {
-            // The last part of the share is for the first young table, and for sorting.
-            Behind::Nothing if len > 0 && bytes > share - share / 8 => return Ok(None),
+            Behind::Nothing if len > 0 && bytes > unspilled_max(share) => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
             Behind::Nothing if wanted > 0 && room < wanted + last_part(len) => {
                 let entries = (len + wanted) / 2 * 3;
                 if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
-                    return Ok(None);
+                    // The table is used up before state goes to disk.
+                    return Ok((room >= wanted + len / 32).then_some(room));
                 }
                 let larger = Background::start(len, self.table.successor(entries));
                 self.behind = Behind::Larger(larger.map_err(StateFileError::Write)?);

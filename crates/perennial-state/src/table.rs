@@ -63,7 +63,8 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Memory of a table with room for so many entries.
     pub(crate) fn bytes_for(entries: usize) -> u64 {
-        ((entries / 7 * 8).next_power_of_two() * Self::BUCKET_BYTES) as u64
+        let buckets = (entries as u64 / 7).saturating_mul(8).checked_next_power_of_two();
+        buckets.unwrap_or(u64::MAX).saturating_mul(Self::BUCKET_BYTES as u64)
     }
 
     /// Its memory, if each entry owns so many bytes beside its bucket.

@@ -117,7 +117,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     let is_due = room <= whole / 3 || old.table.len() + old.gone.len() > most + most / 4;
                     // A snapshot that is under way is finished at once only when there is no other way.
                     let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
-                    if can_wait && !is_full {
+                    // The batch at hand takes its keys back first. Else keys that every batch uses would be written for each batch.
+                    if (can_wait && !is_full) || (has_turned && wanted > 0) {
                         break;
                     }
                     self.evict(means, for_runs)?;

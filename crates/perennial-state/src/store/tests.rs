@@ -130,6 +130,33 @@ fn texts_count_against_the_budget() {
     assert_eq!(all(&store).len(), words.len());
 }
 
+/// The keys of one batch have more than the budget here.
+#[test]
+fn keys_that_every_batch_uses_are_not_written_again_and_again() {
+    let (home, selector, batch) = (StateHome::alone(100_000), ByOwned::new(|key: &u64| *key), Vec::from_iter(0..64));
+    let mut store = KeyedStore::<u64, Vec<u8>>::new(&home);
+    for _ in 0..200 {
+        store.begin(&batch, &selector).unwrap();
+        batch.iter().for_each(|key| store.entry(key, &selector, |_| vec![0; 10_000]).1.push(1));
+    }
+    assert!(store.unspilled().is_none() && all(&store).values().all(|value| value.len() == 10_200));
+    let files = home.directory.new_file().unwrap().number;
+    assert!(files < 5, "{files} files");
+}
+
+/// The table has room for 57,344 keys, and the next one would not fit.
+#[test]
+fn a_table_is_used_up_before_state_goes_to_disk_also_after_a_restore() {
+    for is_restored in [false, true] {
+        let mut store = KeyedStore::new(&StateHome::alone(2_400_000));
+        if is_restored {
+            store.expect(54_000, 1000);
+        }
+        (0..54_000u64).for_each(|key| store.set(key, Some(key)).unwrap());
+        assert!(store.unspilled().is_some());
+    }
+}
+
 #[test]
 fn a_disk_that_takes_nothing_is_named_with_the_way_out() {
     let home = StateHome { directory: crate::SpillDirectory::below("/proc/nowhere"), ..StateHome::alone(0) };

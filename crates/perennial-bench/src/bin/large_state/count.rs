@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use perennial::prelude::*;
 use perennial::state::MapState;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ use crate::{PAUSE_MAX, resident_bytes};
 
 /// Records between two looks at the clock.
 const LOOK_EVERY: u64 = 1024;
+
+/// A job whose source stands still for so long has failed.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What the job does.
 #[derive(Clone, Serialize, Deserialize)]
@@ -83,13 +86,17 @@ pub(crate) fn run(plan: &Plan) -> Result<Seen> {
     } else {
         records.key_by(|key| *key).count().discard();
     }
-    let (job, mut most_bytes) = (perennial::testing::TestJob::start(&env)?, 0);
+    let (job, begun, mut most_bytes) = (perennial::testing::TestJob::start(&env)?, Instant::now(), 0);
     loop {
         std::thread::sleep(Duration::from_millis(20));
         most_bytes = resident_bytes().context("the memory of this process is not known")?.max(most_bytes);
-        let is_done = |watch: &mut Watch| watch.seen.rates.len() >= plan.loads.len();
-        let done = WATCH.lock().ok().context("the source has panicked")?.take_if(is_done);
-        if let Some(Watch { seen, .. }) = done {
+        let mut watch = WATCH.lock().ok().context("the source has panicked")?;
+        ensure!(
+            watch.as_ref().and_then(|watch| watch.last).unwrap_or(begun).elapsed() < PATIENCE,
+            "the job stands still"
+        );
+        if let Some(Watch { seen, .. }) = watch.take_if(|watch| watch.seen.rates.len() >= plan.loads.len()) {
+            drop(watch);
             job.cancel()?;
             return Ok(Seen { most_bytes, ..seen });
         }
