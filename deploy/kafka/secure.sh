@@ -1,10 +1,9 @@
 # Part of `start`: certificates, ports and clients of a broker with security.
 # shellcheck shell=bash
 
-# Writes the broker's options to DIR/security.properties and those of clients beside it. Prints the listeners.
+# Takes DIR and three ports. Writes the broker's options to DIR/security.properties and those of clients beside it. Prints the listeners.
 secure() {
-  local dir=$1 ssl sasl_ssl sasl_plaintext
-  ssl=127.0.0.1:$(free_port) sasl_ssl=127.0.0.1:$(free_port) sasl_plaintext=127.0.0.1:$(free_port)
+  local dir=$1 ssl=127.0.0.1:$2 sasl_ssl=127.0.0.1:$3 sasl_plaintext=127.0.0.1:$4
   certificates "$dir"
   local jaas=org.apache.kafka.common.security
   local plain="$jaas.plain.PlainLoginModule required" scram="$jaas.scram.ScramLoginModule required"
