@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use perennial_exchange::{
     Barrier, Counters, Element, EventTime, Gate, Payload, Room, Signal, WriteError, WriterControl,
 };
-use perennial_state::Budget;
-use perennial_state::Freeze;
+use perennial_state::{Budget, Freeze};
 use perennial_types::{CheckpointId, SnapshotKind};
 
 use crate::align::{Aligner, Step};

@@ -4,6 +4,8 @@ use std::any::Any;
 use std::io;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
@@ -20,7 +22,14 @@ type Outcome = Box<dyn Any + Send>;
 pub(crate) struct Background<T> {
     coming: Receiver<std::thread::Result<Outcome>>,
     come: Option<std::thread::Result<Outcome>>,
+    is_unwanted: Arc<AtomicBool>,
     result: PhantomData<fn() -> T>,
+}
+
+impl<T> Drop for Background<T> {
+    fn drop(&mut self) {
+        self.is_unwanted.store(true, Ordering::Relaxed);
+    }
 }
 
 /// How long a task waits for work beside it.
@@ -48,7 +57,18 @@ impl Patience {
 impl<T: Send + 'static> Background<T> {
     /// Begins work on so many entries.
     pub(crate) fn start(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> io::Result<Self> {
-        Ok(Self { coming: start(entries, Box::new(move || Box::new(work())))?, come: None, result: PhantomData })
+        Self::start_stoppable(entries, |_| work())
+    }
+
+    /// The same for long work. Its flag is set when nobody wants the result any more.
+    pub(crate) fn start_stoppable(
+        entries: usize,
+        work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
+    ) -> io::Result<Self> {
+        let is_unwanted = Arc::<AtomicBool>::default();
+        let flag = Arc::clone(&is_unwanted);
+        let coming = start(entries, Box::new(move || Box::new(work(&flag))))?;
+        Ok(Self { coming, come: None, is_unwanted, result: PhantomData })
     }
 
     /// Waits for the result, and leaves it here. Returns whether it has come.

@@ -44,6 +44,11 @@ impl Budget {
         self.spilled_accounts.load(Relaxed) > 0
     }
 
+    /// Whether a snapshot of all stores would fit beside them.
+    pub(crate) fn has_room_for_snapshot(&self) -> bool {
+        !self.has_spilled() && self.used() <= self.limit() / 2
+    }
+
     /// Bytes that the stores take, by their own estimates.
     pub fn used(&self) -> u64 {
         self.bytes.load(Relaxed)

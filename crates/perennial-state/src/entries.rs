@@ -3,13 +3,18 @@
 use std::any::type_name;
 use std::io;
 use std::sync::mpsc::channel;
+use std::sync::{Arc, OnceLock};
 
 use perennial_types::{DecodeError, Key, KeyGroup, MaxParallelism, Record, key_group};
 
 use crate::format::packing;
+use crate::spool::{Held, Spool};
 
 /// Bytes after which a piece of entries is handed on: small enough to be had from what was freed before, and much more than an entry.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// Bytes that say where an entry ends.
+const END_BYTES: usize = size_of::<usize>();
 
 /// What is known of entries when their types are forgotten, so that they can be handed to a thread that writes files.
 ///
@@ -46,7 +51,7 @@ impl EntryLayout {
 struct Chunk {
     bytes: Vec<u8>,
     /// Where each entry ends; empty when all have the same size.
-    ends: Vec<usize>,
+    ends: Vec<[u8; END_BYTES]>,
 }
 
 impl Chunk {
@@ -56,7 +61,7 @@ impl Chunk {
         key.encode(&mut self.bytes);
         encode(&mut self.bytes);
         if fixed.is_none() {
-            self.ends.push(self.bytes.len());
+            self.ends.push(self.bytes.len().to_ne_bytes());
         }
         self.bytes.len() >= CHUNK_BYTES || self.ends.len() >= CHUNK_BYTES
     }
@@ -69,7 +74,7 @@ impl Chunk {
     ///
     /// Here, not where the file is written: what packs has just been written, so it is in the processor's cache, and stays there for
     /// the next entries when they are copied out of it. New memory is needed only for what is left of them.
-    fn take(&mut self, fixed: Option<usize>) -> Piece {
+    fn take(&mut self, fixed: Option<usize>, spool: Option<&Arc<Spool>>) -> Piece {
         let (entries, bytes) = (fixed.map_or(self.ends.len(), |size| self.bytes.len() / size), self.bytes.len());
         let payload = match packing::pack(&self.bytes, fixed) {
             Some(packed) => {
@@ -80,7 +85,7 @@ impl Chunk {
         };
         let ends = std::mem::take(&mut self.ends);
         self.ends.reserve(ends.len());
-        Piece { entries, bytes, payload, ends }
+        Piece { entries, bytes, payload: Held::new(payload, spool), ends: Held::new(ends.into_flattened(), spool) }
     }
 
     /// Appends some entries, at most so many, whose sizes are these when they are fixed. Returns whether it is full now.
@@ -119,20 +124,21 @@ pub(crate) struct Piece {
     /// Their bytes before they were packed.
     pub(crate) bytes: usize,
     /// Their bytes, [packed](packing).
-    pub(crate) payload: Vec<u8>,
-    ends: Vec<usize>,
+    pub(crate) payload: Held,
+    ends: Held,
 }
 
 impl Piece {
-    fn for_each(&self, fixed: Option<usize>, each: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-        let bytes = packing::unpack(&self.payload, self.entries).ok_or_else(|| io::Error::other(Mispacked))?;
+    fn for_each(self, fixed: Option<usize>, each: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let payload = self.payload.take()?;
+        let bytes = packing::unpack(&payload, self.entries).ok_or_else(|| io::Error::other(Mispacked))?;
         if let Some(size) = fixed {
             return bytes.chunks_exact(size).try_for_each(each);
         }
         let mut start = 0;
-        for end in &self.ends {
-            each(bytes.get(start..*end).unwrap_or_default())?;
-            start = *end;
+        for end in self.ends.take()?.as_chunks().0.iter().copied().map(usize::from_ne_bytes) {
+            each(bytes.get(start..end).unwrap_or_default())?;
+            start = end;
         }
         Ok(())
     }
@@ -164,7 +170,7 @@ impl EntryBuffer {
     pub fn push_with<K: Key>(&mut self, key: &K, encode: impl FnOnce(&mut Vec<u8>)) {
         self.count += 1;
         if self.open.push(self.layout.fixed, key, encode) {
-            self.full.push(self.open.take(self.layout.fixed));
+            self.full.push(self.open.take(self.layout.fixed, None));
         }
     }
 
@@ -183,8 +189,15 @@ impl EntryBuffer {
 pub struct Entries {
     layout: EntryLayout,
     there: Vec<Piece>,
-    /// Of one sweep each. Behind `dyn`, as [`Outlet::to`] is: whatever holds a table would compile a channel.
-    coming: Vec<Box<dyn Iterator<Item = Swept> + Send>>,
+    coming: Vec<Coming>,
+}
+
+/// The entries of one sweep.
+struct Coming {
+    /// Behind `dyn`, as [`Outlet::to`] is: whatever holds a table would compile a channel.
+    pieces: Box<dyn Iterator<Item = Swept> + Send>,
+    /// Shared with the outlet.
+    spool: Arc<OnceLock<Arc<Spool>>>,
 }
 
 enum Swept {
@@ -210,6 +223,16 @@ impl Entries {
         self.coming.append(&mut more.coming);
     }
 
+    /// Has the entries that are still to come wait in a spool.
+    pub(crate) fn spool_to(&self, spool: &Arc<Spool>) {
+        self.coming.iter().for_each(|coming| _ = coming.spool.set(Arc::clone(spool)));
+    }
+
+    /// A spool in which some of them wait.
+    pub(crate) fn spool(&self) -> Option<Arc<Spool>> {
+        self.coming.iter().find_map(|coming| coming.spool.get().cloned())
+    }
+
     pub(crate) fn layout(&self) -> EntryLayout {
         self.layout
     }
@@ -225,7 +248,7 @@ impl Entries {
         self.there.into_iter().try_for_each(&mut each)?;
         for mut coming in self.coming {
             loop {
-                match coming.next() {
+                match coming.pieces.next() {
                     Some(Swept::Piece(piece)) => each(piece)?,
                     Some(Swept::End) => break,
                     None => return Err(io::Error::other(BrokenOff)),
@@ -240,7 +263,7 @@ impl From<EntryBuffer> for Entries {
     fn from(buffer: EntryBuffer) -> Self {
         let EntryBuffer { layout, full: mut there, mut open, .. } = buffer;
         if !open.is_empty() {
-            there.push(open.take(layout.fixed));
+            there.push(open.take(layout.fixed, None));
         }
         Self { layout, there, coming: Vec::new() }
     }
@@ -253,6 +276,7 @@ pub(crate) struct Outlet {
     /// What comes before each value, encoded; it is part of the value in the layout.
     common: Vec<u8>,
     to: Box<dyn Fn(Swept) + Send + Sync>,
+    spool: Arc<OnceLock<Arc<Spool>>>,
 }
 
 impl Outlet {
@@ -267,8 +291,9 @@ impl Outlet {
             // Nobody wants them any more: the checkpoint has been given up.
             let _ = to.send(swept);
         });
-        let outlet = Self { open: Chunk::default(), fixed: layout.fixed, common, to };
-        (outlet, Entries { layout, there: Vec::new(), coming: vec![Box::new(coming.into_iter())] })
+        let outlet = Self { open: Chunk::default(), fixed: layout.fixed, common, to, spool: Arc::default() };
+        let coming = Coming { pieces: Box::new(coming.into_iter()), spool: Arc::clone(&outlet.spool) };
+        (outlet, Entries { layout, there: Vec::new(), coming: vec![coming] })
     }
 
     /// Takes an entry of the types it was made for; returns how many bytes it has.
@@ -317,7 +342,7 @@ impl Outlet {
     }
 
     fn hand_on(&mut self) {
-        let piece = self.open.take(self.fixed);
+        let piece = self.open.take(self.fixed, self.spool.get());
         (self.to)(Swept::Piece(piece));
     }
 }

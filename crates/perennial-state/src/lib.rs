@@ -16,6 +16,7 @@ mod pages;
 mod run;
 mod selector;
 mod spill_directory;
+mod spool;
 mod storage;
 mod store;
 mod sweep;

@@ -28,13 +28,6 @@ pub(crate) type TableMemory = Memory<HUGE_PAGE>;
 /// A list that lives as long as a run, or as the work on a run.
 pub(crate) type MappedVec<T> = allocator_api2::vec::Vec<T, Memory<{ 32 * PAGE_MIN }>>;
 
-/// A list of these items.
-pub(crate) fn mapped<T>(items: impl Iterator<Item = T>) -> MappedVec<T> {
-    let mut all = MappedVec::new_in(Memory);
-    all.extend(items);
-    all
-}
-
 impl<const MAPPED_MIN: usize> Memory<MAPPED_MIN> {
     fn maps(layout: Layout) -> bool {
         layout.size() >= MAPPED_MIN && layout.align() <= PAGE_MIN

@@ -30,7 +30,7 @@ use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StateFileError;
-use crate::memory::{MappedVec, mapped};
+use crate::memory::{MappedVec, Memory};
 use arrival::Arrival;
 pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
@@ -47,6 +47,9 @@ const END_MAGIC: [u8; 4] = *b"RNRP";
 const HEAD_BYTES: u64 = 8;
 const ROW_BYTES: u64 = 16;
 const FOOTER_BYTES: u64 = 32;
+
+/// Index and filter are read in pieces of this size, so they are never in memory twice.
+const TAIL_PIECE_BYTES: u64 = 1 << 20;
 
 /// Where a key stands in a run: its key group, then the upper 48 bits of XXH3-64 of its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -247,7 +250,8 @@ impl Footer {
             return Err(end());
         };
         let [index_at, blocks, entries] = [index_at, blocks, entries].map(u64::from_le_bytes);
-        if index_at < HEAD_BYTES || index_at.saturating_add(blocks.saturating_mul(ROW_BYTES)) > footer_at {
+        let filter_at = index_at.saturating_add(blocks.saturating_mul(ROW_BYTES));
+        if index_at < HEAD_BYTES || filter_at > footer_at || !(footer_at - filter_at).is_multiple_of(8) {
             return Err(end());
         }
         Ok(Self { index_at, blocks, entries, crc: u32::from_le_bytes(crc) })
@@ -265,19 +269,32 @@ struct Tail {
 impl Tail {
     fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
         let Footer { index_at, blocks, entries, crc } = Footer::read(path, bytes, read)?;
-        let tail = read(index_at..bytes - 8).map_err(StateFileError::Read)?;
-        if crc32fast::hash(&tail) != crc {
+        let (filter_at, footer_at) = (index_at + blocks * ROW_BYTES, bytes - FOOTER_BYTES);
+        let mut found = crc32fast::Hasher::new();
+        let mut pieces = |Range { start, end }, each: &mut dyn FnMut(&[[u8; 8]])| {
+            (start..end).step_by(TAIL_PIECE_BYTES as usize).try_for_each(|at: u64| {
+                let piece = read(at..end.min(at + TAIL_PIECE_BYTES)).map_err(StateFileError::Read)?;
+                found.update(&piece);
+                each(piece.as_chunks().0);
+                Ok(())
+            })
+        };
+        let mut ranks = MappedVec::with_capacity_in(blocks as usize, Memory);
+        let mut offsets = MappedVec::with_capacity_in(blocks as usize + 1, Memory);
+        pieces(index_at..filter_at, &mut |words| {
+            ranks.extend(words.as_chunks().0.iter().map(|[rank, _]| Rank(u64::from_le_bytes(*rank))));
+            offsets.extend(words.as_chunks().0.iter().map(|[_, offset]| u64::from_le_bytes(*offset)));
+        })?;
+        offsets.push(index_at);
+        let mut filter = MappedVec::with_capacity_in(((footer_at - filter_at) / 8) as usize, Memory);
+        pieces(filter_at..footer_at, &mut |words| filter.extend(words.iter().copied().map(u64::from_le_bytes)))?;
+        found.update([index_at, blocks, entries].map(u64::to_le_bytes).as_flattened());
+        if found.finalize() != crc {
             return Err(damaged(path, index_at, "the checksum of the index is wrong"));
         }
-        let words = tail.as_chunks().0;
-        let words = words.get(..words.len().saturating_sub(3)).unwrap_or_default();
-        let (index, filter) = words.split_at_checked(2 * blocks as usize).unwrap_or_default();
-        let rows = index.as_chunks().0;
-        let ranks = mapped(rows.iter().map(|[rank, _]| Rank(u64::from_le_bytes(*rank))));
-        let offsets = mapped(rows.iter().map(|[_, offset]| u64::from_le_bytes(*offset)).chain([index_at]));
         if !offsets.is_sorted() {
             return Err(damaged(path, index_at, "the blocks do not follow each other"));
         }
-        Ok(Self { ranks, offsets, filter: Filter(mapped(filter.iter().copied().map(u64::from_le_bytes))), entries })
+        Ok(Self { ranks, offsets, filter: Filter(filter), entries })
     }
 }

@@ -3,9 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use perennial_types::RequestId;
+
+use crate::spool::Spool;
 
 /// A directory that is made with its first file, and removed behind its last user.
 #[derive(Debug)]
@@ -13,13 +15,14 @@ pub struct SpillDirectory {
     path: PathBuf,
     files: AtomicU64,
     turns: Mutex<()>,
+    spool: Mutex<Weak<Spool>>,
 }
 
 impl SpillDirectory {
     /// A directory with a new name below this one.
     pub fn below(parent: impl AsRef<Path>) -> Arc<Self> {
         let path = parent.as_ref().join(format!("perennial-state-{}", RequestId::random()));
-        Arc::new(Self { path, files: AtomicU64::new(0), turns: Mutex::default() })
+        Arc::new(Self { path, files: AtomicU64::new(0), turns: Mutex::default(), spool: Mutex::default() })
     }
 
     /// Where it is.
@@ -30,6 +33,15 @@ impl SpillDirectory {
     /// Waits for the turn to bring a file here. Files come one after the other, so that look-ups do not queue behind many copies.
     pub(crate) fn turn(&self) -> MutexGuard<'_, ()> {
         self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A spool for a snapshot. Stores that are frozen together share it, because a job may have thousands of them.
+    pub(crate) fn spool(self: &Arc<Self>) -> Arc<Spool> {
+        let mut newest = self.spool.lock().unwrap_or_else(PoisonError::into_inner);
+        let spool = newest.upgrade().filter(|spool| spool.is_empty());
+        let spool = spool.unwrap_or_else(|| Arc::new(Spool::new(Arc::clone(self))));
+        *newest = Arc::downgrade(&spool);
+        spool
     }
 
     /// The place for a new file.

@@ -163,11 +163,19 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let all = entries.saturating_add(self.table.len() as u64);
         // The last part stays free, or the first batch would have the table grow again.
         let spare = last_part(all as usize) + (all as usize / 8).min(8 * LOOK_EVERY);
-        let table = KeyedTable::<K, V>::bytes_for((all as usize).saturating_add(spare));
-        if matches!(self.behind, Behind::Nothing) && table.saturating_add(bytes) < unspilled_max(self.account.share()) {
-            self.table.reserve(entries as usize + spare);
-            self.credit = 0;
+        let (table, share) =
+            (KeyedTable::<K, V>::bytes_for((all as usize).saturating_add(spare)), self.account.share());
+        let room = (entries as usize).saturating_add(spare);
+        match self.behind {
+            Behind::Nothing if table.saturating_add(bytes) < unspilled_max(share) => self.table.reserve(room),
+            Behind::Spilled(_) if self.table.is_empty() => {
+                let owned_bytes = if std::mem::needs_drop::<(K, V)>() { bytes / entries.max(1) } else { 0 };
+                let means = Means { home: &self.account.home, share, owned_bytes };
+                self.table.reserve(room.min(means.generation::<K, V>()));
+            }
+            _ => return,
         }
+        self.credit = 0;
     }
 
     /// Takes a run of a checkpoint as it is. Runs come oldest first, and before all entries that are newer than they.
@@ -226,7 +234,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Freezes what the store holds now, or what has changed: see [`KeyedTable::freeze`].
     pub fn freeze(&mut self, how: Freeze) -> Frozen {
-        match &mut self.behind {
+        let frozen = match &mut self.behind {
             Behind::Nothing | Behind::Larger(_) => self.table.freeze(how),
             // An entry that moves over looks like a new one, and its removal would go unnoticed. So nothing builds on this snapshot.
             Behind::Smaller(smaller, _) => {
@@ -235,7 +243,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 frozen
             }
             Behind::Spilled(spilled) => spilled.freeze(&mut self.table, how),
-        }
+        };
+        self.within_budget(frozen)
     }
 
     /// Freezes a store from which nothing is ever removed as one part of a state. Its entries come out with `part` before each value.
@@ -250,6 +259,15 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
         };
         other.into_iter().for_each(|other| frozen.append(other.freeze_with(&part)));
+        self.within_budget(frozen)
+    }
+
+    fn within_budget(&self, frozen: Frozen) -> Frozen {
+        let StateHome { budget, directory, .. } = &self.account.home;
+        if !budget.has_room_for_snapshot() {
+            let spool = directory.spool();
+            frozen.removed.iter().chain([&frozen.entries]).for_each(|entries| entries.spool_to(&spool));
+        }
         frozen
     }
 
@@ -357,7 +375,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 Behind::Nothing => 0,
                 Behind::Larger(_) => 2 * self.table.bytes(0),
                 Behind::Smaller(smaller, _) => smaller.bytes(owned_bytes),
-                Behind::Spilled(spilled) => spilled.memory_bytes(&self.table, owned_bytes),
+                Behind::Spilled(spilled) => spilled.memory_bytes(owned_bytes),
             }
     }
 
@@ -408,7 +426,9 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             self.account.spill();
             let (home, share) = (&self.account.home, self.account.share());
-            let young = Spilled::first_table(Means { home, share, owned_bytes: self.sizes.owned_bytes });
+            let most = Means { home, share, owned_bytes: self.sizes.owned_bytes }.generation::<K, V>();
+            // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
+            let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { most / 2 });
             self.behind = Behind::Spilled(Box::new(Spilled::new(std::mem::replace(&mut self.table, young))));
             self.credit = 0;
         }

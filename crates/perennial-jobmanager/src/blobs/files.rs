@@ -2,17 +2,16 @@
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, Take, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::{Bytes, BytesMut};
-use perennial_base::DiskGate;
+use bytes::Bytes;
+use perennial_base::{DiskGate, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_types::sync_directory;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Ending of files that are being written.
@@ -134,21 +133,37 @@ impl Drop for Draft {
     }
 }
 
-/// Bytes of a file from a place on, read as they are taken.
+/// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
+/// thousands of single blocks.
 pub(crate) async fn read(path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
-    let mut file = tokio::fs::File::open(path).await?;
-    file.seek(io::SeekFrom::Start(from)).await?;
-    let mut file = file.take(length);
+    let path = path.to_owned();
+    let first = spawn_blocking(move || {
+        let mut file = File::open(path)?;
+        file.seek(io::SeekFrom::Start(from))?;
+        next_chunk(file.take(length))
+    });
+    let mut next = Ok(first.await.map_err(io::Error::other)??);
     let (sender, receiver) = tokio::sync::mpsc::channel(READ_AHEAD);
     perennial_base::spawn(async move {
         loop {
-            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES_MAX);
-            let read = file.read_buf(&mut chunk).await.map(|_| chunk.freeze());
-            let is_last = !matches!(&read, Ok(chunk) if !chunk.is_empty());
-            if matches!(&read, Ok(chunk) if chunk.is_empty()) || sender.send(read).await.is_err() || is_last {
+            let (chunk, rest) = match next {
+                Ok(read) => read,
+                Err(error) => return drop(sender.send(Err(error)).await),
+            };
+            let is_last = chunk.len() < CHUNK_BYTES_MAX;
+            if chunk.is_empty() || sender.send(Ok(chunk)).await.is_err() || is_last {
                 return;
             }
+            next = spawn_blocking(move || next_chunk(rest)).await.map_err(io::Error::other).flatten();
         }
     });
     Ok(Box::pin(ReceiverStream::new(receiver)))
+}
+
+/// A chunk, and what follows it. Only the last chunk is short.
+fn next_chunk(mut rest: Take<File>) -> io::Result<(Bytes, Take<File>)> {
+    let bytes = rest.limit().min(CHUNK_BYTES_MAX as u64);
+    let mut chunk = Vec::with_capacity(bytes as usize);
+    rest.by_ref().take(bytes).read_to_end(&mut chunk)?;
+    Ok((chunk.into(), rest))
 }

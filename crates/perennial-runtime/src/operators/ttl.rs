@@ -202,6 +202,31 @@ mod tests {
 
     /// A key has one entry, however often its state is cleared and made again, and however long it lives.
     #[test]
+    fn keys_on_disk_expire_at_their_time() {
+        let mut of = StateContext::fresh(OperatorId::of_uid("ttl"), "ttl");
+        of.home = perennial_state::StateHome::alone(100_000);
+        let (clock, mut values) = (TaskClock::standing(0), KeyedStore::<u64, u64>::new(&of.home));
+        let config = StateTtlConfig::new(Duration::from_secs(30));
+        let mut ttl = Ttl::restore(&mut of, config, clock.clone(), &values).unwrap();
+        for now_ms in 0..40_000 {
+            clock.set(now_ms as i64);
+            ttl.read_clock();
+            ttl.load(&now_ms).unwrap();
+            values.set(now_ms, Some(7)).unwrap();
+            ttl.was_used(&now_ms, true);
+            ttl.end(&mut values, &mut Pages::new(&of.home, None)).unwrap();
+        }
+        assert!(values.unspilled().is_none() && ttl.used.unspilled().is_none());
+        let mut oldest = u64::MAX;
+        let each = |key: &u64, _: &u64| {
+            oldest = oldest.min(*key);
+            Ok::<_, TaskError>(())
+        };
+        values.scan(each).unwrap();
+        assert_eq!((oldest, len(&values), len(&ttl.used)), (10_000, 30_000, 30_000));
+    }
+
+    #[test]
     fn what_is_due_takes_no_more_memory_than_what_lives() {
         let mut of = StateContext::fresh(OperatorId::of_uid("ttl"), "ttl");
         let (clock, mut values) = (TaskClock::standing(0), KeyedStore::<u64, u64>::new(&of.home));

@@ -138,10 +138,10 @@ impl StateContext {
                     result = target.set(key, value);
                 }
             };
+            target.expect(file.entries(header, state.groups), header.bytes);
             for block in file.removed(header, state.groups) {
                 block?.read(None, |key, (): ()| set(target, key, None))?;
             }
-            target.expect(file.entries(header, state.groups), header.bytes);
             for block in file.blocks(header, state.groups) {
                 block?.read(conversion.as_ref(), |key, value| set(target, key, Some(value)))?;
             }

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use perennial_types::{JobId, Key, KeyGroupRange, MaxParallelism, OperatorId, Record, VertexId, key_group};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{EntryBuffer, Frozen, Storage};
-use std::sync::Arc;
+use crate::{EntryBuffer, Freeze, Frozen, KeyedStore, StateHome, Storage};
 
 /// Files in memory, and how often they were read.
 #[derive(Default)]
@@ -125,6 +125,24 @@ fn read_all(bytes: &[u8]) -> Result<(BTreeMap<u64, u64>, Words), StateFileError>
     Ok((read(&file, COUNTS_STATE, ALL)?, read(&file, WORDS_STATE, ALL)?))
 }
 
+/// The store takes more than half of the smaller budget, and all its entries are in memory.
+#[test]
+fn a_snapshot_waits_on_disk_when_the_budget_has_no_room_for_it() {
+    let all: BTreeMap<u64, String> = (0..50_000).map(|key| (key, format!("{key:040}"))).collect();
+    for (order, budget) in ORDERS.into_iter().flat_map(|order| [(order, 10 << 20), (order, u64::MAX)]) {
+        let home = StateHome::alone(budget);
+        let mut store = KeyedStore::new(&home);
+        all.iter().for_each(|(key, value)| store.set(*key, Some(value.clone())).unwrap());
+        let spool = home.directory.spool();
+        let state = KeyedState { frozen: store.freeze(Freeze::Whole), ..part::<u64, String>(WORDS, "words", &[]) };
+        while store.sweep(Instant::now()) {}
+        assert!(store.unspilled().is_some());
+        assert_eq!(spool.is_empty(), budget == u64::MAX);
+        let file = open(&write([state], order)).unwrap();
+        assert!(read::<u64, String>(&file, (WORDS, "words"), ALL).unwrap() == all);
+    }
+}
+
 /// What has changed of a state: these are set, those are gone.
 fn delta<K: Key, V: Record>(operator: OperatorId, name: &str, entries: &[(K, V)], gone: &[K]) -> KeyedState {
     let mut state = part(operator, name, entries);
@@ -154,6 +172,19 @@ fn sample() -> [KeyedState; 3] {
     [part(COUNTS, "counts", &counts), delta(WORDS, "panes", &[(7u8, false)], &[8, 9]), part(WORDS, "words", &words)]
 }
 
+/// The sample on top of a run.
+fn sample_on_disk() -> [KeyedState; 3] {
+    let mut states = sample();
+    let run = RunHeader { name: "a run".to_owned(), part: Some(-5), key_groups: ALL, entries: 7, bytes: 900 };
+    states[0].frozen.named.push(run);
+    states
+}
+
+/// The samples in each order.
+fn sample_files() -> impl Iterator<Item = Vec<u8>> {
+    ORDERS.into_iter().flat_map(|order| [write(sample(), order), write(sample_on_disk(), order)])
+}
+
 /// A storage may be far away: the blocks of 128 key groups are one request, and a few key groups bring no others with them.
 #[test]
 fn blocks_behind_each_other_are_read_at_once() {
@@ -172,8 +203,10 @@ fn blocks_behind_each_other_are_read_at_once() {
 /// The bytes of each version are read for ever, and those of the newest one for each order are written.
 #[test]
 fn every_version_is_its_fixture() {
-    let fixtures = ["state-v1.bin", "state-v2.bin", "state-v3.bin"].map(check_fixture);
-    let [grouped, _, swept] = fixtures;
+    let fixtures = ["state-v1.bin", "state-v2.bin", "state-v3.bin", "state-v4.bin"].map(check_fixture);
+    let [grouped, _, swept, on_disk] = fixtures;
+    assert_eq!(write(sample_on_disk(), EntryOrder::AsSwept), on_disk);
+    assert_eq!(open(&on_disk).unwrap().header().states[0].runs, sample_on_disk()[0].frozen.named);
     assert_eq!(ORDERS.map(|order| write(sample(), order)), [grouped, swept]);
 }
 
@@ -202,7 +235,7 @@ fn check_fixture(name: &str) -> Vec<u8> {
 /// Every single bit of a file is looked at.
 #[test]
 fn a_flipped_bit_is_refused_wherever_it_is() {
-    for bytes in ORDERS.map(|order| write(sample(), order)) {
+    for bytes in sample_files() {
         for at in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[at / 8] ^= 1 << (at % 8);
@@ -215,8 +248,8 @@ fn a_flipped_bit_is_refused_wherever_it_is() {
 
 #[test]
 fn a_file_that_is_cut_off_is_refused_wherever_it_ends() {
-    let bytes = write(sample(), EntryOrder::ByKeyGroup);
-    for length in 0..bytes.len() {
+    for (bytes, length) in sample_files().flat_map(|bytes| (0..bytes.len()).map(move |length| (bytes.clone(), length)))
+    {
         assert!(read_all(&bytes[..length]).is_err(), "{length} bytes");
         // The size is that of the whole file, as the checkpoint has it.
         let storage = Memory::default();

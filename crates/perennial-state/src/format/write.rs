@@ -10,10 +10,14 @@ use super::{
     ANY_GROUP, END_MAGIC, GROUPED_VERSION, MAGIC, PACKED_VERSION, Row, STATE_FILE_VERSION, StateFileHeader, StateHeader,
 };
 use crate::entries::Entries;
+use crate::spool::{Held, SPOOLED_BYTES_MIN};
 use crate::{Frozen, Storage};
 
 /// Payload after which a block ends and the next of its key group begins.
 const BLOCK_BYTES: usize = 1 << 20;
+
+/// Payload of the open blocks of all key groups together, when the others wait in a spool. Beyond 256 key groups each has 8 KiB.
+const OPEN_BYTES: usize = 2 << 20;
 
 /// One keyed state of one operator, as it is written.
 pub struct KeyedState {
@@ -107,18 +111,19 @@ pub fn write_state_file(
     let version = if is_on_disk { STATE_FILE_VERSION } else { order.version() };
     let seam = encode_header(&header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
-    let (mut payload, mut ended) = (None, false);
-    let mut pieces = std::iter::from_fn(|| {
+    let (mut payload, mut ended, mut failed) = (None, false, None);
+    let pieces = std::iter::from_fn(|| {
         let (piece, crc) = match payload.take() {
             Some(payload) => payload,
             None => {
                 let seam = match blocks.pop_front() {
-                    Some(block) => {
+                    Some(GroupBlock { group, entries, payload: held }) => {
+                        let bytes = held.take().map_err(|error| failed = Some(error)).ok()?;
                         // Read once, for its own checksum and that of the file.
                         let mut crc = crc32fast::Hasher::new();
-                        crc.update(&block.payload);
-                        let seam = file.begin_block(&block, crc.clone().finalize());
-                        payload = Some((block.payload, crc));
+                        crc.update(&bytes);
+                        let seam = file.begin_block(group, entries, bytes.len() as u32, crc.clone().finalize());
+                        payload = Some((bytes, crc));
                         seam
                     }
                     None if !ended => {
@@ -136,8 +141,8 @@ pub fn write_state_file(
         file.crc.combine(&crc);
         Some(piece)
     });
-    storage.put(path, &mut pieces)?;
-    Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize() })
+    storage.put(path, &mut pieces.fuse())?;
+    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize() }), Err)
 }
 
 fn encode_header(header: &StateFileHeader, version: u32) -> io::Result<Vec<u8>> {
@@ -162,11 +167,10 @@ struct Pieces {
 
 impl Pieces {
     /// What comes before the payload of a block.
-    fn begin_block(&mut self, GroupBlock { group, entries, payload }: &GroupBlock, crc: u32) -> Vec<u8> {
+    fn begin_block(&mut self, group: KeyGroup, entries: u32, bytes: u32, crc: u32) -> Vec<u8> {
         let end_of_last = std::mem::replace(&mut self.seam, crc.to_le_bytes().to_vec());
         let offset = self.bytes + end_of_last.len() as u64;
-        Row { group: *group, offset, entries: *entries }.encode(&mut self.index);
-        let bytes = payload.len() as u32;
+        Row { group, offset, entries }.encode(&mut self.index);
         [&end_of_last, &group.0.to_le_bytes()[..], &entries.to_le_bytes(), &bytes.to_le_bytes()].concat()
     }
 
@@ -194,6 +198,13 @@ struct Blocks {
 
 struct GroupBlock {
     group: KeyGroup,
+    entries: u32,
+    payload: Held,
+}
+
+/// The block of a key group that takes its next entries.
+#[derive(Default, Clone)]
+struct OpenBlock {
     entries: u32,
     payload: Vec<u8>,
 }
@@ -227,32 +238,37 @@ impl Blocks {
 
     /// In order of key group. Each entry goes to the end of the last block of its key group: one pass, in the order of the entries.
     fn by_key_group(entries: Entries, header: &StateFileHeader, uid: &str) -> io::Result<Self> {
-        let first = header.key_groups.first;
-        let mut groups: Vec<Vec<GroupBlock>> = Vec::new();
-        groups.resize_with(header.key_groups.count(), Vec::new);
-        let layout = entries.layout();
-        let (mut count, mut bytes) = (0, 0);
+        let (groups, layout, spool) = (header.key_groups, entries.layout(), entries.spool());
+        let block_bytes = match spool {
+            Some(_) => (OPEN_BYTES / groups.count()).clamp(2 * SPOOLED_BYTES_MIN, BLOCK_BYTES),
+            None => BLOCK_BYTES,
+        };
+        let (mut all, mut open) = (Self::default(), vec![OpenBlock::default(); groups.count()]);
+        let mut close = |group, OpenBlock { entries, payload }| {
+            if entries > 0 {
+                all.count += u64::from(entries);
+                all.bytes += payload.len() as u64;
+                all.blocks.push(GroupBlock { group, entries, payload: Held::new(payload, spool.as_ref()) });
+            }
+        };
         entries.for_each(|entry| {
             let group = layout.key_group(entry, header.max_parallelism).map_err(|error| other(error.into()))?;
-            let blocks = group.0.checked_sub(first).and_then(|at| groups.get_mut(usize::from(at)));
-            let Some(blocks) = blocks else {
+            let Some(block) = group.0.checked_sub(groups.first).and_then(|at| open.get_mut(usize::from(at))) else {
                 return Err(other(CannotWrite::NotOurs { uid: uid.to_owned(), group: group.0 }));
             };
             if u32::try_from(entry.len()).is_err() {
                 return Err(other(CannotWrite::TooLarge { uid: uid.to_owned(), bytes: entry.len() }));
             }
-            count += 1;
-            bytes += entry.len() as u64;
-            match blocks.last_mut() {
-                Some(block) if block.payload.len() + entry.len() <= BLOCK_BYTES => {
-                    block.entries += 1;
-                    block.payload.extend_from_slice(entry);
-                }
-                _ => blocks.push(GroupBlock { group, entries: 1, payload: entry.to_vec() }),
+            if block.payload.len() + entry.len() > block_bytes {
+                close(group, std::mem::take(block));
             }
+            block.entries += 1;
+            block.payload.extend_from_slice(entry);
             Ok(())
         })?;
-        Ok(Self { blocks: groups.into_iter().flatten().collect(), count, bytes })
+        (groups.first..=groups.last).zip(open).for_each(|(group, block)| close(KeyGroup(group), block));
+        all.blocks.sort_by_key(|block| block.group.0);
+        Ok(all)
     }
 }
 

@@ -5,6 +5,8 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
+use std::time::Duration;
 use std::{fmt, io};
 
 use perennial_types::{StateFile, error_chain};
@@ -17,11 +19,17 @@ use crate::{LocalDirectory, Places, Storage};
 /// A smaller run has arrived before its task begins.
 const ASIDE_BYTES_MIN: u64 = 256 << 10;
 
+/// The copy of a run with so many bytes begins after a head start for the task, whose first reads would queue behind it.
+const LARGE_BYTES_MIN: u64 = 16 << 20;
+const HEAD_START: Duration = Duration::from_secs(1);
+
 /// Dropped, it stops its thread.
 pub(super) struct Arrival {
     /// The storage that has the file, and its name there. None if the file only got a second name, and is being checked.
     origin: Option<(Arc<dyn Storage>, String)>,
     progress: Arc<Progress>,
+    /// Unparked, it ends the head start.
+    thread: Option<Thread>,
 }
 
 #[derive(Default)]
@@ -38,11 +46,14 @@ impl Arrival {
         let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.adopt(&file.name, address, file.bytes)?);
         let origin = (!is_linked && !is_small).then(|| places.open_file(&file, address)).transpose()?;
         let origin = origin.map(|(storage, name)| (storage, name.to_owned()));
-        let arrival = Self { origin, progress: Arc::default() };
+        let mut arrival = Self { origin, progress: Arc::default(), thread: None };
         let (places, address, progress, place) =
             (places.clone(), address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
             let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
+            if !is_linked && file.bytes >= LARGE_BYTES_MIN {
+                std::thread::park_timeout(HEAD_START);
+            }
             let turn = (!is_small).then(|| place.directory.turn());
             let brought = match is_linked {
                 true => check_file(&here, &file, &address, &go_on),
@@ -55,7 +66,7 @@ impl Arrival {
         };
         match is_small {
             true => bring(),
-            false => drop(thread().spawn(bring)?),
+            false => arrival.thread = Some(thread().spawn(bring)?.thread().clone()),
         }
         arrival.is_under_way().map(|_| arrival)
     }
@@ -66,6 +77,7 @@ impl Arrival {
     }
 
     pub(super) fn wait(&self) -> io::Result<()> {
+        self.thread.iter().for_each(Thread::unpark);
         self.progress.outcome.wait().clone().map_err(io::Error::other)
     }
 
@@ -82,6 +94,7 @@ impl Arrival {
 impl Drop for Arrival {
     fn drop(&mut self) {
         self.progress.is_unwanted.store(true, Ordering::Relaxed);
+        self.thread.iter().for_each(Thread::unpark);
     }
 }
 

@@ -1,7 +1,7 @@
 //! A Bloom filter of the keys of a run: four bits of one word for each key, so a question touches one line of the cache.
 
 use super::Rank;
-use crate::memory::{MappedVec, mapped};
+use crate::memory::{MappedVec, Memory};
 
 /// With so many bits for each key, two or three of a hundred strangers pass.
 const BITS_PER_KEY: u64 = 10;
@@ -16,7 +16,9 @@ pub(super) struct Filter(pub(super) MappedVec<u64>);
 impl Filter {
     /// An empty filter of so many bytes.
     pub(super) fn new(bytes: u64) -> Self {
-        Self(mapped(std::iter::repeat_n(0, (bytes / 8) as usize)))
+        let mut words = MappedVec::new_in(Memory);
+        words.resize((bytes / 8) as usize, 0);
+        Self(words)
     }
 
     /// Bytes of a filter for so many keys, if it may take no more than `bytes_max`.

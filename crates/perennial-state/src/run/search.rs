@@ -65,6 +65,9 @@ impl Search {
         each: Each<'_>,
     ) -> Result<(), StateFileError> {
         let Self { keys, wanted, .. } = self;
+        if wanted.is_empty() {
+            return Ok(());
+        }
         let key = |wanted: &Wanted| wanted.key(keys);
         wanted.sort_unstable_by(|one, other| one.rank.cmp(&other.rank).then_with(|| key(one).cmp(key(other))));
         wanted.dedup_by(|one, other| one.rank == other.rank && key(one) == key(other));

@@ -118,6 +118,17 @@ fn a_run_that_is_changed_or_cut_off_is_refused_wherever_that_is() {
 }
 
 #[test]
+fn an_index_of_several_pieces_is_read_whole() {
+    let (home, keys) = (StateHome::alone(0), (0..70_000u32).map(|number| number.to_le_bytes().to_vec()));
+    let entries: Entries = keys.map(|key| ((Rank::of(KeyGroup(0), &key), key), Some(vec![7; 200]))).collect();
+    let run = write(&home, &entries);
+    assert!(ROW_BYTES * run.ranks.len() as u64 > TAIL_PIECE_BYTES);
+    let file = run.as_file("a", CheckpointId(1), false);
+    let opened = Run::open(RunFile::new(Arc::clone(&run.file.place), None), &file, home.groups).unwrap();
+    assert!(opened.ranks == run.ranks && opened.offsets == run.offsets && opened.filter.0 == run.filter.0);
+}
+
+#[test]
 fn files_and_their_directory_go_with_their_last_user() {
     let home = StateHome::alone(0);
     let (directory, run) = (home.directory.path().to_owned(), write(&home, &sample(1)));

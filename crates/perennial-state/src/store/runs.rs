@@ -62,14 +62,7 @@ struct Merge {
     count: usize,
     /// Memory that the filter of its result may take.
     filter_bytes: u64,
-    is_unwanted: Arc<AtomicBool>,
     result: Background<Result<Run, StateFileError>>,
-}
-
-impl Drop for Merge {
-    fn drop(&mut self) {
-        self.is_unwanted.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Writes runs of what is evicted.
@@ -159,9 +152,8 @@ impl Runs {
         if self.list.len() < RUNS_MAX && runs.iter().any(|run| run.is_under_way()) {
             return Ok(());
         }
-        let (count, entries, is_unwanted) = (runs.len(), entries_of(&runs), Arc::<AtomicBool>::default());
-        let (home, stop) = (home.clone(), Arc::clone(&is_unwanted));
-        let work = move || {
+        let (count, entries, home) = (runs.len(), entries_of(&runs), home.clone());
+        let work = move |stop: &AtomicBool| {
             let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
             let mut merged = Merged::new(&runs);
             while let Some(entry) = merged.next()?.filter(|_| !stop.load(Ordering::Relaxed)) {
@@ -172,8 +164,8 @@ impl Runs {
             }
             writer.finish().map_err(StateFileError::Write)
         };
-        let result = Background::start(entries, work).map_err(StateFileError::Write)?;
-        self.merges.push(Merge { first, count, filter_bytes, is_unwanted, result });
+        let result = Background::start_stoppable(entries, work).map_err(StateFileError::Write)?;
+        self.merges.push(Merge { first, count, filter_bytes, result });
         Ok(())
     }
 

@@ -14,7 +14,7 @@ const REMEMBERED: usize = 256;
 const PAUSE_MIN: u64 = 64;
 const PAUSE_MAX: u64 = 1 << 14;
 
-/// Memory for each encoded byte. Collections have room to spare, and a snapshot holds the encoding as well.
+/// Memory for each encoded byte. Collections have room to spare, and the allocator rounds up.
 const FACTOR: u64 = 2;
 
 #[derive(Default)]

@@ -33,8 +33,9 @@ pub(super) struct Means<'a> {
 }
 
 impl Means<'_> {
-    /// Entries of a generation, in a table whose buckets have this size. A third of the share is left to indexes and filters.
-    fn generation(self, bucket_bytes: usize) -> usize {
+    /// Entries of a generation. A third of the share is left to indexes and filters.
+    pub(super) fn generation<K: Key, V: Record>(self) -> usize {
+        let bucket_bytes = KeyedTable::<K, V>::BUCKET_BYTES;
         let (tables, each) = (self.share / 3 * 2, SORT_BYTES + 2 * self.owned_bytes);
         let entries = |buckets: u64| {
             let left = tables.saturating_sub(buckets.saturating_mul(2 * bucket_bytes as u64));
@@ -58,8 +59,8 @@ enum Old<K, V> {
     Kept(Generation<K, V>),
     /// It is written, or being written, and is only read.
     Evicted(Arc<Generation<K, V>>),
-    /// It is in the runs. This is the next young table.
-    Spare(Background<KeyedTable<K, V>>),
+    /// It is in the runs. This is the next young table, with its bytes.
+    Spare(Background<KeyedTable<K, V>>, u64),
 }
 
 pub(super) struct Spilled<K, V> {
@@ -82,14 +83,15 @@ impl<K: Key, V: Record> Spilled<K, V> {
         match &self.old {
             Old::Kept(old) => Some(old),
             Old::Evicted(old) => Some(old),
-            Old::Spare(_) => None,
+            Old::Spare(..) => None,
         }
     }
 
-    /// Bytes in memory beside the young table. A spare table is as large as the young one.
-    pub(super) fn memory_bytes(&self, young: &KeyedTable<K, V>, owned_bytes: u64) -> u64 {
-        let old = self.old().map_or(young.bytes(0), |old| old.table.bytes(owned_bytes) + old.gone.bytes(0));
-        old + self.gone.bytes(0) + self.runs.sizes().memory_bytes
+    /// Bytes in memory beside the young table.
+    pub(super) fn memory_bytes(&self, owned_bytes: u64) -> u64 {
+        let old = self.old().map_or(0, |old| old.table.bytes(owned_bytes) + old.gone.bytes(0));
+        let spare = if let Old::Spare(_, bytes) = self.old { bytes } else { 0 };
+        old + spare + self.gone.bytes(0) + self.runs.sizes().memory_bytes
     }
 
     /// Makes room for so many entries in the young table, and returns for how many there is room.
@@ -99,7 +101,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
         wanted: usize,
         means: Means<'_>,
     ) -> Result<usize, StateFileError> {
-        let most = means.generation(KeyedTable::<K, V>::BUCKET_BYTES);
+        let most = means.generation::<K, V>();
         let for_runs = means.for_runs(most, KeyedTable::<K, V>::bytes_for(most));
         let mut has_turned = false;
         loop {
@@ -114,7 +116,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
             };
             match &mut self.old {
                 Old::Kept(old) => {
-                    let is_due = room <= whole / 3 || old.table.len() + old.gone.len() > most + most / 4;
+                    let is_due = (used > 0 && room <= whole / 3) || old.table.len() + old.gone.len() > most + most / 4;
                     // A snapshot that is under way is finished at once only when there is no other way.
                     let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
                     // The batch at hand takes its keys back first. Else keys that every batch uses would be written for each batch.
@@ -134,7 +136,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     }
                     self.recycle(most)?;
                 }
-                Old::Spare(spare) => {
+                Old::Spare(spare, _) => {
                     spare.wait(patience(room, whole / LAST_PART));
                     if !is_full {
                         break;
@@ -148,11 +150,6 @@ impl<K: Key, V: Record> Spilled<K, V> {
         self.runs.merge(means.home, for_runs)?;
         young.reserve(wanted);
         Ok(most.saturating_sub(young.len() + self.gone.len()).min(young.room()).max(wanted))
-    }
-
-    /// The first young table. It is small, because the table before it may have most of the memory.
-    pub(super) fn first_table(means: Means<'_>) -> KeyedTable<K, V> {
-        KeyedTable::with_capacity(means.generation(KeyedTable::<K, V>::BUCKET_BYTES) / 2)
     }
 
     fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
@@ -178,7 +175,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
             }
             None => KeyedTable::with_capacity(entries),
         };
-        self.old = Old::Spare(Background::start(size, work).map_err(StateFileError::Write)?);
+        let spare = Background::start(size, work).map_err(StateFileError::Write)?;
+        self.old = Old::Spare(spare, KeyedTable::<K, V>::bytes_for(entries));
         Ok(())
     }
 
@@ -190,7 +188,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
         let found = match &mut self.old {
             Old::Kept(old) => old.table.remove_entry(key),
             Old::Evicted(old) => old.table.get(key).map(|value| (key.clone(), value.clone())),
-            Old::Spare(_) => None,
+            Old::Spare(..) => None,
         };
         if found.is_none() && self.old().is_none_or(|old| old.gone.get(key).is_none()) {
             self.runs.search.add(key_group(key.key_hash(), home.max_parallelism), |out| key.encode(out));

@@ -157,6 +157,25 @@ fn a_table_is_used_up_before_state_goes_to_disk_also_after_a_restore() {
     }
 }
 
+/// A restore may adopt the runs of many panes that get few records, or none.
+#[test]
+fn a_store_that_has_adopted_a_run_takes_memory_only_for_its_keys_and_counts_it() {
+    let home = StateHome::alone(8_000_000);
+    let shape = crate::run::RunShape { block_bytes: 1000, filter_bytes_max: 0 };
+    let mut store = KeyedStore::<u64, u64>::new(&home);
+    store.adopt(crate::run::RunWriter::new(&home, 0, shape).unwrap().finish().unwrap());
+    store.tidy().unwrap();
+    assert!(home.budget.used() < 1000, "{}", home.budget.used());
+    store.expect(1000, 16_000);
+    let capacity = store.table.capacity() as u64;
+    (0..1000).for_each(|key| store.set(key, Some(key)).unwrap());
+    store.tidy().unwrap();
+    assert!(home.budget.used() < 100_000, "{}", home.budget.used());
+    (1000..capacity).for_each(|key| store.set(key, Some(key)).unwrap());
+    store.tidy().unwrap();
+    assert!(home.budget.used() > 2_000_000, "the next table counts: {}", home.budget.used());
+}
+
 #[test]
 fn a_disk_that_takes_nothing_is_named_with_the_way_out() {
     let home = StateHome { directory: crate::SpillDirectory::below("/proc/nowhere"), ..StateHome::alone(0) };

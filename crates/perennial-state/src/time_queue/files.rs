@@ -59,14 +59,7 @@ struct Merge {
     numbers: RangeInclusive<u64>,
     /// Entries that the task has taken from these files since.
     taken: u64,
-    is_unwanted: Arc<AtomicBool>,
     result: Background<Result<Run, StateFileError>>,
-}
-
-impl Drop for Merge {
-    fn drop(&mut self) {
-        self.is_unwanted.store(true, Ordering::Relaxed);
-    }
 }
 
 impl Files {
@@ -101,7 +94,7 @@ impl Files {
 
     /// Takes the result of a merge that is over, and begins the next merge if it is time.
     pub(super) fn merge(&mut self, home: &StateHome) -> Result<(), StateFileError> {
-        if let Some(Merge { numbers, taken, result, .. }) = &mut self.merge {
+        if let Some(Merge { numbers, taken, result }) = &mut self.merge {
             let room = FILES_MAX.checked_sub(self.cursors.len());
             let patience = room.map_or(Patience::Endless, |room| Patience::with_room(room, FILES_MAX / 2));
             let Some(run) = result.take(patience).transpose()? else { return Ok(()) };
@@ -120,12 +113,10 @@ impl Files {
         let Some(&first) = first.and_then(|first| by_age.keys().nth(first)) else { return Ok(()) };
         let cursors = self.cursors.iter().filter(|((_, number), _)| *number >= first);
         let files = Self { cursors: cursors.map(|(at, cursor)| (*at, cursor.clone())).collect(), ..Self::default() };
-        let entries = entries_of(files.cursors.values());
-        let is_unwanted = Arc::<AtomicBool>::default();
-        let (home, stop) = (home.clone(), Arc::clone(&is_unwanted));
-        let result = Background::start(entries, move || files.write(home, &stop));
+        let (entries, home) = (entries_of(files.cursors.values()), home.clone());
+        let result = Background::start_stoppable(entries, move |stop| files.write(home, stop));
         let (numbers, result) = (first..=self.next_number, result.map_err(StateFileError::Write)?);
-        self.merge = Some(Merge { numbers, taken: 0, is_unwanted, result });
+        self.merge = Some(Merge { numbers, taken: 0, result });
         Ok(())
     }
 

@@ -1,12 +1,13 @@
 //! Maps and lists under one key that are larger than the memory for state.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
 use perennial::state::{ListState, MapState};
 use perennial::testing::{Savepoint, TestJob};
+
+use crate::on_disk::{Numbers, has_file_with};
 
 const KEYS: u64 = 3;
 const RECORDS: u64 = 60_000;
@@ -76,7 +77,8 @@ fn keep<S: Kept>(from: Option<&Savepoint>, until: u64, parallelism: u32, ttl: bo
     env.set_option("execution.checkpointing.incremental", "true");
     let directory = tempfile::tempdir().unwrap();
     env.set_option("execution.checkpointing.dir", directory.path().to_str().unwrap());
-    let numbers = env.from_single_source("Numbers", move |_| Ok::<_, UserError>(Numbers { next: 0, until }));
+    let numbers =
+        env.from_single_source("Numbers", move |_| Ok::<_, UserError>(Numbers { next: 0, until, ends: false }));
     let mut keyed = numbers.uid("numbers").key_by(|number| number % KEYS);
     if ttl {
         keyed = keyed.with_state_ttl(StateTtlConfig::new(Duration::from_secs(3600)));
@@ -102,40 +104,9 @@ fn keep<S: Kept>(from: Option<&Savepoint>, until: u64, parallelism: u32, ttl: bo
         assert!(numbers.into_iter().eq(expected), "the list of {key}");
     }
     job.checkpoint().unwrap();
-    assert!(S::STATE_PARTS == 0 || has_pages(directory.path()), "the collections are in pages");
+    assert!(S::STATE_PARTS == 0 || has_file_with(directory.path(), b"pages of "), "the collections are in pages");
     job.fail_all().unwrap();
     job.stop().unwrap()
-}
-
-/// Whether a file at or below this path names the state of pages.
-fn has_pages(path: &Path) -> bool {
-    match std::fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|entry| has_pages(&entry.path())),
-        Err(_) => std::fs::read(path).is_ok_and(|bytes| bytes.windows(9).any(|word| word == b"pages of ")),
-    }
-}
-
-/// Counts up to a number, and waits there.
-struct Numbers {
-    next: u64,
-    until: u64,
-}
-
-impl SourceReader<u64> for Numbers {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
-        let end = self.until.min(self.next + max.min(256) as u64);
-        out.extend(std::mem::replace(&mut self.next, end)..end);
-        Ok(if end < self.until { SourceStatus::More } else { SourceStatus::Wait(Duration::from_millis(10)) })
-    }
-
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(vec![self.next.to_le_bytes().to_vec()])
-    }
-
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.next = u64::from_le_bytes(splits.concat().as_slice().try_into()?);
-        Ok(())
-    }
 }
 
 #[test]
