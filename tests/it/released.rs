@@ -75,7 +75,12 @@ fn jobs_kept(cluster: &mut Cluster, release: &Release) -> Result<Vec<Submission>
         let now =
             items(&now)?.iter().find(|now| now["jid"] == then["jid"]).with_context(|| format!("{then} is gone"))?;
         match then["state"].as_str() {
-            Some("FINISHED" | "CANCELED" | "FAILED") => ensure_kept(then, now)?,
+            Some("FINISHED" | "CANCELED" | "FAILED") => {
+                // A leader counts the tasks of ended jobs in memory. The release itself has no counts after a restart.
+                let mut stored = then.clone();
+                stored["tasks"] = serde_json::json!({});
+                ensure_kept(&stored, now)?;
+            }
             _ => open.push(Submission { job: then["jid"].as_str().context("a job has an id")?.to_owned() }),
         }
     }
@@ -151,13 +156,14 @@ const JOBS: [Golden; 4] = [
 fn jobs_go_on_from_savepoints_and_checkpoints_of_a_release() -> Result<()> {
     for release in releases()? {
         let state = release.unpacked("state")?;
-        let mut cluster = cluster().taskmanagers(2, 6).start()?;
-        for from in ["savepoint", "checkpoints"] {
+        // With the smaller budget the state goes to disk while it is restored.
+        for (from, budget) in [("savepoint", "1 gb"), ("checkpoints", "1 gb"), ("savepoint", "6 kb")] {
+            let mut cluster = cluster().taskmanagers(2, 6).config("taskmanager.memory.managed.size", budget).start()?;
             let mut running = Vec::new();
             for (job, arguments, expected) in JOBS {
                 let at = state.path().join(job).join(from);
                 let at = if from == "savepoint" { at } else { checkpoint_in(&at)? };
-                let (at, out) = (at.display().to_string(), state.path().join(format!("out-{job}-{from}")));
+                let (at, out) = (at.display().to_string(), state.path().join(format!("out-{job}-{from}-{budget}")));
                 let directory = out.display().to_string();
                 let mut words: Vec<&str> = arguments.split(' ').collect();
                 words.extend(["--out", directory.as_str()]);
@@ -205,8 +211,8 @@ fn archives_of_a_release_are_shown() -> Result<()> {
             for then in items(&archive["archive"])? {
                 let text = |field: &str| then[field].as_str().with_context(|| format!("{then} has no {field}"));
                 let (path, then) = (text("path")?, serde_json::from_str::<Value>(text("json")?)?);
-                // That has all jobs.
-                if path != "/jobs/overview" {
+                // The overview has all jobs, and the web UI answers with a page.
+                if path != "/jobs/overview" && !path.starts_with("/ui/") {
                     ensure_kept(&then, &ask(path)?).with_context(|| path.to_owned())?;
                 }
             }
