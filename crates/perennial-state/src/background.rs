@@ -71,15 +71,15 @@ impl<T: Send + 'static> Background<T> {
         Ok(Self { coming, come: None, is_unwanted, result: PhantomData })
     }
 
-    /// Waits for the result, and leaves it here. Returns whether it has come.
-    pub(crate) fn wait(&mut self, patience: Patience) -> bool {
+    /// Waits for the result, and leaves it here.
+    pub(crate) fn peek(&mut self, patience: Patience) -> Option<&T> {
         self.come = self.come.take().or_else(|| receive(&self.coming, patience));
-        self.come.is_some()
+        self.come.as_ref()?.as_ref().ok()?.downcast_ref()
     }
 
     /// The result, once. A panic of the work goes on in the caller, because it comes from the job's own types.
     pub(crate) fn take(&mut self, patience: Patience) -> Option<T> {
-        self.wait(patience);
+        self.peek(patience);
         self.come.take()?.unwrap_or_else(|panic| resume_unwind(panic)).downcast().ok().map(|result| *result)
     }
 }

@@ -18,6 +18,10 @@ const HUGE_PAGE: usize = 2 << 20;
 /// No page is smaller, so a mapping has this alignment.
 const PAGE_MIN: usize = 4 << 10;
 
+/// Fewer freed bytes are left to the allocator.
+#[cfg(feature = "mimalloc")]
+const RELEASED_MIN: u64 = 1 << 20;
+
 /// The usual memory for small blocks, and a mapping for each block of `MAPPED_MIN` bytes or more.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Memory<const MAPPED_MIN: usize>;
@@ -78,6 +82,23 @@ fn ask_for_huge_pages(memory: NonNull<[u8]>) {
         // One at a time, because the process cannot map other memory meanwhile.
         (0..whole).step_by(HUGE_PAGE).try_for_each(|at| advise(at, HUGE_PAGE, Advice::LinuxPopulateWrite))
     };
+}
+
+/// So many bytes were freed. The allocator returns them to the kernel now, if they are many. By itself mimalloc keeps them for a second,
+/// while the budget counts them as free.
+pub(crate) fn release_freed(bytes: u64) {
+    #[cfg(feature = "mimalloc")]
+    #[expect(unsafe_code, reason = "mimalloc has a C interface")]
+    if bytes >= RELEASED_MIN {
+        use libmimalloc_sys as _;
+        // SAFETY: this is the signature in mimalloc.h, and any thread may call the function at any time.
+        unsafe extern "C" {
+            safe fn mi_collect(force: bool);
+        }
+        mi_collect(true);
+    }
+    #[cfg(not(feature = "mimalloc"))]
+    let _ = bytes;
 }
 
 #[cfg(test)]

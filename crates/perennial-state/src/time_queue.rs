@@ -12,6 +12,7 @@ use perennial_types::Key;
 
 use crate::background::{Background, Patience};
 use crate::budget::Account;
+use crate::memory::release_freed;
 use crate::store::decode;
 use crate::{Run, StateFileError, StateHome};
 use files::{Files, Writer};
@@ -141,7 +142,9 @@ impl<K: Key> TimeQueue<K> {
         if let Some(first) = self.newest.keys().next().copied().filter(|_| is_full) {
             self.account.spill();
             let (keys, home) = (std::mem::take(&mut self.newest), self.account.home.clone());
-            let run = Background::start(std::mem::take(&mut self.in_memory), move || write(keys, home));
+            let run = Background::start(std::mem::take(&mut self.in_memory), move || {
+                write(keys, home).inspect(|_| release_freed(bytes))
+            });
             self.evicted = Some(Evicted { first, bytes, run: run.map_err(StateFileError::Write)? });
         }
         self.next_look = self.in_memory + LOOK_EVERY;

@@ -15,6 +15,7 @@ use perennial_types::{Key, Record, key_group};
 use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
 use crate::background::{Background, Patience, drop_aside};
+use crate::memory::release_freed;
 use crate::run::{Entry, RunShape, RunSizes};
 use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
 
@@ -59,7 +60,7 @@ enum Old<K, V> {
     Kept(Generation<K, V>),
     /// It is written, or being written, and is only read.
     Evicted(Arc<Generation<K, V>>),
-    /// It is in the runs. This is the next young table, with its bytes.
+    /// It is in the runs. This is the next young table, with its bytes. They include the old entries until these are freed.
     Spare(Background<KeyedTable<K, V>>, u64),
 }
 
@@ -134,10 +135,12 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     {
                         break;
                     }
-                    self.recycle(most)?;
+                    self.recycle(most, means.owned_bytes)?;
                 }
-                Old::Spare(spare, _) => {
-                    spare.wait(patience(room, whole / LAST_PART));
+                Old::Spare(spare, bytes) => {
+                    if let Some(table) = spare.peek(patience(room, whole / LAST_PART)) {
+                        *bytes = table.bytes(0);
+                    }
                     if !is_full {
                         break;
                     }
@@ -164,19 +167,19 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     /// Makes a table for so many entries, of the old one if that has the size.
-    fn recycle(&mut self, entries: usize) -> Result<(), StateFileError> {
+    fn recycle(&mut self, entries: usize, owned_bytes: u64) -> Result<(), StateFileError> {
         let placeholder = Old::Kept(Generation { table: KeyedTable::new(), gone: KeyedTable::new() });
         let Old::Evicted(old) = std::mem::replace(&mut self.old, placeholder) else { return Ok(()) };
         let size = old.table.len().max(entries);
-        let work = move || match Arc::into_inner(old).map(|old| old.table).filter(|table| table.suits(entries)) {
-            Some(mut table) => {
-                table.clear();
-                table
-            }
-            None => KeyedTable::with_capacity(entries),
+        let bytes = old.table.bytes(owned_bytes).max(KeyedTable::<K, V>::bytes_for(entries));
+        let work = move || {
+            let mut table = Arc::into_inner(old).map(|old| old.table).filter(|table| table.suits(entries));
+            table.iter_mut().for_each(KeyedTable::clear);
+            release_freed(bytes);
+            table.unwrap_or_else(|| KeyedTable::with_capacity(entries))
         };
         let spare = Background::start(size, work).map_err(StateFileError::Write)?;
-        self.old = Old::Spare(spare, KeyedTable::<K, V>::bytes_for(entries));
+        self.old = Old::Spare(spare, bytes);
         Ok(())
     }
 

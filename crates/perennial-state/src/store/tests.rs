@@ -1,7 +1,7 @@
 //! A store is a map, whatever part of it is in memory.
 
 use std::collections::HashMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -155,6 +155,51 @@ fn a_table_is_used_up_before_state_goes_to_disk_also_after_a_restore() {
         (0..54_000u64).for_each(|key| store.set(key, Some(key)).unwrap());
         assert!(store.unspilled().is_some());
     }
+}
+
+/// Else another store of the slot would take their memory before it is free.
+#[test]
+fn evicted_entries_count_until_they_are_freed() {
+    static MAY_FREE: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+    static FREES: AtomicBool = AtomicBool::new(false);
+    #[derive(Clone)]
+    struct Slow(Vec<u8>);
+    impl Drop for Slow {
+        fn drop(&mut self) {
+            if std::thread::current().name() == Some("state") {
+                FREES.store(true, Ordering::Relaxed);
+                MAY_FREE.wait();
+            }
+        }
+    }
+    impl Record for Slow {
+        const FIXED_BYTES: Option<usize> = None;
+
+        fn encode(&self, out: &mut Vec<u8>) {
+            self.0.encode(out);
+        }
+
+        fn decode(input: &mut &[u8]) -> Result<Self, perennial_types::DecodeError> {
+            Vec::decode(input).map(Self)
+        }
+    }
+    let home = StateHome::alone(10_000_000);
+    let mut store = KeyedStore::new(&home);
+    for key in (0u64..).take_while(|_| !home.budget.has_spilled()) {
+        store.set(key, Some(Slow(vec![0; 200]))).unwrap();
+    }
+    let mut wait_for = |is_done: &dyn Fn() -> bool| {
+        let end = Instant::now() + Duration::from_secs(60);
+        while !is_done() {
+            assert!(Instant::now() < end, "{} bytes", home.budget.used());
+            store.tidy().unwrap();
+        }
+    };
+    wait_for(&|| FREES.load(Ordering::Relaxed));
+    let meanwhile = home.budget.used();
+    MAY_FREE.set(()).unwrap();
+    assert!(meanwhile > 8_000_000, "{meanwhile}");
+    wait_for(&|| home.budget.used() < 3_000_000);
 }
 
 /// A restore may adopt the runs of many panes that get few records, or none.
