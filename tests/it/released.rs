@@ -77,9 +77,9 @@ fn jobs_kept(cluster: &mut Cluster, release: &Release) -> Result<Vec<Submission>
         match then["state"].as_str() {
             Some("FINISHED" | "CANCELED" | "FAILED") => {
                 // A leader counts the tasks of ended jobs in memory. The release itself has no counts after a restart.
-                let mut stored = then.clone();
-                stored["tasks"] = serde_json::json!({});
-                ensure_kept(&stored, now)?;
+                let mut stored = then.as_object().cloned().context("a job is an object")?;
+                stored.insert("tasks".to_owned(), serde_json::json!({}));
+                ensure_kept(&stored.into(), now)?;
             }
             _ => open.push(Submission { job: then["jid"].as_str().context("a job has an id")?.to_owned() }),
         }
