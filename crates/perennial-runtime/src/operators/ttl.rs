@@ -197,10 +197,15 @@ mod tests {
     use super::*;
 
     fn len<V: Record>(store: &KeyedStore<u64, V>) -> usize {
-        store.unspilled().unwrap().count()
+        let mut count = 0;
+        let each = |_: &u64, _: &V| {
+            count += 1;
+            Ok::<_, TaskError>(())
+        };
+        store.scan(each).unwrap();
+        count
     }
 
-    /// A key has one entry, however often its state is cleared and made again, and however long it lives.
     #[test]
     fn keys_on_disk_expire_at_their_time() {
         let mut of = StateContext::fresh(OperatorId::of_uid("ttl"), "ttl");
@@ -226,6 +231,7 @@ mod tests {
         assert_eq!((oldest, len(&values), len(&ttl.used)), (10_000, 30_000, 30_000));
     }
 
+    /// A key has one entry, however often its state is cleared and made again, and however long it lives.
     #[test]
     fn what_is_due_takes_no_more_memory_than_what_lives() {
         let mut of = StateContext::fresh(OperatorId::of_uid("ttl"), "ttl");

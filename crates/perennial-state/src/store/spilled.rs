@@ -60,7 +60,7 @@ enum Old<K, V> {
     Kept(Generation<K, V>),
     /// It is written, or being written, and is only read.
     Evicted(Arc<Generation<K, V>>),
-    /// It is in the runs. This is the next young table, with its bytes. They include the old entries until these are freed.
+    /// It is in the runs. This is the next young table, with its bytes. They include the old entries until the store sees them freed.
     Spare(Background<KeyedTable<K, V>>, u64),
 }
 

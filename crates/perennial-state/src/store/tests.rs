@@ -193,6 +193,7 @@ fn evicted_entries_count_until_they_are_freed() {
         while !is_done() {
             assert!(Instant::now() < end, "{} bytes", home.budget.used());
             store.tidy().unwrap();
+            std::thread::sleep(Duration::from_millis(1));
         }
     };
     wait_for(&|| FREES.load(Ordering::Relaxed));
@@ -202,7 +203,6 @@ fn evicted_entries_count_until_they_are_freed() {
     wait_for(&|| home.budget.used() < 3_000_000);
 }
 
-/// A restore may adopt the runs of many panes that get few records, or none.
 #[test]
 fn a_store_that_has_adopted_a_run_takes_memory_only_for_its_keys_and_counts_it() {
     let home = StateHome::alone(8_000_000);
