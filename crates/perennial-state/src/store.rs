@@ -348,7 +348,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn look(&mut self, wanted: usize) -> Result<(), StateFileError> {
         let share = self.account.share();
         let step = self.sizes.records_within(share).min(LOOK_EVERY).max(wanted);
-        self.sizes.follow(&self.table, if wanted > 0 { step } else { 0 });
+        self.sizes.follow(&self.table, if wanted > 0 { step } else { 0 }, share);
         let owned_bytes = self.sizes.owned_bytes;
         let room = match &mut self.behind {
             Behind::Spilled(spilled) => {

@@ -130,6 +130,22 @@ fn texts_count_against_the_budget() {
     assert_eq!(all(&store).len(), words.len());
 }
 
+/// Large values are seldom encoded to learn their size.
+#[test]
+fn a_few_values_that_grow_are_noticed_before_they_outgrow_the_budget() {
+    for (keys, step) in [(3, 16), (100, 16), (3, 200)] {
+        let home = StateHome::alone(100_000_000);
+        let (mut store, mut bytes) = (KeyedStore::<u64, Vec<u8>>::new(&home), 0);
+        for key in (0..keys).cycle().take_while(|_| !home.budget.has_spilled()) {
+            store.load(&key).unwrap();
+            store.get_or_insert_with(&key, Vec::new).extend(std::iter::repeat_n(0, step));
+            bytes += step;
+            // Each byte counts twice.
+            assert!(bytes < 55_000_000, "{keys} values grow by {step} bytes");
+        }
+    }
+}
+
 /// The keys of one batch have more than the budget here.
 #[test]
 fn keys_that_every_batch_uses_are_not_written_again_and_again() {
