@@ -122,7 +122,12 @@ fn each_record_comes_out_once_whatever_fails() {
         .with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
     copies.sink_to_kafka(sink).uid("out");
     env.execute("copy").unwrap();
-    assert!(committed("out").into_iter().eq((0..COUNT).map(visit)));
+    // A broker answers a commit before it has marked the transaction in all partitions.
+    let (ended, mut copied) = (Instant::now(), committed("out"));
+    while copied.len() < COUNT as usize && ended.elapsed() < PATIENCE {
+        copied = committed("out");
+    }
+    assert!(copied.iter().cloned().eq((0..COUNT).map(visit)), "{} records", copied.len());
 }
 
 /// A job that restarts whenever that may help.
