@@ -110,14 +110,18 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
     (group.snapshot_entries, group.log_entries_kept) = (100, 0);
     group.start(0).await;
     group.leader().await;
-    // Enough for one snapshot. A second one could still be finished after the stop, since this process goes on.
-    for start in (0..150).step_by(50) {
-        group.write_many(start..start + 50).await;
+    // A damaged snapshot is refused only once the log is purged. The purge follows the first of these snapshots, and precedes the last.
+    for (written, step) in [(0, 400), (400, 200), (600, 200)] {
+        for start in (written..written + step).step_by(50) {
+            group.write_many(start..start + 50).await;
+        }
+        let has_it = async || (group.store(0).standing().snapshot + 100 > written + step).then_some(());
+        eventually("a new snapshot is there", has_it).await;
     }
-    eventually("a snapshot is there", async || (!snapshots(&group, 0).is_empty()).then_some(())).await;
     group.stop(0).await;
     let meta = group.dir(0).join("meta");
 
+    // The one before it may not have been removed yet.
     let snapshot = snapshots(&group, 0).pop().unwrap();
     let good = std::fs::read(&snapshot).unwrap();
     let mut bad = good.clone();
@@ -143,7 +147,7 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
 
     group.start(0).await;
     group.leader().await;
-    check_artifacts(&group, 0, 0..150);
+    check_artifacts(&group, 0, 0..800);
 }
 
 /// The files of the log that have records, oldest first.
