@@ -115,8 +115,8 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
         for start in (written..written + step).step_by(50) {
             group.write_many(start..start + 50).await;
         }
-        let has_it = async || (group.store(0).standing().snapshot + 100 > written + step).then_some(());
-        eventually("a new snapshot is there", has_it).await;
+        let is_settled = async || Some(group.store(0).standing()).filter(|it| it.snapshot + 100 > it.last_log);
+        eventually("no further snapshot is due", is_settled).await;
     }
     group.stop(0).await;
     let meta = group.dir(0).join("meta");
@@ -142,7 +142,8 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
     std::fs::rename(meta.join("log"), meta.join("log.away")).unwrap();
     let refused = group.try_start(0).await.unwrap_err();
     assert!(matches!(&refused, OpenError::Behind { .. }), "{refused}");
-    std::fs::remove_dir_all(meta.join("log")).unwrap();
+    // The refused start may still be preparing a file there.
+    std::fs::rename(meta.join("log"), meta.join("log.empty")).unwrap();
     std::fs::rename(meta.join("log.away"), meta.join("log")).unwrap();
 
     group.start(0).await;
