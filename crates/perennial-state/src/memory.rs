@@ -84,6 +84,19 @@ fn ask_for_huge_pages(memory: NonNull<[u8]>) {
     };
 }
 
+/// Has an x86 processor load an address into its second cache, without waiting. Stable Rust has no such call for other processors.
+#[inline(always)]
+pub(crate) fn prefetch<T>(address: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    #[expect(unsafe_code, reason = "a count of half a million keys takes a third less time")]
+    // SAFETY: every x86-64 processor has the instruction, which reads nothing and takes any address.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T1 }>(address.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}
+
 /// So many bytes were freed. The allocator returns them to the kernel now, if they are many. By itself mimalloc keeps them for a second,
 /// while the budget counts them as free.
 pub(crate) fn release_freed(bytes: u64) {

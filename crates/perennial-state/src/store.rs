@@ -80,6 +80,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     #[inline]
     pub fn begin<T, S: KeySelector<T, Key = K>>(&mut self, batch: &[T], selector: &S) -> Result<(), StateFileError> {
         self.make_room(batch.len())?;
+        self.table.prefetch(batch, selector);
         if self.is_table() {
             return Ok(());
         }

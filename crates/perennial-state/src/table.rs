@@ -1,13 +1,10 @@
 //! A table from key to value: the part of a keyed state that is in memory.
 //!
-//! A Swiss table (hashbrown) with a quick hash (foldhash), asked once per record. Three other shapes were built and measured
-//! against it, in the operator and alone, at a thousand and at a million keys: an index beside dense entries, open
-//! addressing in shards that split one at a time, and both with whole batches looked up in stages and their cache
-//! lines asked for ahead. Each was slower at both sizes, by a quarter to a half: one probe of a Swiss table touches one
-//! line of control bytes and one of entries, the processor overlaps the probes of neighbouring records by itself, and stages
-//! cost more than they hide. One table per key group was not built: it costs a second hash per record. Key groups exist
-//! where they mean something, in routing and in files, whose writer asks each key for its group. How a table is written to a file
-//! while it changes is in `sweep.rs`.
+//! A Swiss table (hashbrown) with a quick hash (foldhash), asked once per record. One probe touches one cache line of control bytes and
+//! one of entries. In a large table the second line is rarely in a cache, so the lines of a whole batch are prefetched.
+//!
+//! Key groups exist only in routing and in files, whose writer asks each key for its group. `docs/design/checkpoints.md` compares other
+//! shapes of a table. How a table is written to a file while it changes is in `sweep.rs`.
 //!
 //! The hash that places a key here is not the one that chose its subtask: within a subtask that one's bits are no longer
 //! even.
@@ -23,9 +20,12 @@ use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
-use crate::memory::{Memory, TableMemory};
+use crate::memory::{Memory, TableMemory, prefetch};
 use crate::sweep::Marks;
 use crate::{Freeze, Frozen, KeySelector};
+
+/// Entries with fewer bytes stay in the cache of a core.
+const PREFETCHED_BYTES_MIN: usize = 1 << 20;
 
 /// A value per key, in memory.
 pub struct KeyedTable<K, V> {
@@ -120,6 +120,26 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         if needs_drop::<(K, V)>() {
             drop_aside(entries.len(), entries);
         }
+    }
+
+    /// Has the processor load the first buckets of these records' keys, so that their cache misses overlap.
+    ///
+    /// Keys that own memory are left out: their bytes lie elsewhere, and a selector may have to allocate them.
+    #[inline]
+    pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S) {
+        if needs_drop::<K>() || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
+            return;
+        }
+        let Some(address) = self.addresses() else { return };
+        batch.iter().for_each(|record| prefetch(address(self.hasher.hash_one(selector.key(record).borrow()))));
+    }
+
+    /// Gives the address of the bucket at which the search for a hash begins. hashbrown lays its buckets out from the highest address down.
+    #[inline]
+    fn addresses(&self) -> Option<impl Fn(u64) -> *const (K, V)> {
+        let used = self.entries.iter_buckets().next()?;
+        let (first, mask) = (std::ptr::from_ref(self.bucket(used)?).wrapping_add(used), self.bucket_count() - 1);
+        Some(move |hash| first.wrapping_sub(hash as usize & mask))
     }
 
     /// The value of a key.
@@ -386,6 +406,15 @@ mod tests {
         table.clear();
         assert!(table.is_empty() && table.get(&key).is_none() && room > 0);
         assert_eq!(table.capacity(), room);
+    }
+
+    /// hashbrown promises no layout. With another one, prefetching would silently be in vain.
+    #[test]
+    fn entries_lie_where_they_are_prefetched() {
+        let table = filled(10_000);
+        let address = table.addresses().unwrap();
+        let found = table.entries.iter().filter(|entry| std::ptr::eq(*entry, address(table.hasher.hash_one(entry.0))));
+        assert!(found.count() > table.len() / 10);
     }
 
     #[test]
