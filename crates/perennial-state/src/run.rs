@@ -223,11 +223,17 @@ fn length(bytes: &[u8], at: &mut usize) -> Option<usize> {
     }
 }
 
+/// Entries of some runs together.
+pub(crate) fn entries_of<'r>(runs: impl IntoIterator<Item = &'r Run>) -> usize {
+    usize::try_from(runs.into_iter().map(Run::entries).sum::<u64>()).unwrap_or(usize::MAX)
+}
+
 /// Gives the bytes of a range of a file.
 type Read<'a> = &'a dyn Fn(Range<u64>) -> io::Result<Vec<u8>>;
 
 struct Footer {
     index_at: u64,
+    filter_at: u64,
     blocks: u64,
     entries: u64,
     crc: u32,
@@ -254,7 +260,7 @@ impl Footer {
         if index_at < HEAD_BYTES || filter_at > footer_at || !(footer_at - filter_at).is_multiple_of(8) {
             return Err(end());
         }
-        Ok(Self { index_at, blocks, entries, crc: u32::from_le_bytes(crc) })
+        Ok(Self { index_at, filter_at, blocks, entries, crc: u32::from_le_bytes(crc) })
     }
 }
 
@@ -268,8 +274,8 @@ struct Tail {
 
 impl Tail {
     fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
-        let Footer { index_at, blocks, entries, crc } = Footer::read(path, bytes, read)?;
-        let (filter_at, footer_at) = (index_at + blocks * ROW_BYTES, bytes - FOOTER_BYTES);
+        let Footer { index_at, filter_at, blocks, entries, crc } = Footer::read(path, bytes, read)?;
+        let footer_at = bytes - FOOTER_BYTES;
         let mut found = crc32fast::Hasher::new();
         let mut pieces = |Range { start, end }, each: &mut dyn FnMut(&[[u8; 8]])| {
             (start..end).step_by(TAIL_PIECE_BYTES as usize).try_for_each(|at: u64| {

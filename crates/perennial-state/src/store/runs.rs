@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::background::{Background, Patience, drop_aside};
-use crate::run::{Each, Merged, RunShape, RunSizes, RunWriter, Search};
+use crate::run::{Each, Merged, RunShape, RunSizes, RunWriter, Search, entries_of};
 use crate::{Run, StateFileError, StateHome, StateMeter};
 
 /// Fewer runs are not worth a merge.
@@ -141,7 +141,7 @@ impl Runs {
             let first = unmerged + first_to_merge(&sizes, times)?;
             let runs = self.list.get(first..)?;
             let shape = RunShape::within(memory, self.sizes(), RunSizes::of(runs));
-            Some((first, runs.to_vec(), shape, shape.filter_bytes(entries_of(runs) as u64)))
+            Some((first, runs.to_vec(), shape, shape.filter_bytes(entries_of(runs.iter().map(Arc::as_ref)) as u64)))
         };
         let planned = match plan(JOINS_TIMES) {
             Some((.., 0)) => plan(JOINS_TIMES_UNFILTERED),
@@ -152,7 +152,7 @@ impl Runs {
         if self.list.len() < RUNS_MAX && runs.iter().any(|run| run.is_under_way()) {
             return Ok(());
         }
-        let (count, entries, home) = (runs.len(), entries_of(&runs), home.clone());
+        let (count, entries, home) = (runs.len(), entries_of(runs.iter().map(Arc::as_ref)), home.clone());
         let work = move |stop: &AtomicBool| {
             let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
             let mut merged = Merged::new(&runs);
@@ -184,14 +184,10 @@ impl Runs {
             let merged: Vec<Arc<Run>> = self.list.splice(first..first + count, run).collect();
             self.merges.iter_mut().skip(number).for_each(|newer| newer.first -= before - self.list.len());
             // It takes long to remove a large file.
-            drop_aside(entries_of(&merged), merged);
+            drop_aside(entries_of(merged.iter().map(Arc::as_ref)), merged);
         }
         Ok(())
     }
-}
-
-fn entries_of(runs: &[Arc<Run>]) -> usize {
-    usize::try_from(runs.iter().map(|run| run.entries()).sum::<u64>()).unwrap_or(usize::MAX)
 }
 
 /// The oldest run that is merged with all behind it, of runs with these sizes. A run joins when it has at most so many times their bytes.

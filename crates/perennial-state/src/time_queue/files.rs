@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use perennial_types::KeyGroupRange;
 
 use crate::background::{Background, Patience, drop_aside};
-use crate::run::{Cursor, Entry, Rank, RunShape, RunWriter};
+use crate::run::{Cursor, Entry, Rank, RunShape, RunWriter, entries_of};
 use crate::store::{JOINS_TIMES, decode, first_to_merge};
 use crate::{Run, StateFileError, StateHome};
 
@@ -99,7 +99,7 @@ impl Files {
             let patience = room.map_or(Patience::Endless, |room| Patience::with_room(room, FILES_MAX / 2));
             let Some(run) = result.take(patience).transpose()? else { return Ok(()) };
             let merged: Vec<_> = self.cursors.extract_if(.., |(_, number), _| numbers.contains(number)).collect();
-            drop_aside(entries_of(merged.iter().map(|(_, cursor)| cursor)), merged);
+            drop_aside(entries_of(merged.iter().map(|(_, cursor)| cursor.run())), merged);
             let (cursor, number) = (Cursor::before(Arc::new(run), *taken)?, *numbers.end());
             self.merge = None;
             self.read_on(cursor, number)?;
@@ -113,7 +113,7 @@ impl Files {
         let Some(&first) = first.and_then(|first| by_age.keys().nth(first)) else { return Ok(()) };
         let cursors = self.cursors.iter().filter(|((_, number), _)| *number >= first);
         let files = Self { cursors: cursors.map(|(at, cursor)| (*at, cursor.clone())).collect(), ..Self::default() };
-        let (entries, home) = (entries_of(files.cursors.values()), home.clone());
+        let (entries, home) = (entries_of(files.cursors.values().map(Cursor::run)), home.clone());
         let result = Background::start_stoppable(entries, move |stop| files.write(home, stop));
         let (numbers, result) = (first..=self.next_number, result.map_err(StateFileError::Write)?);
         self.merge = Some(Merge { numbers, taken: 0, result });
@@ -138,12 +138,8 @@ impl Files {
             self.cursors.insert((time, number), cursor);
         } else {
             // It takes long to remove a large file. A merge is of no use once all entries are taken.
-            drop_aside(entries_of([&cursor]), (cursor, self.merge.take_if(|_| self.cursors.is_empty())));
+            drop_aside(entries_of([cursor.run()]), (cursor, self.merge.take_if(|_| self.cursors.is_empty())));
         }
         Ok(())
     }
-}
-
-fn entries_of<'c>(cursors: impl IntoIterator<Item = &'c Cursor>) -> usize {
-    usize::try_from(cursors.into_iter().map(|cursor| cursor.run().entries()).sum::<u64>()).unwrap_or(usize::MAX)
 }
