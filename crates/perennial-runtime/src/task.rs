@@ -292,7 +292,7 @@ impl Task {
             }
         }
         let mut worked = false;
-        for _ in 0..BATCHES_PER_POLL {
+        for batch in 1..=BATCHES_PER_POLL {
             let mut control = None;
             // When a source without records wants to be asked again, if there are none.
             let idle: Option<Option<Instant>> = match &mut self.input {
@@ -396,17 +396,22 @@ impl Task {
                 Some(source) => return Ok(Polled::Idle(self.earliest(source, now))),
             }
             let is_held = self.held.load(Ordering::Relaxed) > 0;
-            let poll_time = match self.checkpointing.sweeping {
-                true => SWEPT_POLL_TIME,
-                // A test with a standing clock takes the same course each time.
-                false if self.clock.stands() => Duration::MAX,
-                false => POLL_TIME,
-            };
-            if is_held || !self.room.is_free() || now.elapsed() >= poll_time {
+            if is_held || !self.room.is_free() || self.is_poll_over(batch, now) {
                 break;
             }
         }
         Ok(Polled::Worked)
+    }
+
+    /// Whether a poll has had its time after so many batches.
+    fn is_poll_over(&self, batches: usize, begun: Instant) -> bool {
+        if self.checkpointing.sweeping {
+            return begun.elapsed() >= SWEPT_POLL_TIME;
+        }
+        // A look at the clock costs a quick batch a hundredth of its time. Only with state on disk, a slow batch follows quick ones.
+        let is_timed = batches == 1 || batches == BATCHES_PER_POLL / 4 || self.budget.is_none();
+        // A test with a standing clock takes the same course each time.
+        is_timed && !self.clock.stands() && begun.elapsed() >= POLL_TIME
     }
 
     /// It reads nothing, and its operators are told the time.
