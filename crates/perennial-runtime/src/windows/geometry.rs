@@ -84,6 +84,15 @@ impl Pane {
     pub(crate) fn contains(&self, time: i64) -> bool {
         self.start <= time && time <= self.last
     }
+
+    /// How many of the first times lie in the pane.
+    pub(crate) fn leading(&self, times: &[i64]) -> usize {
+        // A time outside makes one of its distances to the ends negative. Without a branch, vector instructions check several times at once.
+        let signs = |signs: i64, time: &i64| signs | time.wrapping_sub(self.start) | self.last.wrapping_sub(*time);
+        let chunks = times.as_chunks::<16>().0.iter().take_while(|chunk| chunk.iter().fold(0, signs) >= 0);
+        let inside = chunks.count() * 16;
+        inside + times.iter().skip(inside).take_while(|time| self.contains(**time)).count()
+    }
 }
 
 impl Panes {
@@ -158,6 +167,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_leading_times_end_at_the_first_one_outside(
+            of in prop_oneof![Just(i64::MIN), Just(i64::MAX), -500i64..500], size in prop_oneof![1i64..50, Just(i64::MAX)],
+            before in 0usize..70, other in prop_oneof![Just(i64::MIN), Just(i64::MAX), -500i64..500],
+        ) {
+            let pane = Panes::new(size, size, 0).pane(of);
+            let times = [vec![of; before], vec![other], vec![of; 40]].concat();
+            prop_assert_eq!(pane.leading(&times), if pane.contains(other) { times.len() } else { before });
+        }
+
         #[test]
         fn windows_are_those_that_contain_the_time(
             size in 1i64..50, slide in 1i64..50, offset in -60i64..60, time in -500i64..500,

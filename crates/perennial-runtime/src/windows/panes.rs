@@ -126,10 +126,7 @@ where
         let Self { setup, panes, spare, selector, aggregate, .. } = self;
         let table = open(panes, spare, pane, &setup.of.home)?;
         table.begin(rest.as_slice().get(..count).unwrap_or_default(), selector)?;
-        rest.take(count).for_each(|record| {
-            let (_, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
-            aggregate.add(accumulator, record);
-        });
+        add(table, selector, aggregate, rest, count);
         Ok(())
     }
 
@@ -233,6 +230,21 @@ fn open<'a, K: Key, V: Record>(
     Ok(&mut panes[at].1)
 }
 
+/// Adds so many records to the accumulators of their keys. In a function of its own, the loop has the registers for itself.
+#[inline(never)]
+fn add<T, Sel: KeySelector<T>, A: AggregateFunction<T>>(
+    table: &mut KeyedStore<Sel::Key, A::Accumulator>,
+    selector: &Sel,
+    aggregate: &A,
+    records: &mut Drain<'_, T>,
+    count: usize,
+) {
+    for record in records.take(count) {
+        let (_, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
+        aggregate.add(accumulator, record);
+    }
+}
+
 /// Adds the accumulators of a pane to those of the same keys.
 fn merge<T, K: Key, A: AggregateFunction<T>>(
     aggregate: &A,
@@ -279,7 +291,7 @@ where
         // Records come nearly in order: whole batches lie in one pane.
         while let Some(first) = rest.first() {
             let pane = self.windows.pane(*first);
-            let run = rest.iter().position(|time| !pane.contains(*time)).unwrap_or(rest.len());
+            let run = pane.leading(rest);
             rest = rest.get(run..).unwrap_or_default();
             if self.windows.windows(pane.start).next().is_none() {
                 // Between two windows.
