@@ -384,7 +384,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
         match &mut self.behind {
-            Behind::Nothing if len > 0 && bytes > unspilled_max(share) => return Ok(None),
+            Behind::Nothing if len > 0 && bytes + self.sizes.copied_bytes > unspilled_max(share) => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
             Behind::Nothing if wanted > 0 && room < wanted + last_part(len) => {

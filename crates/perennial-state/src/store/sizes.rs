@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use perennial_types::{Key, Record};
 
 use crate::KeyedTable;
+use crate::memory::release_freed;
 
 /// Entries that are encoded at a time, and how many are remembered.
 const SAMPLES: usize = 16;
@@ -20,16 +21,21 @@ const GROWTH_MIN: u64 = 32;
 /// Memory for each encoded byte. Collections have room to spare, and the allocator rounds up.
 const FACTOR: u64 = 2;
 
+/// A value is encoded as a whole, to be measured or written. Its buffer grows by doubling, and a file's block is a further copy.
+const COPIES: u64 = 3;
+
 #[derive(Default)]
 pub(super) struct Sizes {
     samples: VecDeque<u64>,
     records: u64,
     due: u64,
-    /// At the last samples: the records so far, and the bytes that all entries owned.
+    /// At the last samples: the records so far, and the bytes that all entries needed.
     last: (u64, u64),
     bucket: usize,
     /// Estimated bytes that an entry owns.
     pub(super) owned_bytes: u64,
+    /// Estimated bytes that the largest entry needs beside itself while it is encoded.
+    pub(super) copied_bytes: u64,
 }
 
 impl Sizes {
@@ -54,6 +60,11 @@ impl Sizes {
         });
         let sizes = sizes.collect();
         self.note(sizes, table.len(), share);
+        let freed = encoded.capacity() as u64;
+        drop(encoded);
+        if freed > share / 16 {
+            release_freed(freed);
+        }
     }
 
     /// The next look takes new samples, and they alone count.
@@ -73,7 +84,8 @@ impl Sizes {
         let (sum, largest) = (self.samples.iter().sum::<u64>(), self.samples.iter().copied().max().unwrap_or_default());
         let usual = (sum - largest) / (self.samples.len() as u64).saturating_sub(1).max(1);
         self.owned_bytes = FACTOR * (usual + (largest - usual.min(largest)) / entries.max(1) as u64);
-        let bytes = self.owned_bytes.saturating_mul(entries as u64);
+        self.copied_bytes = COPIES * largest;
+        let bytes = self.owned_bytes.saturating_mul(entries as u64).saturating_add(self.copied_bytes);
         let growth = (bytes.saturating_sub(self.last.1) / since.max(1)).max(GROWTH_MIN);
         // Large values are encoded less often, so sampling costs a record a few bytes. They must not outgrow the share meanwhile.
         let long_pause = (encoded / 4).min(share.saturating_sub(bytes).max(share / 16) / growth / 2);

@@ -146,6 +146,18 @@ fn a_few_values_that_grow_are_noticed_before_they_outgrow_the_budget() {
     }
 }
 
+/// Each byte counts twice in the table, and three times more in the copies.
+#[test]
+fn a_single_large_value_spills_while_its_copies_fit() {
+    let (mut store, mut bytes) = (KeyedStore::<u64, Vec<u8>>::new(&StateHome::alone(10_000_000)), 0);
+    while store.unspilled().is_some() {
+        store.load(&0).unwrap();
+        store.get_or_insert_with(&0, Vec::new).extend([0; 16]);
+        bytes += 16;
+    }
+    assert!((1_500_000..2_000_000).contains(&bytes), "{bytes}");
+}
+
 /// The keys of one batch have more than the budget here.
 #[test]
 fn keys_that_every_batch_uses_are_not_written_again_and_again() {

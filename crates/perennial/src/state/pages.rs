@@ -9,6 +9,9 @@ use perennial_types::{Record, error_chain};
 /// A collection goes into pages when it has more elements.
 pub(super) const WHOLE_MAX: usize = if cfg!(test) { 32 } else { 4096 };
 
+/// Elements for so many full pages are encoded at a time, so a large collection is never in memory twice.
+const PAGES_AT_ONCE: usize = if cfg!(test) { 2 } else { 64 };
+
 /// The pages of a collection.
 #[derive(Clone)]
 pub(super) struct OwnPages {
@@ -57,26 +60,33 @@ impl OwnPages {
 
 /// Encodes elements as one page if that has at most `bytes_max`, else as pages of half the size. `each` gets each page with its first element.
 pub(super) fn cut<E: Copy>(
-    elements: impl ExactSizeIterator<Item = E>,
+    mut elements: impl ExactSizeIterator<Item = E>,
     encode: impl Fn(E, &mut Vec<u8>),
     bytes_max: usize,
     mut each: impl FnMut(E, &[u8]),
 ) {
-    let (mut bytes, mut ends) = (Vec::with_capacity(2 * bytes_max), Vec::with_capacity(elements.len()));
-    for element in elements {
-        encode(element, &mut bytes);
-        ends.push((element, bytes.len()));
-    }
-    let bytes_min = if bytes.len() <= bytes_max { usize::MAX } else { bytes_max / 2 };
-    let (mut rest, mut start, mut page) = (ends.as_slice(), 0, Vec::new());
-    while let Some(&(first, _)) = rest.first() {
-        let count = (rest.partition_point(|(_, end)| end - start < bytes_min) + 1).min(rest.len());
-        let taken = rest.split_off(..count).unwrap_or_default();
-        let end = taken.last().map_or(start, |(_, end)| *end);
-        page.clear();
-        (count as u32).encode(&mut page);
-        page.extend_from_slice(bytes.get(start..end).unwrap_or_default());
-        each(first, &page);
-        start = end;
+    let (mut bytes, mut ends) = (Vec::with_capacity(2 * bytes_max), Vec::with_capacity(elements.len().min(bytes_max)));
+    let mut page = Vec::new();
+    while elements.len() > 0 {
+        bytes.clear();
+        ends.clear();
+        while bytes.len() < PAGES_AT_ONCE * bytes_max
+            && let Some(element) = elements.next()
+        {
+            encode(element, &mut bytes);
+            ends.push((element, bytes.len()));
+        }
+        let bytes_min = if bytes.len() <= bytes_max { usize::MAX } else { bytes_max / 2 };
+        let (mut rest, mut start) = (ends.as_slice(), 0);
+        while let Some(&(first, _)) = rest.first() {
+            let count = (rest.partition_point(|(_, end)| end - start < bytes_min) + 1).min(rest.len());
+            let taken = rest.split_off(..count).unwrap_or_default();
+            let end = taken.last().map_or(start, |(_, end)| *end);
+            page.clear();
+            (count as u32).encode(&mut page);
+            page.extend_from_slice(bytes.get(start..end).unwrap_or_default());
+            each(first, &page);
+            start = end;
+        }
     }
 }
