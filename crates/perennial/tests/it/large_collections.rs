@@ -1,6 +1,8 @@
 //! Maps and lists under one key that are larger than the memory for state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
@@ -117,4 +119,69 @@ fn pages_go_through_checkpoints_savepoints_rescales_and_new_types() {
     keep::<Wider>(Some(&third), RECORDS + 1500, 3, false);
     keep::<Mixed>(Some(&third), RECORDS + 1500, 2, true);
     keep::<Plain>(Some(&third), RECORDS + KEYS, 1, false);
+}
+
+/// Keeps each number in its key's map for half of the records. Its timer takes it out, and emits it with its square.
+#[derive(Clone)]
+struct Delay;
+
+impl KeyedProcessFunction<u64, u64, MapState<u64, u64>, (u64, u64)> for Delay {
+    fn process_element(
+        &mut self,
+        context: &mut KeyContext<'_, u64>,
+        number: u64,
+        squares: &mut KeyState<'_, MapState<u64, u64>>,
+        _: &mut Collector<'_, (u64, u64)>,
+    ) -> Result<(), UserError> {
+        squares.put(number, number * number);
+        context.register_event_time_timer((number + RECORDS / 2) as i64);
+        Ok(())
+    }
+
+    fn on_timer(
+        &mut self,
+        timer: Timer,
+        _: &mut KeyContext<'_, u64>,
+        squares: &mut KeyState<'_, MapState<u64, u64>>,
+        out: &mut Collector<'_, (u64, u64)>,
+    ) -> Result<(), UserError> {
+        let number = timer.timestamp as u64 - RECORDS / 2;
+        out.collect((number, squares.remove(&number).ok_or("the number of a timer is not in the map")?));
+        Ok(())
+    }
+}
+
+#[test]
+fn timers_read_and_change_maps_in_pages() {
+    let (directory, read) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(0)));
+    let job = |parallelism, until| {
+        let (env, read) = (StreamExecutionEnvironment::local(), Arc::clone(&read));
+        env.set_parallelism(parallelism).set_option("taskmanager.memory.managed.size", "64 kb");
+        env.set_option("execution.checkpointing.dir", directory.path().to_str().unwrap());
+        let numbers = move |_: &_| Ok::<_, UserError>(Numbers { next: 0, until, ends: until == RECORDS });
+        let by_number = WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(move |number: &u64| {
+            read.store(number + 1, Ordering::Relaxed);
+            *number as i64
+        });
+        let numbers = env.from_single_source("Numbers", numbers).uid("numbers");
+        let keyed = numbers.assign_timestamps_and_watermarks(by_number).set_parallelism(1).key_by(|n| n % KEYS);
+        let squares = keyed.process_with(Delay).uid("delay").collect();
+        (env, squares)
+    };
+
+    let (env, squares) = job(1, RECORDS / 4 * 3);
+    let (first, end) = (TestJob::start(&env).unwrap(), Instant::now() + Duration::from_secs(120));
+    while read.load(Ordering::Relaxed) < RECORDS / 4 * 3 {
+        assert!(Instant::now() < end, "the job stands still");
+        first.checkpoint().unwrap();
+    }
+    first.checkpoint().unwrap();
+    assert!(has_file_with(directory.path(), b"pages of "), "the maps are in pages");
+    let savepoint = first.stop().unwrap();
+    let mut all = squares.take();
+    let (env, squares) = job(2, RECORDS);
+    TestJob::start_from(&savepoint, &env).unwrap().wait().unwrap();
+    all.extend(squares.take());
+    all.sort_unstable();
+    assert!(all.into_iter().eq((0..RECORDS).map(|number| (number, number * number))));
 }
