@@ -45,21 +45,22 @@ impl<T: Send, F: FnMut(&T) -> bool + Send> Output<T> for Filter<T, F> {
 }
 
 /// Moves what is kept to the front without a branch that depends on the data: a predicate that is true half of the time
-/// costs no mispredictions. Only for types that need no drop, whose swap is a few moves.
-#[expect(
-    clippy::indexing_slicing,
-    reason = "measured loop; both indexes are below the length, `kept` never passes `at`"
-)]
+/// costs no mispredictions. Only for types that need no drop: the other records are overwritten or forgotten.
+#[expect(unsafe_code, reason = "a swap in place of the copy takes twice as long")]
 #[inline(always)]
 fn compact<T>(batch: &mut Vec<T>, mut predicate: impl FnMut(&T) -> bool) {
-    let records = batch.as_mut_slice();
-    let mut kept = 0;
-    for at in 0..records.len() {
-        let keep = predicate(&records[at]);
-        records.swap(kept, at);
-        kept += usize::from(keep);
+    let (records, len, mut kept) = (batch.as_mut_ptr(), batch.len(), 0);
+    // SAFETY: `kept <= at < len`, so each record is read before its place is written. The first `kept` places have each kept record once.
+    // The batch is empty meanwhile, so a panic of the predicate leaves no record in it twice.
+    unsafe {
+        batch.set_len(0);
+        for at in 0..len {
+            let keep = predicate(&*records.add(at));
+            records.add(at).copy_to(records.add(kept), 1);
+            kept += usize::from(keep);
+        }
+        batch.set_len(kept);
     }
-    batch.truncate(kept);
 }
 
 /// Keeps what a predicate accepts; its first error ends the task.
