@@ -28,6 +28,9 @@ const BATCHES_PER_POLL: usize = 16;
 /// After this time a task takes no further batch at one poll. Batches are slow when their keys come from a disk.
 const POLL_TIME: Duration = Duration::from_millis(1);
 
+/// With all state in memory, a poll looks at the clock once in so many batches. A look costs a quick batch a hundredth of its time.
+const TIMED_EVERY: usize = 4;
+
 /// Most records that a source is asked for at once.
 const SOURCE_BATCH: usize = 1024;
 
@@ -408,8 +411,7 @@ impl Task {
         if self.checkpointing.sweeping {
             return begun.elapsed() >= SWEPT_POLL_TIME;
         }
-        // A look at the clock costs a quick batch a hundredth of its time. Only with state on disk, a slow batch follows quick ones.
-        let is_timed = batches == 1 || batches == BATCHES_PER_POLL / 4 || self.budget.is_none();
+        let is_timed = batches % TIMED_EVERY == 1 || self.budget.is_none();
         // A test with a standing clock takes the same course each time.
         is_timed && !self.clock.stands() && begun.elapsed() >= POLL_TIME
     }
