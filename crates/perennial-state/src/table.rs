@@ -1,7 +1,7 @@
 //! A table from key to value: the part of a keyed state that is in memory.
 //!
-//! A Swiss table (hashbrown) with a quick hash (foldhash), asked once per record. One probe touches one cache line of control bytes and
-//! one of entries. In a large table the second line is rarely in a cache, so the lines of a whole batch are prefetched.
+//! A Swiss table (hashbrown) with a quick hash (foldhash), asked once per record. A probe reads a cache line of control bytes and a
+//! cache line of entries. A large table prefetches the entries of a whole batch.
 //!
 //! Key groups exist only in routing and in files, whose writer asks each key for its group. `docs/design/checkpoints.md` compares other
 //! shapes of a table. How a table is written to a file while it changes is in `sweep.rs`.
@@ -24,7 +24,7 @@ use crate::memory::{Memory, TableMemory, prefetch};
 use crate::sweep::Marks;
 use crate::{Freeze, Frozen, KeySelector};
 
-/// Entries with fewer bytes stay in the cache of a core.
+/// A table whose entries together have fewer bytes stays in the cache of a core.
 const PREFETCHED_BYTES_MIN: usize = 1 << 20;
 
 /// A value per key, in memory.
@@ -124,10 +124,10 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Has the processor load the first buckets of these records' keys, so that their cache misses overlap.
     ///
-    /// Keys that own memory are left out: their bytes lie elsewhere, and a selector may have to allocate them.
+    /// The selector is called once more for this. So records and keys that own memory are left out: a selector may parse or copy their texts.
     #[inline]
     pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S) {
-        if needs_drop::<K>() || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
+        if needs_drop::<(T, K)>() || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
             return;
         }
         let Some(address) = self.addresses() else { return };
@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(table.capacity(), room);
     }
 
-    /// hashbrown promises no layout. With another one, prefetching would silently be in vain.
+    /// Prefetching relies on hashbrown's layout, which hashbrown does not promise.
     #[test]
     fn entries_lie_where_they_are_prefetched() {
         let table = filled(10_000);

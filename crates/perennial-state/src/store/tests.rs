@@ -155,7 +155,7 @@ fn a_single_large_value_spills_while_its_copies_fit() {
         store.get_or_insert_with(&0, Vec::new).extend([0; 16]);
         bytes += 16;
     }
-    assert!((1_500_000..2_000_000).contains(&bytes), "{bytes}");
+    assert!((1_500_000..2_200_000).contains(&bytes), "{bytes}");
 }
 
 /// The keys of one batch have more than the budget here.

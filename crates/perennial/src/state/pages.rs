@@ -58,7 +58,8 @@ impl OwnPages {
     }
 }
 
-/// Encodes elements as one page if that has at most `bytes_max`, else as pages of half the size. `each` gets each page with its first element.
+/// Encodes elements piece by piece. A piece of at most `bytes_max` is one page, and a larger piece gives pages of half that size. `each` gets
+/// each page with its first element.
 pub(super) fn cut<E: Copy>(
     mut elements: impl ExactSizeIterator<Item = E>,
     encode: impl Fn(E, &mut Vec<u8>),
