@@ -134,30 +134,27 @@ impl Run {
         self.groups.contains(rank.group()) && self.filter.may_have(rank)
     }
 
-    /// The block in which a key of this rank would be.
-    #[inline]
-    fn block_of(&self, rank: Rank) -> Option<usize> {
-        let block = self.ranks.partition_point(|first| *first <= rank).checked_sub(1)?;
-        self.ranks.get(block).is_some_and(|first| first.group() == rank.group()).then_some(block)
-    }
-
-    /// Reads a block into `buffer` and returns the value of a key. An inner none says that the key is removed.
+    /// Reads the block at `extent` into `buffer` and returns the value of a key. An inner none says that the key is removed.
     fn find<'b>(
         &self,
-        block: usize,
+        extent: Range<u64>,
         key: &[u8],
         buffer: &'b mut Vec<u8>,
     ) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
-        let extent = self.extent(block..block + 1);
         self.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
-        let payload = self.checked(buffer, extent.start)?;
-        let mut at = 0;
-        while at < payload.len() {
-            let found = Located::at(payload, at).ok_or_else(|| self.damaged(extent.start, "an entry is cut off"))?;
-            if payload.get(found.key).is_some_and(|other| is_same(other, key)) {
-                return Ok(Some(found.value.and_then(|value| payload.get(value))));
+        let cut_off = || self.damaged(extent.start, "an entry is cut off");
+        let (mut rest, mut parts, mut lengths) = (self.checked(buffer, extent.start)?, Located::default(), None);
+        while !rest.is_empty() {
+            // Most entries have the lengths of the entry before. Then the processor knows where the next entry is, and reads ahead.
+            if lengths.is_none_or(|lengths: [u8; 2]| !rest.starts_with(&lengths)) {
+                parts = Located::at(rest, 0).ok_or_else(cut_off)?;
+                lengths = rest.get(..parts.key.start).and_then(|lengths| lengths.try_into().ok());
             }
-            at = found.end;
+            let (entry, later) = rest.split_at_checked(parts.end).ok_or_else(cut_off)?;
+            if entry.get(parts.key.clone()).is_some_and(|other| is_same(other, key)) {
+                return Ok(Some(parts.value.and_then(|value| entry.get(value))));
+            }
+            rest = later;
         }
         Ok(None)
     }

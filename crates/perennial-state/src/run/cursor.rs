@@ -38,7 +38,7 @@ impl Cursor {
 
     /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks.
     pub(crate) fn before(run: Arc<Run>, number: u64) -> Result<Self, StateFileError> {
-        let block = run.block_of(Rank(number)).unwrap_or(0);
+        let block = run.ranks.partition_point(|first| *first <= Rank(number)).saturating_sub(1);
         let Rank(first) = run.ranks.get(block).copied().unwrap_or(Rank(number));
         let mut cursor = Self::new(run);
         cursor.blocks.start = block;

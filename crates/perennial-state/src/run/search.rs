@@ -44,7 +44,9 @@ struct Wanted {
 /// A wanted key, by its number, and the block of a run that may have it.
 struct Probe {
     wanted: usize,
+    rank: Rank,
     block: usize,
+    extent: Range<u64>,
 }
 
 impl Search {
@@ -81,11 +83,8 @@ impl Search {
         let Self { keys, wanted, probes, block } = self;
         probes.clear();
         let passed = wanted.iter().enumerate().filter(|(_, wanted)| run.may_have(wanted.rank));
-        probes.extend(passed.map(|(wanted, _)| Probe { wanted, block: 0 }));
-        probes.retain_mut(|probe| {
-            let block = wanted.get(probe.wanted).and_then(|wanted| run.block_of(wanted.rank));
-            block.inspect(|block| probe.block = *block).is_some()
-        });
+        probes.extend(passed.map(|(wanted, &Wanted { rank, .. })| Probe { wanted, rank, block: 0, extent: 0..0 }));
+        find_blocks(run, probes);
         if probes.is_empty() {
             return Ok(());
         }
@@ -95,7 +94,7 @@ impl Search {
             && (later.is_empty() || slow_reads < SLOW_READS_MIN.max((probes.len() - rest.len()) / 8))
         {
             let Some(wanted) = wanted.get_mut(probe.wanted) else { break };
-            let found = run.find(probe.block, wanted.key(keys), block)?;
+            let found = run.find(probe.extent.clone(), wanted.key(keys), block)?;
             slow_reads += usize::from(last.elapsed() > SLOW);
             found.map_or(Ok(()), |value| wanted.found(keys, value, each))?;
             (rest, last) = (later, Instant::now());
@@ -107,6 +106,25 @@ impl Search {
         wanted.retain(|wanted| !wanted.is_found);
         Ok(())
     }
+}
+
+/// Gives each probe the block in which its key would be, and drops the probes that have none.
+///
+/// All probes take a step of their binary search before any takes the next, so their cache misses overlap.
+fn find_blocks(run: &Run, probes: &mut Vec<Probe>) {
+    let mut blocks = run.ranks.len();
+    while blocks > 1 && !probes.is_empty() {
+        let half = blocks / 2;
+        for probe in probes.iter_mut() {
+            let is_later = run.ranks.get(probe.block + half).is_some_and(|first| *first <= probe.rank);
+            probe.block += std::hint::select_unpredictable(is_later, half, 0);
+        }
+        blocks -= half;
+    }
+    probes.retain_mut(|Probe { rank, block, extent, .. }| {
+        *extent = run.extent(*block..*block + 1);
+        run.ranks.get(*block).is_some_and(|first| first <= rank && first.group() == rank.group())
+    });
 }
 
 impl Wanted {
@@ -135,7 +153,7 @@ fn read_side_by_side<'k>(
     let read = |probes: &[Probe]| {
         let (mut found, mut block) = (Found::new(), Vec::new());
         for probe in probes {
-            let value = run.find(probe.block, key_of(probe), &mut block)?;
+            let value = run.find(probe.extent.clone(), key_of(probe), &mut block)?;
             found.extend(value.map(|value| (probe.wanted, value.map(<[u8]>::to_vec))));
         }
         Ok(found)
