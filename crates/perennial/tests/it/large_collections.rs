@@ -1,15 +1,13 @@
 //! Maps and lists under one key that are larger than the memory for state.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
 use perennial::state::{ListState, MapState};
 use perennial::testing::{Savepoint, TestJob};
 
-use crate::on_disk::{Numbers, has_file_with};
+use crate::on_disk::{Numbers, TimedNumbers, has_file_with};
 
 const KEYS: u64 = 3;
 const RECORDS: u64 = 60_000;
@@ -153,29 +151,18 @@ impl KeyedProcessFunction<u64, u64, MapState<u64, u64>, (u64, u64)> for Delay {
 
 #[test]
 fn timers_read_and_change_maps_in_pages() {
-    let (directory, read) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(0)));
+    let (directory, numbers) = (tempfile::tempdir().unwrap(), TimedNumbers::default());
     let job = |parallelism, until| {
-        let (env, read) = (StreamExecutionEnvironment::local(), Arc::clone(&read));
+        let env = StreamExecutionEnvironment::local();
         env.set_parallelism(parallelism).set_option("taskmanager.memory.managed.size", "64 kb");
         env.set_option("execution.checkpointing.dir", directory.path().to_str().unwrap());
-        let numbers = move |_: &_| Ok::<_, UserError>(Numbers { next: 0, until, ends: until == RECORDS });
-        let by_number = WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(move |number: &u64| {
-            read.store(number + 1, Ordering::Relaxed);
-            *number as i64
-        });
-        let numbers = env.from_single_source("Numbers", numbers).uid("numbers");
-        let keyed = numbers.assign_timestamps_and_watermarks(by_number).set_parallelism(1).key_by(|n| n % KEYS);
+        let keyed = numbers.stream(&env, until, until == RECORDS).key_by(|number| number % KEYS);
         let squares = keyed.process_with(Delay).uid("delay").collect();
         (env, squares)
     };
 
     let (env, squares) = job(1, RECORDS / 4 * 3);
-    let (first, end) = (TestJob::start(&env).unwrap(), Instant::now() + Duration::from_secs(120));
-    while read.load(Ordering::Relaxed) < RECORDS / 4 * 3 {
-        assert!(Instant::now() < end, "the job stands still");
-        first.checkpoint().unwrap();
-    }
-    first.checkpoint().unwrap();
+    let first = numbers.run_until(&env, RECORDS / 4 * 3);
     assert!(has_file_with(directory.path(), b"pages of "), "the maps are in pages");
     let savepoint = first.stop().unwrap();
     let mut all = squares.take();

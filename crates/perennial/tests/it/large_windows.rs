@@ -1,13 +1,11 @@
 //! Windows and joins whose keys do not fit into memory give the results of the same job in memory.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use perennial::prelude::*;
 use perennial::testing::TestJob;
 
-use crate::on_disk::{Numbers, has_file_with};
+use crate::on_disk::{TimedNumbers, has_file_with};
 
 /// Number `n` has the time `n`, so each key has a record every so many milliseconds.
 const KEYS: u64 = 10_000;
@@ -25,29 +23,17 @@ fn rounds(count: u64) -> Duration {
 /// Runs a job on disk, through a failure and a savepoint to another parallelism.
 #[expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 fn compare(build: Build) {
-    let (checkpoints, read) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(0)));
+    let (checkpoints, numbers) = (tempfile::tempdir().unwrap(), TimedNumbers::default());
     let job = |parallelism, budget: &str, until| {
-        let (env, read) = (StreamExecutionEnvironment::local(), Arc::clone(&read));
+        let env = StreamExecutionEnvironment::local();
         env.set_parallelism(parallelism).set_option("taskmanager.memory.managed.size", budget);
         env.set_option("execution.checkpointing.dir", checkpoints.path().to_str().unwrap());
-        let numbers = move |_: &_| Ok::<_, UserError>(Numbers { next: 0, until, ends: until == RECORDS });
-        let by_number = WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(move |number: &u64| {
-            read.store(number + 1, Ordering::Relaxed);
-            *number as i64
-        });
-        let numbers = env.from_single_source("Numbers", numbers).uid("numbers");
-        let results = build(&numbers.assign_timestamps_and_watermarks(by_number).set_parallelism(1));
-        let results = results.uid("under test").collect();
+        let results = build(&numbers.stream(&env, until, until == RECORDS)).uid("under test").collect();
         (env, results)
     };
 
     let (env, results) = job(1, "128 kb", STOP_AT);
-    let (first, end) = (TestJob::start(&env).unwrap(), Instant::now() + Duration::from_secs(120));
-    while read.load(Ordering::Relaxed) < STOP_AT {
-        assert!(Instant::now() < end, "the job stands still");
-        first.checkpoint().unwrap();
-    }
-    first.checkpoint().unwrap();
+    let first = numbers.run_until(&env, STOP_AT);
     assert!(has_file_with(checkpoints.path(), b"PRNR"), "the checkpoint has runs");
     first.fail_all().unwrap();
     let savepoint = first.stop().unwrap();

@@ -1,9 +1,12 @@
 //! For tests of state on disk.
 
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
+use perennial::testing::TestJob;
 
 /// Whether a file at or below this path has these bytes.
 pub(crate) fn has_file_with(path: &Path, wanted: &[u8]) -> bool {
@@ -38,5 +41,33 @@ impl SourceReader<u64> for Numbers {
     fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
         self.next = u64::from_le_bytes(splits.concat().as_slice().try_into()?);
         Ok(())
+    }
+}
+
+/// Makes sources of [`Numbers`] whose times are the numbers themselves, and knows how far they are.
+#[derive(Default)]
+pub(crate) struct TimedNumbers(Arc<AtomicU64>);
+
+impl TimedNumbers {
+    pub(crate) fn stream(&self, env: &StreamExecutionEnvironment, until: u64, ends: bool) -> DataStream<u64> {
+        let (numbers, read) = (move |_: &_| Ok::<_, UserError>(Numbers { next: 0, until, ends }), Arc::clone(&self.0));
+        let by_number = WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(move |number: &u64| {
+            read.store(number + 1, Ordering::Relaxed);
+            *number as i64
+        });
+        let numbers = env.from_single_source("Numbers", numbers).uid("numbers");
+        numbers.assign_timestamps_and_watermarks(by_number).set_parallelism(1)
+    }
+
+    /// Starts a job, and takes checkpoints until one has so many numbers.
+    #[expect(clippy::unwrap_used, reason = "a test fails where it stands")]
+    pub(crate) fn run_until(&self, env: &StreamExecutionEnvironment, numbers: u64) -> TestJob {
+        let (job, end) = (TestJob::start(env).unwrap(), Instant::now() + Duration::from_secs(120));
+        while self.0.load(Ordering::Relaxed) < numbers {
+            assert!(Instant::now() < end, "the job stands still");
+            job.checkpoint().unwrap();
+        }
+        job.checkpoint().unwrap();
+        job
     }
 }
