@@ -23,6 +23,8 @@ pub(crate) struct StateMemory {
     directory: Arc<SpillDirectory>,
     budgets: BTreeMap<SlotIndex, Arc<Budget>>,
     lowered: Option<Instant>,
+    /// The log has said that memory is short, and that state is not to blame.
+    has_warned: bool,
 }
 
 impl StateMemory {
@@ -30,7 +32,13 @@ impl StateMemory {
     pub(crate) fn new(spec: Option<StateSpec>) -> Self {
         let unlimited = || StateSpec { dir: std::env::temp_dir(), managed_bytes: u64::MAX, resident_bytes: u64::MAX };
         let spec = spec.unwrap_or_else(unlimited);
-        Self { directory: SpillDirectory::below(&spec.dir), spec, budgets: BTreeMap::new(), lowered: None }
+        Self {
+            directory: SpillDirectory::below(&spec.dir),
+            spec,
+            budgets: BTreeMap::new(),
+            lowered: None,
+            has_warned: false,
+        }
     }
 
     /// For a job that runs in its own process, on so many slots.
@@ -53,23 +61,28 @@ impl StateMemory {
     pub(crate) fn watch(&mut self) {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kilobytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
-        self.keep_below_limit(kilobytes.and_then(|number| number.parse().ok()).unwrap_or(0) << 10, Instant::now());
+        let resident = kilobytes.and_then(|number| number.parse().ok()).unwrap_or(0) << 10;
+        self.keep_below_limit(resident, Instant::now()).inspect(|warning| tracing::warn!("{warning}"));
     }
 
-    fn keep_below_limit(&mut self, resident: u64, now: Instant) {
+    /// Returns a sentence for the log when memory has become short.
+    fn keep_below_limit(&mut self, resident: u64, now: Instant) -> Option<String> {
         let limit = self.spec.resident_bytes.saturating_mul(self.budgets.len() as u64);
         let state: u64 = self.budgets.values().map(|budget| budget.used()).sum();
         let is_settling = self.lowered.is_some_and(|lowered| now < lowered + SETTLING);
-        if resident <= limit / 10 * 9 || state < resident / BLAMED_PART || is_settling {
-            return;
+        self.has_warned &= resident > limit / 10 * 8;
+        if resident <= limit / 10 * 9 || self.budgets.is_empty() || is_settling {
+            return None;
+        }
+        let size = |bytes: u64| ByteSize(bytes >> 20 << 20);
+        let short = format!("the job has {} of memory, and its slots have {}", size(resident), size(limit));
+        if state < resident / BLAMED_PART {
+            let warning = format!("{short}: only {} of it is keyed state, so the disk cannot help", size(state));
+            return (!std::mem::replace(&mut self.has_warned, true)).then_some(warning);
         }
         self.lowered = Some(now);
-        let budget: u64 = self.budgets.values().map(|budget| budget.halve()).sum();
-        let [resident, limit, budget] = [resident, limit, budget].map(|bytes| ByteSize(bytes >> 20 << 20));
-        tracing::warn!(
-            "the job has {resident} of memory, and its slots have {limit}: from now on {budget} of its state stay in memory, and the \
-             rest goes to disk"
-        );
+        let budget = size(self.budgets.values().map(|budget| budget.halve()).sum());
+        Some(format!("{short}: from now on {budget} of its state stay in memory, and the rest goes to disk"))
     }
 }
 
@@ -93,7 +106,9 @@ mod tests {
         let (budget, directory) = memory.of(SlotIndex(0));
         let mut store = KeyedStore::new(&StateHome { budget: Arc::clone(&budget), directory, ..StateHome::alone(0) });
         let mut limit_after = |resident, seconds| {
-            memory.keep_below_limit(resident, now + Duration::from_secs(seconds));
+            let (before, warning) =
+                (budget.limit(), memory.keep_below_limit(resident, now + Duration::from_secs(seconds)));
+            assert_eq!(warning.is_some_and(|text| text.ends_with("the rest goes to disk")), budget.limit() < before);
             budget.limit()
         };
         assert_eq!(limit_after(950_000, 0), 800_000, "there is no state to blame");
@@ -101,5 +116,15 @@ mod tests {
         let used = budget.used();
         let limits = [(890_000, 0), (950_000, 1), (950_000, 5), (950_000, 12)];
         assert_eq!(limits.map(|(resident, at)| limit_after(resident, at)), [800_000, used / 2, used / 2, used / 4]);
+    }
+
+    #[test]
+    fn the_log_says_once_that_memory_is_short_without_state() {
+        let spec = StateSpec { dir: std::env::temp_dir(), managed_bytes: 80 << 20, resident_bytes: 100 << 20 };
+        let mut memory = StateMemory::new(Some(spec));
+        memory.of(SlotIndex(0));
+        let warnings = [89, 95, 85, 96, 70, 97].map(|mib| memory.keep_below_limit(mib << 20, Instant::now()));
+        assert_eq!(warnings.each_ref().map(Option::is_some), [false, true, false, false, false, true]);
+        assert!(warnings.into_iter().flatten().all(|text| text.ends_with("is keyed state, so the disk cannot help")));
     }
 }
