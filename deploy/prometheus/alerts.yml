@@ -54,7 +54,7 @@ groups:
         annotations:
           summary: The job {{ $labels.job_name }} has a transaction in Kafka that waits for its commit, and is aborted soon.
       - alert: MemoryIsShort
-        expr: flink_taskmanager_Status_JVM_Memory_Heap_Used / flink_taskmanager_Status_JVM_Memory_Heap_Max > 0.8
+        expr: flink_taskmanager_Status_JVM_Memory_Heap_Used / flink_taskmanager_Status_JVM_Memory_Heap_Max > 0.9
         for: 5m
         annotations:
-          summary: The state on the TaskManager {{ $labels.tm_id }} takes more than 80 % of its memory.
+          summary: The TaskManager {{ $labels.tm_id }} uses more than 90 % of its memory.

@@ -156,7 +156,7 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("keys to come back from the disk", LIMIT, || {
         let shown = cluster.run_cli(&["job", "metrics", &job.job])?;
-        let mut reads = shown.lines().filter(|line| line.contains("stateDiskReads"));
+        let mut reads = shown.lines().filter(|line| line.contains("stateDiskReadsPerRecord"));
         ensure!(reads.any(|line| line.split_whitespace().next_back() != Some("0")), "{shown}");
         Ok(())
     })?;

@@ -32,6 +32,9 @@ pub const STATE_DISK_BYTES: &str = "stateDiskBytes";
 /// Metric of an operator with keyed state: blocks that were read from the local disk to find a key.
 pub const STATE_DISK_READS: &str = "stateDiskReads";
 
+/// Metric of an operator with keyed state: such reads for each record of the last seconds.
+pub const STATE_DISK_READS_PER_RECORD: &str = "stateDiskReadsPerRecord";
+
 /// What a task has done. Counts of one attempt never fall.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TaskCounts {

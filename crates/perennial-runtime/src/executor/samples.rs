@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
+use perennial_types::metrics::{OperatorMetrics, STATE_DISK_READS, STATE_DISK_READS_PER_RECORD, UserMetric};
 use perennial_types::{OperatorId, TaskCounts, TaskMetrics};
 
 use crate::TaskMeters;
@@ -19,8 +20,8 @@ const OPERATORS_MAX: usize = 64;
 struct Sample {
     at: Instant,
     counts: TaskCounts,
-    /// Records in and out of each operator.
-    operators: Vec<(OperatorId, u64, u64)>,
+    /// Records in, records out and disk reads of each operator.
+    operators: Vec<(OperatorId, (u64, u64, f64))>,
 }
 
 /// See the [module](self).
@@ -51,16 +52,23 @@ impl Samples {
         self.hold_back(&mut metrics, now);
         let mut operators: Vec<_> = metrics.operators.iter().take(OPERATORS_MAX).cloned().collect();
         let counts = metrics.total;
-        let told = operators.iter().map(|one| (one.operator, one.records_in, one.records_out)).collect();
+        let reads = |one: &OperatorMetrics| disk_reads(one).map_or(0.0, |(_, reads)| f64::from_bits(reads.bits));
+        let told = operators.iter().map(|one| (one.operator, (one.records_in, one.records_out, reads(one)))).collect();
         if let Some(first) = self.earlier.front() {
             metrics.recent = counts.since(&first.counts);
             metrics.recent_ms = nanos(now.saturating_duration_since(first.at)) / 1_000_000;
             for one in &mut operators {
                 let known = first.operators.iter().find(|(operator, ..)| *operator == one.operator);
-                let (records_in, records_out) =
-                    known.map_or((0, 0), |(_, records_in, records_out)| (*records_in, *records_out));
+                let (records_in, records_out, earlier_reads) = known.map(|(_, known)| *known).unwrap_or_default();
                 one.recent_in = one.records_in.saturating_sub(records_in);
                 one.recent_out = one.records_out.saturating_sub(records_out);
+                if let Some((at, gauge)) = disk_reads(one) {
+                    // Timers read the disk, too, also while no record comes.
+                    let recent = if one.recent_in > 0 { reads(one) - earlier_reads } else { 0.0 };
+                    let bits = (recent / one.recent_in.max(1) as f64).to_bits();
+                    let gauge = UserMetric { name: STATE_DISK_READS_PER_RECORD.to_owned(), kind: gauge.kind, bits };
+                    one.own.insert(at + 1, gauge);
+                }
             }
         }
         metrics.operators = operators.into();
@@ -89,6 +97,11 @@ impl Samples {
         self.take(now);
         self.meters = Arc::default();
     }
+}
+
+/// The gauge of an operator with keyed state, and its place among the others.
+fn disk_reads(operator: &OperatorMetrics) -> Option<(usize, &UserMetric)> {
+    operator.own.iter().enumerate().find(|(_, metric)| metric.name == STATE_DISK_READS)
 }
 
 #[cfg(test)]

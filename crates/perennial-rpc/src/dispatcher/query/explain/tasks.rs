@@ -1,7 +1,9 @@
 //! What the tasks of a job do: who has nothing to do, who is too slow, and why.
 
 use perennial_types::layout::TRANSACTIONS;
-use perennial_types::metrics::{OperatorMetrics, STATE_DISK_BYTES, STATE_DISK_READS, STATE_MEMORY_BYTES, TaskMetrics};
+use perennial_types::metrics::{
+    OperatorMetrics, STATE_DISK_BYTES, STATE_DISK_READS_PER_RECORD, STATE_MEMORY_BYTES, TaskMetrics,
+};
 use perennial_types::{JobGraph, JobVertex, ShipStrategy};
 
 use super::{Cause, quoted, span};
@@ -20,7 +22,7 @@ const BUSY_MIN: f64 = 0.9;
 /// How many times its fair share of the records a subtask gets if many have one key.
 const SKEW_MIN: f64 = 1.5;
 
-/// Share of its records that wait for the disk, from which on an operator does little else.
+/// With so many reads from the disk for each record, an operator does little else.
 const DISK_READS_MIN: f64 = 0.05;
 
 /// Metric of connectors: attempts after the first, for a server that does not answer.
@@ -187,17 +189,17 @@ pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> O
 
 /// Many records of a slow vertex have keys whose state is not in memory.
 fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
-    let share = |operator: &OperatorMetrics| own(operator, STATE_DISK_READS) / operator.records_in.max(1) as f64;
-    let operator = vertex.operators().find(|operator| share(operator) >= DISK_READS_MIN)?;
+    let reads = |operator: &OperatorMetrics| own(operator, STATE_DISK_READS_PER_RECORD);
+    let operator = vertex.operators().find(|operator| reads(operator) >= DISK_READS_MIN)?;
     let [memory, disk] = [STATE_MEMORY_BYTES, STATE_DISK_BYTES].map(|name| {
         let subtasks = vertex.operators().filter(|other| other.operator == operator.operator);
         subtasks.map(|other| own(other, name)).sum::<f64>() / 1e6
     });
     let cause = format!(
-        "{} waits for the disk: {:.0} % of its records read their state there. It has {memory:.0} MB in memory and \
+        "{} waits for the disk: 100 records cost {:.0} reads of state. It has {memory:.0} MB in memory and \
          {disk:.0} MB on disk.",
         vertex.name_of(operator),
-        share(operator).min(1.0) * 100.0
+        reads(operator) * 100.0
     );
     let next = "Raise taskmanager.memory.managed.size, or give the job more slots and `perennial rescale` it.";
     Some(Cause::new("state-on-disk", cause, next))

@@ -392,13 +392,12 @@ const CASES: [Case; 26] = [
                     kind: MetricKind::Gauge,
                     bits: value.to_bits(),
                 };
-                operator.records_in = 1_000;
-                let state = [("stateDiskReads", 400.0), ("stateMemoryBytes", 6e7), ("stateDiskBytes", 9e8)];
+                let state = [("stateDiskReadsPerRecord", 0.4), ("stateMemoryBytes", 6e7), ("stateDiskBytes", 9e8)];
                 operator.own = state.map(gauge).into();
             });
         },
         "state-on-disk",
-        "`Count` waits for the disk: 40 % of its records read their state there. It has 60 MB in memory and 900 MB on disk.",
+        "`Count` waits for the disk: 100 records cost 40 reads of state. It has 60 MB in memory and 900 MB on disk.",
     ),
     (
         "it does nothing but work",
