@@ -146,7 +146,7 @@ impl Run {
         let (mut rest, mut parts, mut lengths) = (self.checked(buffer, extent.start)?, Located::default(), None);
         while !rest.is_empty() {
             // Most entries have the lengths of the entry before. Then the processor knows where the next entry is, and reads ahead.
-            if lengths.is_none_or(|lengths: [u8; 2]| !rest.starts_with(&lengths)) {
+            if lengths.is_none() || lengths != rest.first_chunk::<2>().copied() {
                 parts = Located::at(rest, 0).ok_or_else(cut_off)?;
                 lengths = rest.get(..parts.key.start).and_then(|lengths| lengths.try_into().ok());
             }
