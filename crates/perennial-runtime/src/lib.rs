@@ -24,6 +24,7 @@ mod clock;
 mod context;
 mod event_time;
 mod head;
+mod held_time;
 mod keyed;
 mod leaving;
 mod lineage;

@@ -24,6 +24,8 @@ pub struct SnapshotWriter {
     /// What tables are frozen for.
     freeze: Freeze,
     finished: bool,
+    /// An operator [keeps a watermark back](crate::held_time) that came before the barrier.
+    pub(crate) overtakes_watermark: bool,
     pub(crate) parts: BTreeMap<OperatorId, SnapshotPart>,
     pub(crate) durable: Vec<Durable>,
     /// What ends of the chain that have threads of their own will add.
@@ -55,6 +57,7 @@ impl SnapshotWriter {
             kind,
             freeze,
             finished: false,
+            overtakes_watermark: false,
             parts: BTreeMap::new(),
             durable: Vec::new(),
             later: Vec::new(),
@@ -172,6 +175,7 @@ impl SnapshotWriter {
         let mut later = std::mem::take(&mut self.later);
         later.retain(|part| match part.try_recv() {
             Ok(part) => {
+                self.overtakes_watermark |= part.overtakes_watermark;
                 self.parts.extend(part.parts);
                 self.durable.extend(part.durable);
                 self.flushes.extend(part.flushes);

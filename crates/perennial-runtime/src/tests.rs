@@ -26,6 +26,7 @@ use crate::{
     UserError, VertexFactory,
 };
 
+mod arriving;
 mod blocking_sink;
 mod incremental;
 mod splits;

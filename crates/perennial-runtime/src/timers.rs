@@ -53,13 +53,14 @@ impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
         let pending: KeyedStore<K, (Vec<i64>, Vec<i64>)> = of.take_store(STATE)?;
-        let (mut event_time, mut processing_time) = (TimeQueue::new(&of.home), TimeQueue::new(&of.home));
-        pending.scan(|key, (event, processing)| {
-            event.iter().for_each(|time| event_time.push(*time, key));
-            processing.iter().for_each(|time| processing_time.push(*time, key));
-            event_time.tidy().and_then(|()| processing_time.tidy())
-        })?;
+        let event_time = TimeQueue::of(&pending, |(times, _), due| times.iter().copied().for_each(due))?;
+        let processing_time = TimeQueue::of(&pending, |(_, times), due| times.iter().copied().for_each(due))?;
         Ok(Self { pending, event_time, processing_time })
+    }
+
+    /// Whether restored timers are still being read. [`pop`](Self::pop) waits for them.
+    pub fn has_unread(&mut self) -> Result<bool, TaskError> {
+        Ok(self.event_time.has_unread()? | self.processing_time.has_unread()?)
     }
 
     /// Has the timers of the keys of these records at hand. Only timers of keys at hand are registered and deleted.

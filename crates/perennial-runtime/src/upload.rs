@@ -21,6 +21,9 @@ use crate::snapshot::{SnapshotPart, SnapshotWriter};
 /// declined, the next one may find it.
 const WAITING_MAX: usize = 1024;
 
+/// A checkpoint that comes before the timers of a restore are read is declined after this time, because the next one follows at once.
+const UNREAD_PAUSE: Duration = Duration::from_secs(1);
+
 /// For so long a checkpoint waits for the runs of a restore. Then it is declined, before it can expire and so fail the job.
 const ARRIVAL_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -227,6 +230,10 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     let started = Instant::now();
     let Taken { of, writer, link, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
+    if writer.overtakes_watermark {
+        std::thread::sleep(UNREAD_PAUSE);
+        return Err(Declined::BaseGone("the timers of the restore are still being read".to_owned()));
+    }
     let order = match writer.kind() {
         SnapshotKind::Checkpoint => EntryOrder::AsSwept,
         // They are kept, and may be gone on from at any parallelism.

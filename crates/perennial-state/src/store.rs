@@ -205,6 +205,17 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         (!matches!(self.behind, Behind::Spilled(_))).then(|| self.in_memory())
     }
 
+    /// The entries in memory, and the runs behind them. A key may be in both, and then some of its values are out of date.
+    pub(crate) fn versions(&self) -> (impl Iterator<Item = (&K, &V)>, Option<FrozenRuns>) {
+        let spilled = if let Behind::Spilled(spilled) = &self.behind { Some(spilled) } else { None };
+        let old = spilled.and_then(|spilled| spilled.old()).into_iter().flat_map(|old| old.table.iter());
+        (self.in_memory().chain(old), spilled.map(|spilled| spilled.runs.freeze()))
+    }
+
+    pub(crate) fn home(&self) -> &StateHome {
+        &self.account.home
+    }
+
     fn in_memory(&self) -> impl Iterator<Item = (&K, &V)> {
         let smaller = if let Behind::Smaller(smaller, _) = &self.behind { Some(smaller) } else { None };
         self.table.iter().chain(smaller.into_iter().flat_map(|smaller| smaller.iter()))

@@ -4,6 +4,7 @@
 //! restore makes it anew.
 
 mod files;
+mod restore;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -40,6 +41,10 @@ pub struct TimeQueue<K> {
     len: usize,
     stale: usize,
     next_look: usize,
+    /// Another thread makes a queue of the runs of a restored store.
+    unread: Option<Background<Result<Self, StateFileError>>>,
+    /// The result of `unread`, until it is empty. Its entries came before all others.
+    restored: Option<Box<Self>>,
     account: Account,
 }
 
@@ -52,9 +57,19 @@ struct Evicted {
 
 impl<K: Key> TimeQueue<K> {
     /// An empty queue.
-    pub fn new(home: &StateHome) -> Self {
-        let (newest, files, account) = (Keys::new(), Files::default(), Account::open(home));
-        Self { newest, in_memory: 0, evicted: None, files, len: 0, stale: 0, next_look: LOOK_EVERY, account }
+    fn new(home: &StateHome) -> Self {
+        Self {
+            newest: Keys::new(),
+            in_memory: 0,
+            evicted: None,
+            files: Files::default(),
+            len: 0,
+            stale: 0,
+            next_look: LOOK_EVERY,
+            unread: None,
+            restored: None,
+            account: Account::open(home),
+        }
     }
 
     /// Adds a key. It stays in memory until the next [`tidy`](Self::tidy) at least.
@@ -74,19 +89,27 @@ impl<K: Key> TimeQueue<K> {
         self.len == 0
     }
 
-    /// Time of the first entry.
+    /// Time of the first entry, without those that are still [unread](Self::has_unread).
     pub fn first(&self) -> Option<i64> {
         let in_memory = self.newest.first_key_value().map(|(time, _)| *time);
-        [self.files.first(), self.evicted.as_ref().map(|evicted| evicted.first), in_memory].into_iter().flatten().min()
+        let restored = self.restored.as_ref().and_then(|restored| restored.first());
+        let evicted = self.evicted.as_ref().map(|evicted| evicted.first);
+        [restored, self.files.first(), evicted, in_memory].into_iter().flatten().min()
     }
 
-    /// Takes the first entry, if it is due at `until`.
+    /// Takes the first entry, if it is due at `until`. Waits for [unread](Self::has_unread) entries.
     pub fn pop(&mut self, until: i64) -> Result<Option<(i64, K)>, StateFileError> {
+        self.take_unread(Patience::Endless)?;
         let Some(time) = self.first().filter(|time| *time <= until) else { return Ok(None) };
+        self.len -= 1;
+        if let Some(mut restored) = self.restored.take_if(|restored| restored.first() == Some(time)) {
+            let first = restored.tidy().and_then(|()| restored.pop(time));
+            self.restored = Some(restored).filter(|restored| !restored.is_empty());
+            return first;
+        }
         if self.evicted.as_ref().is_some_and(|evicted| evicted.first == time) {
             self.take_evicted(Patience::Endless)?;
         }
-        self.len -= 1;
         if self.files.first() == Some(time) {
             self.next_look = self.next_look.saturating_sub(1);
             return self.files.pop(|time, key| Ok((time, decode::<K, i64, K>(key)?)))?.transpose();
@@ -124,6 +147,7 @@ impl<K: Key> TimeQueue<K> {
     }
 
     fn look(&mut self) -> Result<(), StateFileError> {
+        self.restored.as_mut().map_or(Ok(()), |restored| restored.look())?;
         let mut key = Vec::new();
         if std::mem::needs_drop::<K>() {
             self.newest.last_key_value().and_then(|(_, keys)| keys.back()).inspect(|last| last.encode(&mut key));

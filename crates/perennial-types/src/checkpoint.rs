@@ -204,7 +204,7 @@ pub enum Declined {
     Failed(String),
     /// No leader was in reach while it waited for barriers, so it waited no longer.
     Leaderless,
-    /// A file that it builds on is gone, or is not on the task's machine yet; the text is for people. The next one holds everything.
+    /// A file that it builds on is gone, or the task has not got or read it yet; the text is for people. The next one holds everything.
     BaseGone(String),
 }
 

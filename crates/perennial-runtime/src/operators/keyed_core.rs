@@ -7,8 +7,20 @@ use super::collector::{Collector, SideOutputs};
 use super::keyed_context::{KeyContext, KeyState};
 use super::ttl::{StateTtlConfig, Ttl};
 use crate::batch::flush_records;
+use crate::held_time::HeldTime;
 use crate::timers::{TimeDomain, Timer, Timers};
 use crate::{ChainEvent, Output, StateContext, TaskClock, TaskError, UserError};
+
+/// The job's function for a timer that is due.
+pub(super) trait OnTimer<K, S, U>:
+    FnMut(Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
+{
+}
+
+impl<K, S, U, F> OnTimer<K, S, U> for F where
+    F: FnMut(Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
+{
+}
 
 /// State, timers and outputs of an operator.
 pub(super) struct KeyedCore<K, S, U> {
@@ -18,6 +30,7 @@ pub(super) struct KeyedCore<K, S, U> {
     timers: Timers<K>,
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
+    held: HeldTime,
     watermark: i64,
     results: Vec<U>,
     sides: SideOutputs,
@@ -33,10 +46,10 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let ((table, pages), timers) = (of.take_values()?, Timers::restore(&mut of)?);
+        let ((table, pages), mut timers) = (of.take_values()?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
-        let (watermark, results) = (i64::MIN, Vec::new());
-        let core = Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next };
+        let (held, watermark, results) = (HeldTime::new(&clock, timers.has_unread()?), i64::MIN, Vec::new());
+        let core = Self { of, table, pages, timers, ttl, clock, held, watermark, results, sides, next };
         core.ask_for_time();
         Ok(core)
     }
@@ -58,7 +71,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         timestamp: Option<i64>,
         call: impl FnOnce(&mut KeyContext<'_, K>, T, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
-        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next } = self;
+        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next, .. } = self;
         let (key, value, is_made) = table.entry(&record, selector, |_| S::default());
         pages.begin(key, value);
         let mut is_new = is_made;
@@ -102,19 +115,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     }
 
     /// Fires what is due, in order; that may register more which is.
-    fn fire(
-        &mut self,
-        domain: TimeDomain,
-        until: i64,
-        mut call: impl FnMut(
-            Timer,
-            &mut KeyContext<'_, K>,
-            &mut KeyState<'_, S>,
-            &mut Collector<'_, U>,
-        ) -> Result<(), UserError>,
-    ) -> Result<(), TaskError> {
+    fn fire(&mut self, domain: TimeDomain, until: i64, call: &mut impl OnTimer<K, S, U>) -> Result<(), TaskError> {
         self.ttl.iter_mut().for_each(Ttl::read_clock);
-        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next } = self;
+        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next, .. } = self;
         while let Some((timer, key)) = timers.pop(domain, until)? {
             table.load(&key)?;
             ttl.as_mut().map_or(Ok(()), |ttl| ttl.load(&key))?;
@@ -173,20 +176,25 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     pub(super) fn control(
         &mut self,
         event: &mut ChainEvent<'_>,
-        on_timer: impl FnMut(
-            Timer,
-            &mut KeyContext<'_, K>,
-            &mut KeyState<'_, S>,
-            &mut Collector<'_, U>,
-        ) -> Result<(), UserError>,
+        mut on_timer: impl OnTimer<K, S, U>,
     ) -> Result<(), TaskError> {
+        if self.held.keeps(event, self.timers.has_unread()?) {
+            return Ok(());
+        }
+        while let Some(mut earlier) = self.held.release() {
+            self.act(&mut earlier, &mut on_timer)?;
+        }
+        self.act(event, &mut on_timer)
+    }
+
+    fn act(&mut self, event: &mut ChainEvent<'_>, on_timer: &mut impl OnTimer<K, S, U>) -> Result<(), TaskError> {
         match event {
             ChainEvent::Watermark(time) => {
                 self.watermark = *time;
                 self.fire(TimeDomain::EventTime, *time, on_timer)?;
                 self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
             }
-            ChainEvent::Time(now_ms) => {
+            ChainEvent::Time(now_ms) if !self.held.is_held() => {
                 self.fire(TimeDomain::ProcessingTime, *now_ms, on_timer)?;
                 self.ask_for_time();
             }

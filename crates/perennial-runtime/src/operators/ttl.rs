@@ -62,26 +62,27 @@ pub(super) struct Ttl<K> {
 /// When a key was used last, and the time of its entry in the queue.
 type Use = (i64, i64);
 
+/// The times of a key's entries in a new queue. A job with a shorter time to live than its checkpoint's has a second, earlier entry.
+fn entries((used, own): Use, ttl_ms: i64) -> impl Iterator<Item = i64> {
+    Some(used.saturating_add(ttl_ms)).filter(|expires| *expires < own).into_iter().chain([own])
+}
+
 impl<K: Key> Ttl<K> {
-    /// For an operator with these values. Those of which the checkpoint does not know when they were used, for it was taken
-    /// without this, count as used now.
+    /// For an operator with these values. If the checkpoint was taken without a time to live, they count as used now.
     pub(super) fn restore<S: Record>(
         of: &mut StateContext,
         config: StateTtlConfig,
         clock: TaskClock,
         values: &KeyedStore<K, S>,
     ) -> Result<Self, TaskError> {
-        let (used, now_ms) = (of.take_store(STATE)?, clock.now_ms());
+        let (mut used, now_ms): (KeyedStore<K, Use>, _) = (of.take_store(STATE)?, clock.now_ms());
         let ttl_ms = i64::try_from(config.ttl.as_millis()).unwrap_or(i64::MAX).max(1);
-        let mut ttl = Self { ttl_ms, update: config.update, used, queue: TimeQueue::new(&of.home), clock, now_ms };
-        values.scan(|key, _| {
-            ttl.used.load(key)?;
-            let (used, due) = ttl.used.get_or_insert_with(key, || (now_ms, 0));
-            *due = used.saturating_add(ttl_ms);
-            ttl.queue.push(*due, key);
-            ttl.queue.tidy()
-        })?;
-        ttl.ask_for_time();
+        if used.unspilled().is_some_and(|mut all| all.next().is_none()) {
+            values.scan(|key, _| used.set(key.clone(), Some((now_ms, now_ms.saturating_add(ttl_ms)))))?;
+        }
+        let queue = TimeQueue::of(&used, move |used, due| entries(*used, ttl_ms).for_each(due))?;
+        let mut ttl = Self { ttl_ms, update: config.update, used, queue, clock, now_ms };
+        ttl.ask_for_time()?;
         Ok(ttl)
     }
 
@@ -128,16 +129,20 @@ impl<K: Key> Ttl<K> {
             && let Some(used) = self.used.unspilled()
         {
             self.queue.clear();
-            used.for_each(|(key, (_, due))| self.queue.push(*due, key));
+            used.for_each(|(key, used)| entries(*used, self.ttl_ms).for_each(|due| self.queue.push(due, key)));
         }
     }
 
-    /// Removes expired keys, some at a time.
+    /// Removes expired keys, some at a time. Expired keys are never returned, so they can stay while the queue is being read.
     fn sweep<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
+        if self.queue.has_unread()? {
+            return Ok(());
+        }
         for _ in 0..SWEEP_MAX {
             let Some((due, key)) = self.queue.pop(self.now_ms)? else { break };
             self.load(&key)?;
-            let Some((used, own)) = self.used.get_mut(&key).filter(|(_, own)| *own == due) else {
+            let is_due = |(used, own): &&mut Use| *own == due || *own > used.saturating_add(self.ttl_ms);
+            let Some((used, own)) = self.used.get_mut(&key).filter(is_due) else {
                 self.queue.skipped();
                 continue;
             };
@@ -156,8 +161,7 @@ impl<K: Key> Ttl<K> {
     /// A batch has ended.
     pub(super) fn end<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
         self.sweep(values, pages)?;
-        self.ask_for_time();
-        Ok(())
+        self.ask_for_time()
     }
 
     /// Does its part in an event of the chain: what has expired goes before a snapshot, as much as with a batch, and when there is
@@ -183,10 +187,11 @@ impl<K: Key> Ttl<K> {
         event.keyed(of, STATE, &mut self.used)
     }
 
-    fn ask_for_time(&self) {
-        if let Some(due) = self.queue.first() {
+    fn ask_for_time(&mut self) -> Result<(), TaskError> {
+        if let Some(due) = if self.queue.has_unread()? { Some(self.now_ms) } else { self.queue.first() } {
             self.clock.wake_at(due.max(self.now_ms.saturating_add(SWEEP_PAUSE_MS)));
         }
+        Ok(())
     }
 }
 

@@ -108,11 +108,8 @@ where
     ) -> Result<Self, TaskError> {
         let watermark = progress::restore(&mut setup.of)?;
         let table: KeyedStore<Sel::Key, Waiting<A, B>> = setup.of.take_store(RECORDS)?;
-        let mut looks = TimeQueue::new(&setup.of.home);
-        table.scan(|key, waiting| {
-            waiting.next_look((setup.lower, setup.upper)).inspect(|next| looks.push(*next, key));
-            looks.tidy()
-        })?;
+        let bounds = (setup.lower, setup.upper);
+        let looks = TimeQueue::of(&table, move |waiting, due| waiting.next_look(bounds).into_iter().for_each(due))?;
         let results = Results::new(&setup.of, sides, next);
         Ok(Self { setup, selector, function, table, looks, watermark, results })
     }
@@ -151,9 +148,12 @@ where
         Ok(())
     }
 
-    /// Drops records for which none can come any more.
+    /// Drops records for which none can come any more. Such records make no pairs, so they can stay while the queue is being read.
     fn advance(&mut self, watermark: i64) -> Result<(), TaskError> {
         self.watermark = watermark;
+        if watermark < i64::MAX && self.looks.has_unread()? {
+            return Ok(());
+        }
         let (lower, upper) = (self.setup.lower, self.setup.upper);
         while let Some((time, key)) = self.looks.pop(watermark)? {
             self.looks.tidy()?;

@@ -11,6 +11,7 @@ use super::geometry::{Panes, TimeWindow};
 use super::results::{Results, WindowContext, WindowSetup};
 use super::trigger::{Both, Domain, Timers, Trigger, TriggerContext, TriggerResult};
 use super::{AggregateFunction, progress};
+use crate::held_time::HeldTime;
 use crate::operators::{Collector, SideOutputs};
 use crate::{ChainEvent, Output, TaskError, UserError};
 
@@ -74,6 +75,33 @@ impl<A, S> Default for KeyWindows<A, S> {
     }
 }
 
+/// When the windows of an operator are dropped.
+#[derive(Clone, Copy)]
+struct Ends {
+    is_event_time: bool,
+    allowed_lateness: i64,
+}
+
+impl Ends {
+    /// When a window is dropped, in the time it is of.
+    fn of(self, window: &TimeWindow) -> i64 {
+        if self.is_event_time { window.max_timestamp().saturating_add(self.allowed_lateness) } else { window.end }
+    }
+
+    /// When the next timer of these windows is due, or the next of them is over.
+    fn next_looks<A, S>(self, open: &[Open<A, S>]) -> Both<i64> {
+        let mut next = NEVER;
+        for Open { window, timers, .. } in open {
+            let Both { event, processing } = &mut next;
+            *event = timers.event.first().copied().unwrap_or(i64::MAX).min(*event);
+            *processing = timers.processing.first().copied().unwrap_or(i64::MAX).min(*processing);
+            let end = if self.is_event_time { event } else { processing };
+            *end = self.of(window).min(*end);
+        }
+        next
+    }
+}
+
 /// What a [`WindowOperator`] keeps of each key, when its trigger remembers `S`.
 pub fn windows_state<K: Key, A: Record, S: Record>() -> StateLayout {
     StateLayout::keyed::<K, KeyWindows<A, S>>(WINDOWS, KeyWindows::<A, S>::shape)
@@ -121,6 +149,7 @@ pub struct WindowOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, Tr: T
     table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>,
     /// Keys by the times when they are looked at, in event and in processing time. Some have been put off since.
     looks: Both<TimeQueue<Sel::Key>>,
+    held: HeldTime,
     times: Vec<i64>,
     core: Core<T, A, Tr, E, U>,
 }
@@ -128,6 +157,7 @@ pub struct WindowOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, Tr: T
 /// The part that does not know where windows lie.
 struct Core<T, A, Tr, E, U> {
     setup: WindowSetup<T>,
+    ends: Ends,
     aggregate: A,
     trigger: Tr,
     emit: E,
@@ -157,15 +187,20 @@ where
         let progress = progress::restore(&mut setup.of)?;
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let (now_ms, results) = (setup.clock.now_ms(), Results::new(&setup.of, sides, next));
-        let mut core = Core { setup, aggregate, trigger, emit, watermark, now_ms, results };
+        let ends = Ends { is_event_time: setup.is_event_time(), allowed_lateness: setup.allowed_lateness };
+        let mut core = Core { setup, ends, aggregate, trigger, emit, watermark, now_ms, results };
         let table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>> = core.setup.of.take_store(WINDOWS)?;
-        let home = &core.setup.of.home;
-        let mut looks = Both { event: TimeQueue::new(home), processing: TimeQueue::new(home) };
-        table.scan(|key, of_key| {
-            core.look_again(key, &of_key.open, &mut { NEVER }, &mut looks);
-            tidy(&mut looks)
-        })?;
-        let operator = Self { windows, selector, table, looks, times: Vec::new(), core };
+        let queue = |domain| {
+            TimeQueue::of(&table, move |of_key, due| {
+                Some(*ends.next_looks(&of_key.open).of(domain))
+                    .into_iter()
+                    .filter(|next| *next < i64::MAX)
+                    .for_each(due);
+            })
+        };
+        let mut looks = Both { event: queue(Domain::Event)?, processing: queue(Domain::Processing)? };
+        let held = HeldTime::new(&core.setup.clock, has_unread(&mut looks)?);
+        let operator = Self { windows, selector, table, looks, held, times: Vec::new(), core };
         operator.schedule();
         Ok(operator)
     }
@@ -202,6 +237,31 @@ where
         taken
     }
 
+    fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
+        event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
+        match event {
+            ChainEvent::Watermark(time) if *time > self.core.watermark => {
+                self.core.watermark = *time;
+                self.advance(Domain::Event, *time)?;
+                if *time == i64::MAX && !self.core.setup.is_event_time() {
+                    self.core.now_ms = i64::MAX;
+                    self.advance(Domain::Processing, i64::MAX)?;
+                }
+                self.schedule();
+                self.core.results.flush()?;
+            }
+            ChainEvent::Time(now_ms) if !self.held.is_held() => {
+                self.core.now_ms = self.core.now_ms.max(*now_ms);
+                self.advance(Domain::Processing, self.core.now_ms)?;
+                self.schedule();
+                self.core.results.flush()?;
+            }
+            ChainEvent::Snapshot(writer) => progress::save(writer, &self.core.setup.of, self.core.watermark),
+            _ => {}
+        }
+        self.core.results.control(event)
+    }
+
     /// Time has come to `until`: asks the triggers of all timers up to there, and drops the windows that are over.
     fn advance(&mut self, domain: Domain, until: i64) -> Result<(), TaskError> {
         let Self { table, looks, core, .. } = self;
@@ -234,6 +294,10 @@ where
     }
 }
 
+fn has_unread<K: Key>(looks: &mut Both<TimeQueue<K>>) -> Result<bool, TaskError> {
+    Ok(looks.event.has_unread()? | looks.processing.has_unread()?)
+}
+
 /// Has both queues keep to the budget.
 fn tidy<K: Key>(looks: &mut Both<TimeQueue<K>>) -> Result<(), TaskError> {
     looks.event.tidy()?;
@@ -247,18 +311,9 @@ where
     Tr: Trigger<T>,
     U: Send,
 {
-    /// When a window is dropped, in the time it is of.
-    fn end_of(&self, window: &TimeWindow) -> i64 {
-        if self.setup.is_event_time() {
-            window.max_timestamp().saturating_add(self.setup.allowed_lateness)
-        } else {
-            window.end
-        }
-    }
-
     /// Whether a window takes no more records.
     fn is_over(&self, window: &TimeWindow) -> bool {
-        self.setup.is_event_time() && self.end_of(window) <= self.watermark
+        self.setup.is_event_time() && self.ends.of(window) <= self.watermark
     }
 
     fn late(&mut self, record: T) {
@@ -414,7 +469,7 @@ where
             }
         }
         if self.setup.is_event_time() == (domain == Domain::Event) {
-            of_key.open.retain(|open| self.end_of(&open.window) > time);
+            of_key.open.retain(|open| self.ends.of(&open.window) > time);
         }
         Ok(())
     }
@@ -427,14 +482,7 @@ where
         of_key: &mut Both<i64>,
         looks: &mut Both<TimeQueue<K>>,
     ) {
-        let mut next = NEVER;
-        for Open { window, timers, .. } in open {
-            let Both { event, processing } = &mut next;
-            *event = timers.event.first().copied().unwrap_or(i64::MAX).min(*event);
-            *processing = timers.processing.first().copied().unwrap_or(i64::MAX).min(*processing);
-            let end = if self.setup.is_event_time() { event } else { processing };
-            *end = self.end_of(window).min(*end);
-        }
+        let mut next = self.ends.next_looks(open);
         for domain in [Domain::Event, Domain::Processing] {
             let (next, look) = (*next.of(domain), of_key.of(domain));
             if next < *look {
@@ -469,28 +517,13 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
-        match event {
-            ChainEvent::Watermark(time) if *time > self.core.watermark => {
-                self.core.watermark = *time;
-                self.advance(Domain::Event, *time)?;
-                if *time == i64::MAX && !self.core.setup.is_event_time() {
-                    self.core.now_ms = i64::MAX;
-                    self.advance(Domain::Processing, i64::MAX)?;
-                }
-                self.schedule();
-                self.core.results.flush()?;
-            }
-            ChainEvent::Time(now_ms) => {
-                self.core.now_ms = self.core.now_ms.max(*now_ms);
-                self.advance(Domain::Processing, self.core.now_ms)?;
-                self.schedule();
-                self.core.results.flush()?;
-            }
-            ChainEvent::Snapshot(writer) => progress::save(writer, &self.core.setup.of, self.core.watermark),
-            _ => {}
+        if self.held.keeps(event, has_unread(&mut self.looks)?) {
+            return Ok(());
         }
-        self.core.results.control(event)
+        while let Some(mut earlier) = self.held.release() {
+            self.act(&mut earlier)?;
+        }
+        self.act(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {

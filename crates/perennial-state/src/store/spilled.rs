@@ -80,7 +80,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
         Self { gone: KeyedTable::new(), old, runs: Runs::default(), has_evicted: true }
     }
 
-    fn old(&self) -> Option<&Generation<K, V>> {
+    pub(super) fn old(&self) -> Option<&Generation<K, V>> {
         match &self.old {
             Old::Kept(old) => Some(old),
             Old::Evicted(old) => Some(old),

@@ -64,7 +64,11 @@ struct Cli {
 #[derive(Subcommand)]
 enum Other {
     /// Checkpoints on a cluster while 1 % of the keys change, and the time to the first output after a loss.
-    Restore,
+    Restore {
+        /// Each key has a time to live and a timer, too.
+        #[arg(long)]
+        timers: bool,
+    },
     /// Ten timers for each of so many keys: all wait, and then all fire.
     Timers { keys: u64 },
     /// Memory and pauses of the count for so many minutes, with all loads in turns.
@@ -107,7 +111,7 @@ fn main() -> Result<ExitCode> {
     let cli = Cli::parse();
     let report = match &cli.other {
         None => compare(&cli)?,
-        Some(Other::Restore) => restore::run(cli.budget, cli.keys())?,
+        Some(Other::Restore { timers }) => restore::run(cli.budget, cli.keys(), *timers)?,
         Some(Other::Timers { keys }) => timers::run(cli.budget, *keys)?,
         Some(Other::Endurance { minutes, checkpoint_interval }) => endure(&cli, *minutes, *checkpoint_interval)?,
         Some(Other::Carry { plan }) => {

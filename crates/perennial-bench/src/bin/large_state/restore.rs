@@ -41,16 +41,40 @@ pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(),
         Ok::<_, std::io::Error>(if index < keys { index } else { number_of(index) % keys })
     });
     let mut output = Some(signs.join("output"));
-    let counts = numbers.key_by(|key| *key).count();
+    let keyed = numbers.key_by(|key| *key);
+    let counts = match args.parse_or("timers", false)? {
+        true => keyed.with_state_ttl(StateTtlConfig::new(Duration::from_secs(86_400))).process_with(CountWithTimer),
+        false => keyed.count(),
+    };
     counts.try_map(move |_| output.take().map_or(Ok(()), |output| std::fs::write(output, ""))).discard();
     Ok(())
 }
 
-pub(crate) fn run(budget: u64, keys: u64) -> Result<Report> {
+/// Counts, and gives each key a timer that is not due before the input ends.
+#[derive(Clone)]
+struct CountWithTimer;
+
+impl KeyedProcessFunction<u64, u64, u64, (u64, u64)> for CountWithTimer {
+    fn process_element(
+        &mut self,
+        context: &mut KeyContext<'_, u64>,
+        key: u64,
+        count: &mut KeyState<'_, u64>,
+        out: &mut Collector<'_, (u64, u64)>,
+    ) -> Result<(), UserError> {
+        **count += 1;
+        context.register_event_time_timer((key / 1000) as i64);
+        out.collect((key, **count));
+        Ok(())
+    }
+}
+
+pub(crate) fn run(budget: u64, keys: u64, has_timers: bool) -> Result<Report> {
     let cluster = ClusterBuilder::new(binary_under_test(None)?).jobmanagers(1).taskmanagers(2, 1);
     let mut cluster = cluster.config("taskmanager.memory.managed.size", &format!("{budget} mb")).start()?;
     let signs = cluster.dir().to_owned();
-    let args = ["--keys", &keys.to_string(), "--signs", &signs.display().to_string()];
+    let args =
+        ["--keys", &keys.to_string(), "--signs", &signs.display().to_string(), "--timers", &has_timers.to_string()];
     let job = cluster.submit_artifact(&std::env::current_exe()?, JOB, 1, &args)?;
     wait_for_file(&signs.join("filled"))?;
     // The checkpoint under way and the next one still have keys of the beginning.

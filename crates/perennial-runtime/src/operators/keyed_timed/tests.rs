@@ -261,3 +261,25 @@ fn expired_state_goes_while_no_records_come() {
     }
     assert_eq!(looked, 3, "not all at once");
 }
+
+#[test]
+fn state_leaves_by_the_time_to_live_of_the_restored_job() {
+    let directory = tempfile::tempdir().unwrap();
+    let (directory, groups) = (directory.path().to_str().unwrap(), KeyGroupRange { first: 0, last: 127 });
+    let lives = |ms| Some(StateTtlConfig::new(Duration::from_millis(ms)));
+    for before in [1000, 120, 10] {
+        let clock = TaskClock::standing(0);
+        let (mut first, _) = with_ttl(fresh(), &clock, lives(before));
+        first.push(&mut vec![(1, WRITE, 7), (2, WRITE, 7)]).unwrap();
+        let (mut second, _) = with_ttl(restored(&checkpoint(&mut first, directory), groups), &clock, lives(100));
+        clock.set(50);
+        second.push(&mut vec![(2, WRITE, 8)]).unwrap();
+        let keys_at = [99, 100, 149, 150].map(|now| {
+            clock.set(now);
+            let directory = tempfile::tempdir().unwrap();
+            let restore = checkpoint(&mut second, directory.path().to_str().unwrap());
+            restored(&restore, groups).take_entries::<u64, u64>("state").unwrap().len()
+        });
+        assert_eq!(keys_at, [2, 1, 1, 0], "from {before} ms");
+    }
+}

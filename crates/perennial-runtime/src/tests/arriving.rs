@@ -1,0 +1,270 @@
+//! Operators with timers take records while their files are still on the way. All that is due comes afterwards, once.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use perennial_state::{ClusterFiles, Places, StateHome};
+use perennial_types::{
+    CheckpointId, Declined, ExecutionAttemptId, FileDigest, JobId, MaxParallelism, OperatorId, OperatorRestore,
+    SnapshotKind, TaskSnapshot, VertexId,
+};
+
+use super::PATIENCE;
+use crate::operators::{
+    Collector, KeyContext, KeyState, KeyedInput, KeyedProcess, KeyedProcessFunction, SideOutputs, StateTtlConfig,
+};
+use crate::timers::Timer;
+use crate::upload::{SnapshotOf, Taken, upload};
+use crate::windows::{
+    CountOf, EventTimeTrigger, IntervalJoin, IntervalJoinSetup, JoinContext, Side, Sided, WindowContext,
+    WindowOperator, WindowSetup, Windows,
+};
+use crate::{
+    ByOwned, ChainEvent, OperatorState, Output, Restored, SnapshotWriter, StateContext, Sweeping, TaskClock, TaskError,
+    UserError,
+};
+
+/// Enough for runs that are too large to be copied at once.
+const KEYS: u64 = 60_000;
+const BUDGET: u64 = 2 << 20;
+
+/// A key and a time.
+type Event = (u64, i64);
+
+/// A watermark among the results has this key.
+const WATERMARK: u64 = u64::MAX;
+
+#[derive(Clone, Default)]
+struct Results(Arc<Mutex<Vec<Event>>>);
+
+impl Results {
+    fn take(&self) -> Vec<Event> {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+}
+
+impl Output<Event> for Results {
+    fn push(&mut self, batch: &mut Vec<Event>) -> Result<(), TaskError> {
+        self.0.lock().unwrap().append(batch);
+        Ok(())
+    }
+
+    fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
+        if let ChainEvent::Watermark(time) = event { self.push(&mut vec![(WATERMARK, *time)]) } else { Ok(()) }
+    }
+
+    fn finish(&mut self) -> Result<(), TaskError> {
+        Ok(())
+    }
+}
+
+/// A cluster that gives blocks at once, and whole files when its gate is open. The first byte of a digest is the number of a file.
+struct Gated(Vec<File>, Arc<AtomicBool>);
+
+impl ClusterFiles for Gated {
+    fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        let (range, end) = (range.unwrap(), Instant::now() + PATIENCE);
+        while range.start == 0 && range.end >= 256 << 10 && !self.1.load(Ordering::Relaxed) {
+            if Instant::now() > end {
+                return Err(io::Error::other("the operator waits for its files"));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.0[usize::from(digest.as_bytes()[0])].read_exact_at(&mut bytes, range.start).map(|()| bytes)
+    }
+
+    fn put(&self, _: Vec<u8>) -> io::Result<FileDigest> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+fn checkpoint<T>(operator: &mut dyn Output<T>, location: &str) -> Result<TaskSnapshot, Declined> {
+    let mut writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Checkpoint);
+    operator.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
+    operator.control(&mut ChainEvent::Sweep(&mut Sweeping::new(Instant::now() + 100 * PATIENCE))).unwrap();
+    let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
+    let (job, max_parallelism) = (JobId::from_bytes([3; 16]), MaxParallelism::default_for(1));
+    let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
+    upload(&Places::default(), Taken { of, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO }, location)
+}
+
+/// An operator whose runs are behind a gate.
+struct Arriving<T> {
+    operator: Box<dyn Output<T>>,
+    clock: TaskClock,
+    results: Results,
+    gate: Arc<AtomicBool>,
+}
+
+impl<T> Arriving<T> {
+    /// Gives an operator a record for each key, and restores a second operator from its checkpoint.
+    fn new(record: fn(u64) -> T, build: impl Fn(StateContext, TaskClock, Results) -> Box<dyn Output<T>>) -> Self {
+        let fresh =
+            || StateContext { home: StateHome::alone(BUDGET), ..StateContext::fresh(OperatorId::of_uid("a"), "a") };
+        let (mut first, home) = (build(fresh(), TaskClock::new(), Results::default()), fresh().home);
+        (0..KEYS).step_by(500).for_each(|key| first.push(&mut (key..key + 500).map(record).collect()).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let location = directory.path().to_str().unwrap();
+        let state = checkpoint(&mut *first, location).unwrap().operators.remove(0);
+
+        let mut keyed: Vec<_> = state.keyed.into_iter().map(|file| (file.location(location), file)).collect();
+        let mut cluster = Gated(Vec::new(), Arc::default());
+        for (number, (address, _)) in keyed.iter_mut().filter(|(_, file)| file.is_run()).enumerate() {
+            cluster.0.push(File::open(&address).unwrap());
+            *address = format!("cluster:/{}", FileDigest::from_bytes([number as u8; 32]));
+        }
+        assert!(keyed.iter().any(|(_, file)| file.is_run() && file.bytes >= 256 << 10), "a run stays behind the gate");
+        let (operator, list, union_list) = (state.operator, state.list, state.union_list);
+        let restore = OperatorRestore { operator, taken: None, keyed, list, union_list, broadcast: None };
+        let (gate, places) = (Arc::clone(&cluster.1), Places::default().with_cluster(cluster));
+        let restored = Restored::From(OperatorState::open(&places, &restore, CheckpointId(1), home.groups).unwrap());
+        let (clock, results) = (TaskClock::new(), Results::default());
+        let operator = build(StateContext { restored, ..fresh() }, clock.clone(), results.clone());
+        Self { operator, clock, results, gate }
+    }
+
+    /// The results of a record, and of a watermark and the time behind it.
+    fn answer(&mut self, record: T, watermark: i64) -> Vec<Event> {
+        self.operator.push(&mut vec![record]).unwrap();
+        self.operator.control(&mut ChainEvent::Watermark(watermark)).unwrap();
+        self.tell_time();
+        self.results.take()
+    }
+
+    fn tell_time(&mut self) {
+        self.clock.take_due().into_iter().for_each(|now| self.operator.control(&mut ChainEvent::Time(now)).unwrap());
+    }
+
+    /// Opens the gate. Returns the results that come with no more input than the times that the operator asks for.
+    fn arrive(&mut self) -> Vec<Event> {
+        self.gate.store(true, Ordering::Relaxed);
+        let end = Instant::now() + 5 * PATIENCE;
+        while self.results.0.lock().unwrap().is_empty() {
+            assert!(Instant::now() < end, "time does not go on");
+            std::thread::sleep(Duration::from_millis(1));
+            self.tell_time();
+        }
+        self.results.take()
+    }
+}
+
+/// Whether each key comes once, with this number.
+fn has_all(results: &mut [Event], number: impl Fn(u64) -> i64) -> bool {
+    results.sort_unstable();
+    results.iter().copied().eq((0..KEYS).map(|key| (key, number(key))))
+}
+
+/// Emits how many records a key has had. A key has a timer at the time of its record, and one in the past of processing time.
+#[derive(Clone)]
+struct Count;
+
+impl KeyedProcessFunction<u64, Event, i64, Event> for Count {
+    fn process_element(
+        &mut self,
+        context: &mut KeyContext<'_, u64>,
+        (key, time): Event,
+        count: &mut KeyState<'_, i64>,
+        out: &mut Collector<'_, Event>,
+    ) -> Result<(), UserError> {
+        **count += 1;
+        context.register_event_time_timer(time);
+        context.register_processing_time_timer(1);
+        out.collect((key, **count));
+        Ok(())
+    }
+
+    fn on_timer(
+        &mut self,
+        timer: Timer,
+        context: &mut KeyContext<'_, u64>,
+        _: &mut KeyState<'_, i64>,
+        out: &mut Collector<'_, Event>,
+    ) -> Result<(), UserError> {
+        out.collect((*context.key(), timer.timestamp));
+        Ok(())
+    }
+}
+
+fn counts() -> Arriving<Event> {
+    let build = |of, clock, results| -> Box<dyn Output<Event>> {
+        let input = KeyedInput::new(ByOwned::new(|event: &Event| event.0), Some(Arc::new(|event: &Event| event.1)));
+        let (ttl, next) = (StateTtlConfig::new(Duration::from_secs(3600)), Box::new(results) as Box<dyn Output<Event>>);
+        Box::new(KeyedProcess::new((of, clock, Some(ttl)), input, Count, (next, SideOutputs::default())).unwrap())
+    };
+    Arriving::new(|key| (key, 10 + key as i64 % 7), build)
+}
+
+#[test]
+fn a_function_with_timers_and_a_time_to_live_answers_records_and_holds_the_watermark() {
+    let mut count = counts();
+    assert_eq!(count.answer((7, 10), 20), [(7, 2)]);
+    let mut results = count.arrive();
+    let (event_time, rest) = results.split_at_mut(KEYS as usize);
+    assert!(event_time.is_sorted_by_key(|(_, time)| *time) && has_all(event_time, |key| 10 + key as i64 % 7));
+    assert!(rest[0] == (WATERMARK, 20) && has_all(&mut rest[1..], |_| 1));
+}
+
+#[test]
+fn the_end_of_the_input_waits_for_the_timers_of_both_times() {
+    let mut count = counts();
+    count.gate.store(true, Ordering::Relaxed);
+    count.operator.control(&mut ChainEvent::Watermark(i64::MAX)).unwrap();
+    let mut results = count.results.take();
+    assert_eq!(results.pop(), Some((WATERMARK, i64::MAX)));
+    let (processing_time, event_time) = results.split_at_mut(KEYS as usize);
+    assert!(has_all(processing_time, |_| 1) && has_all(event_time, |key| 10 + key as i64 % 7));
+}
+
+#[test]
+fn sessions_take_records_and_hold_the_watermark() {
+    let build = |of, clock, results| -> Box<dyn Output<Event>> {
+        let timestamps = Some(Arc::new(|event: &Event| event.1) as _);
+        let setup = WindowSetup { of, timestamps, clock, allowed_lateness: 0, late: None };
+        let emit = |key: &u64, _: &WindowContext, count: &u64, out: &mut Collector<'_, Event>| {
+            out.collect((*key, *count as i64));
+            Ok(())
+        };
+        let (sessions, key) = (Windows::Sessions(Arc::new(|_| 5)), ByOwned::new(|event: &Event| event.0));
+        let functions = (CountOf, EventTimeTrigger, emit);
+        Box::new(
+            WindowOperator::new(setup, sessions, key, functions, SideOutputs::default(), Box::new(results)).unwrap(),
+        )
+    };
+    let mut sessions = Arriving::new(|key| (key, 10), build);
+    assert_eq!(sessions.answer((7, 12), 20), []);
+    let declined = checkpoint(&mut *sessions.operator, tempfile::tempdir().unwrap().path().to_str().unwrap());
+    assert!(matches!(declined, Err(Declined::BaseGone(reason)) if reason.contains("timers")));
+    let mut results = sessions.arrive();
+    assert_eq!(results.pop(), Some((WATERMARK, 20)));
+    assert!(has_all(&mut results, |key| 1 + i64::from(key == 7)));
+}
+
+#[test]
+fn an_interval_join_finds_pairs_and_passes_the_watermark_on() {
+    let build = |of, _, results| -> Box<dyn Output<Sided<u64, u64>>> {
+        let setup = IntervalJoinSetup { of, lower: 0, upper: 5, left_late: None, right_late: None };
+        let key = ByOwned::new(|record: &Sided<u64, u64>| match record.side {
+            Side::Left(key) | Side::Right(key) => key,
+        });
+        let pair = |left: &u64, _: &u64, times: &JoinContext, out: &mut Collector<'_, Event>| {
+            out.collect((*left, times.left_timestamp));
+            Ok(())
+        };
+        Box::new(IntervalJoin::new(setup, key, pair, SideOutputs::default(), Box::new(results)).unwrap())
+    };
+    let mut join = Arriving::new(|key| Sided { time: 10, side: Side::Left(key) }, build);
+    let right = |key, time| Sided { time, side: Side::Right(key) };
+    assert_eq!(join.answer(right(7, 12), 20), [(7, 10), (WATERMARK, 20)]);
+    assert_eq!(join.answer(right(8, 21), 30), [(WATERMARK, 30)]);
+    join.gate.store(true, Ordering::Relaxed);
+}
