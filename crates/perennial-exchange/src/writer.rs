@@ -241,6 +241,8 @@ pub struct Writer<T> {
     lanes: Vec<Lane<T>>,
     partitioner: Partitioner<T>,
     segment_bytes: usize,
+    /// Records that fit into a segment, and the most that a batch may have.
+    fit: usize,
     records_max: usize,
     /// Channels of the records of one input batch.
     targets: Vec<u32>,
@@ -277,6 +279,7 @@ impl<T: Record> Writer<T> {
             lanes: channels.into_iter().map(lane).collect(),
             partitioner,
             segment_bytes: settings.segment_bytes,
+            fit: 1,
             records_max: BATCH_RECORDS_MAX,
             targets: Vec::new(),
             order: Box::new([0; GATHER_RECORDS]),
@@ -290,9 +293,9 @@ impl<T: Record> Writer<T> {
     }
 
     fn set_record_bytes(&mut self, bytes: usize) {
-        let fit = self.segment_bytes / bytes.max(1);
+        self.fit = self.segment_bytes / bytes.max(1);
         for lane in &mut self.lanes {
-            lane.full = fit.clamp(1, self.records_max);
+            lane.full = self.fit.clamp(1, self.records_max);
             lane.has_short_texts = T::OWNED_TEXTS.is_some_and(|texts| bytes < texts * ENCODED_TEXT_BYTES_MAX);
         }
     }
@@ -487,7 +490,7 @@ impl<T: Record> Writer<T> {
 impl<T: Record> WriterControl for Writer<T> {
     fn limit_batches(&mut self, records: usize) {
         self.records_max = records.clamp(1, BATCH_RECORDS_MAX);
-        self.lanes.iter_mut().for_each(|lane| lane.full = lane.full.min(self.records_max));
+        self.lanes.iter_mut().for_each(|lane| lane.full = self.fit.clamp(1, self.records_max));
     }
 
     fn drain(&mut self) -> Result<bool, WriteError> {

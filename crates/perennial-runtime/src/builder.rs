@@ -10,6 +10,7 @@ use perennial_exchange::{
 use perennial_state::{Budget, Places, SpillDirectory, StateHome};
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
+use crate::batch::BatchLimit;
 use crate::chain_thread::ChainThread;
 use crate::{
     ChainEvent, OperatorMeters, OperatorState, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskContext,
@@ -106,8 +107,8 @@ impl TaskBuilder {
         Self { memory: Some(memory), ..self }
     }
 
-    pub(crate) fn budget(&self) -> Option<Arc<Budget>> {
-        self.memory.as_ref().map(|(budget, _)| Arc::clone(budget))
+    pub(crate) fn batch_limit(&self) -> BatchLimit {
+        BatchLimit::new(self.memory.as_ref().map(|(budget, _)| Arc::clone(budget)), self.restore.is_some())
     }
 
     /// With another clock than that of the machine.

@@ -322,7 +322,7 @@ impl SlotThread {
             let (room, held, ended) = (Arc::clone(builder.room()), builder.held(), builder.ended());
             let checkpointing =
                 Checkpointing::new(SnapshotOf::new(&builder.context), mailbox, &input, self.settings.incremental);
-            let (valve, budget) = (Valve::new(input.channels()), builder.budget());
+            let (valve, batch_limit) = (Valve::new(input.channels()), builder.batch_limit());
             let stage = if builder.was_finished() { Stage::Finished } else { Stage::Working };
             checkpointing.presence().turn();
             let built = panics::catch(|| {
@@ -341,7 +341,7 @@ impl SlotThread {
                         input,
                         writers,
                         out_channels,
-                        budget,
+                        batch_limit,
                         threads,
                         room,
                         held,

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use perennial_exchange::{
     Barrier, Counters, Element, EventTime, Gate, Payload, Room, Signal, WriteError, WriterControl,
 };
-use perennial_state::{Budget, Freeze};
+use perennial_state::Freeze;
 use perennial_types::{CheckpointId, SnapshotKind};
 
 use crate::align::{Aligner, Step};
+use crate::batch::BatchLimit;
 use crate::builder::{SharedWriter, write_error};
 use crate::chain_thread::{ChainThread, Decided};
 use crate::leaving::Undecided;
@@ -33,10 +34,6 @@ const TIMED_EVERY: usize = 4;
 
 /// Most records that a source is asked for at once.
 const SOURCE_BATCH: usize = 1024;
-
-/// Records of a full batch once state is on disk: each may cost its consumer a read. All slots of a job have about the same state, so the
-/// producer judges by its own slot.
-const SPILLED_BATCH: usize = 1024;
 
 /// Time for tables that are being encoded, at one poll. A record meets several tasks, and may wait so long for each.
 const SWEEP_TIME: Duration = Duration::from_micros(500);
@@ -201,8 +198,7 @@ pub(crate) struct Task {
     pub(crate) writers: Vec<SharedWriter>,
     /// Channels of all its writers.
     pub(crate) out_channels: u32,
-    /// The budget of its slot, until some state is on disk.
-    pub(crate) budget: Option<Arc<Budget>>,
+    pub(crate) batch_limit: BatchLimit,
     /// Ends of the chain that run on their own. They are dropped behind `head`, from which they hear that nothing comes.
     pub(crate) threads: Vec<ChainThread>,
     pub(crate) room: Arc<Room>,
@@ -289,9 +285,9 @@ impl Task {
         if self.held.load(Ordering::Relaxed) > 0 {
             return Ok(self.held(now));
         }
-        if self.budget.take_if(|budget| budget.has_spilled()).is_some() {
+        if let Some(records) = self.batch_limit.change(self.meters.counters().records_out.load(Ordering::Relaxed)) {
             for writer in &self.writers {
-                writer.lock().unwrap_or_else(PoisonError::into_inner).limit_batches(SPILLED_BATCH);
+                writer.lock().unwrap_or_else(PoisonError::into_inner).limit_batches(records);
             }
         }
         let mut worked = false;
@@ -411,7 +407,7 @@ impl Task {
         if self.checkpointing.sweeping {
             return begun.elapsed() >= SWEPT_POLL_TIME;
         }
-        let is_timed = batches % TIMED_EVERY == 1 || self.budget.is_none();
+        let is_timed = batches % TIMED_EVERY == 1 || self.batch_limit.has_spilled();
         // A test with a standing clock takes the same course each time.
         is_timed && !self.clock.stands() && begun.elapsed() >= POLL_TIME
     }

@@ -193,7 +193,7 @@ fn plain_records_reach_the_subtask_of_their_key_in_order() {
 }
 
 #[test]
-fn a_lower_limit_holds_from_the_next_batch_on_and_loses_no_record() {
+fn a_new_limit_holds_from_the_next_batch_on_and_loses_no_record() {
     let (gate, room) = (Arc::new(Gate::new(1)), Arc::new(Room::new(Arc::new(Signal::new()))));
     let channel = Arc::new(LocalChannel::new(Credit::new(1000, room)));
     let channels = vec![OutChannel::Local { gate: Arc::clone(&gate), index: 0, channel }];
@@ -203,13 +203,16 @@ fn a_lower_limit_holds_from_the_next_batch_on_and_loses_no_record() {
     writer.push(&mut (0..500).map(|number| (number, 0)).collect()).unwrap();
     writer.limit_batches(100);
     writer.push(&mut (500..3000).map(|number| (number, 0)).collect()).unwrap();
+    writer.limit_batches(2000);
+    writer.push(&mut (3000..4000).map(|number| (number, 0)).collect()).unwrap();
     writer.finish().unwrap();
     let mut batches = Vec::new();
     while let Some((_, Element::Data(Payload::Local(batch)))) = gate.take() {
         batches.push(*batch.downcast::<Vec<(u64, u64)>>().unwrap());
     }
-    assert!(batches.iter().skip(1).all(|batch| batch.len() <= 100) && batches.len() > 20);
-    assert!(batches.concat().into_iter().map(|(number, _)| number).eq(0..3000));
+    let [_, small @ .., last] = batches.as_slice() else { panic!("{} batches", batches.len()) };
+    assert!(small.iter().all(|batch| batch.len() <= 100) && small.len() > 20 && last.len() >= 1000);
+    assert!(batches.concat().into_iter().map(|(number, _)| number).eq(0..4000));
 }
 
 /// Whether a record comes out of a channel encoded, when its gate is read by the writer's thread or by another one.
