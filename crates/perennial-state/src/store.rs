@@ -32,9 +32,9 @@ use spilled::{Means, Spilled};
 const PIECES_MIN: usize = 1 << 15;
 
 /// A table with so many entries begins to grow when it has no more room than this. Records go on while the memory of the next table is
-/// made ready. A small table has a larger part, since its room lasts for few batches.
-fn last_part(entries: usize) -> usize {
-    entries / 32 + (entries / 4).min(100_000)
+/// made ready. The part is larger if many keys have come since the last look, because then its room lasts for few batches.
+fn last_part(entries: usize, new_keys: usize) -> usize {
+    entries / 32 + (entries / 4).min(100 * new_keys.min(LOOK_EVERY))
 }
 
 /// Bytes of a store before it spills. The rest of its share is for the first young table, and for sorting.
@@ -55,6 +55,8 @@ pub struct KeyedStore<K, V> {
     behind: Behind<K, V>,
     /// Keys that may come before the next look.
     credit: usize,
+    /// Entries of the table at the last look.
+    last_len: usize,
     sizes: Sizes,
     account: Account,
 }
@@ -73,7 +75,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// An empty store.
     pub fn new(home: &StateHome) -> Self {
         let (table, account) = (KeyedTable::new(), Account::open(home));
-        Self { table, behind: Behind::Nothing, credit: 0, sizes: Sizes::default(), account }
+        Self { table, behind: Behind::Nothing, credit: 0, last_len: 0, sizes: Sizes::default(), account }
     }
 
     /// Has the keys of these records at hand.
@@ -163,7 +165,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     pub fn expect(&mut self, entries: u64, bytes: u64) {
         let all = entries.saturating_add(self.table.len() as u64);
         // The last part stays free, or the first batch would have the table grow again.
-        let spare = last_part(all as usize) + (all as usize / 8).min(8 * LOOK_EVERY);
+        let spare = last_part(all as usize, LOOK_EVERY) + (all as usize / 8).min(8 * LOOK_EVERY);
         let (table, share) =
             (KeyedTable::<K, V>::bytes_for((all as usize).saturating_add(spare)), self.account.share());
         let room = (entries as usize).saturating_add(spare);
@@ -375,6 +377,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             },
         };
         self.credit = room.min(step).max(wanted);
+        self.last_len = self.table.len();
         let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.sizes().disk_bytes } else { 0 };
         self.account.set(self.memory_bytes(), disk_bytes);
         Ok(())
@@ -394,11 +397,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Makes room in memory for so many keys, and returns for how many there is room. None says that the share does not allow it.
     fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
+        let last_part = last_part(len, len.saturating_sub(self.last_len));
         match &mut self.behind {
             Behind::Nothing if len > 0 && bytes + self.sizes.copied_bytes > unspilled_max(share) => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
-            Behind::Nothing if wanted > 0 && room < wanted + last_part(len) => {
+            Behind::Nothing if wanted > 0 && room < wanted + last_part => {
                 let entries = (len + wanted) / 2 * 3;
                 if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
                     // The table is used up before state goes to disk.
@@ -412,7 +416,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 let patience = match wanted {
                     0 => Patience::NONE,
                     _ if room < wanted => Patience::Endless,
-                    _ => Patience::with_room(room.saturating_sub(last_part(len) / 2), last_part(len) / 2),
+                    _ => Patience::with_room(room.saturating_sub(last_part / 2), last_part / 2),
                 };
                 if let Some(larger) = larger.take(patience) {
                     self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);

@@ -116,6 +116,18 @@ proptest! {
 
 /// Most of this state lies beside the table.
 #[test]
+fn a_table_whose_keys_come_slowly_grows_only_when_it_is_nearly_full() {
+    let (mut store, selector) =
+        (KeyedStore::<u64, u64>::new(&StateHome::alone(u64::MAX)), ByOwned::new(|key: &u64| *key));
+    for first in (0..100_000).step_by(32) {
+        let batch = Vec::from_iter(first..first + 1024);
+        store.begin(&batch, &selector).unwrap();
+        batch.iter().for_each(|key| *store.entry(key, &selector, |_| 0).1 += 1);
+    }
+    assert!(matches!(store.behind, Behind::Nothing) && store.table.len() > store.table.capacity() / 8 * 7);
+}
+
+#[test]
 fn texts_count_against_the_budget() {
     let (home, selector) = (StateHome::alone(2_000_000), ByRef::new(|word: &String| word));
     let (mut store, mut most) = (KeyedStore::<String, Vec<u8>>::new(&home), 0);
