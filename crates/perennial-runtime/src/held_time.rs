@@ -1,5 +1,7 @@
 //! Time stands still for a restored operator until it knows all its timers. Records go on meanwhile.
 
+use perennial_types::SnapshotKind;
+
 use crate::{ChainEvent, TaskClock};
 
 /// Time between two looks at whether the timers are known, in ms.
@@ -38,8 +40,10 @@ impl HeldTime {
     pub(crate) fn keeps(&mut self, event: &mut ChainEvent<'_>, has_unread: bool) -> bool {
         match event {
             _ if !self.is_held => {}
-            ChainEvent::Snapshot(writer) if has_unread && !writer.kind().is_savepoint() => {
-                writer.overtakes_watermark |= self.watermark.is_some();
+            ChainEvent::Snapshot(_) if self.watermark.is_none() => {}
+            // A savepoint comes as a full checkpoint.
+            ChainEvent::Snapshot(writer) if has_unread && writer.kind() == SnapshotKind::Checkpoint => {
+                writer.overtakes_watermark = true;
             }
             ChainEvent::Snapshot(_) | ChainEvent::Watermark(i64::MAX) => {
                 (self.is_held, self.time) = (false, Some(self.clock.now_ms()));
@@ -65,7 +69,7 @@ impl HeldTime {
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{CheckpointId, SnapshotKind};
+    use perennial_types::CheckpointId;
 
     use super::*;
     use crate::SnapshotWriter;
@@ -75,7 +79,7 @@ mod tests {
         let (mut held, mut has_unread, mut passed) = (HeldTime::new(clock, true), true, Vec::new());
         for word in events.split(' ') {
             has_unread &= word != "known";
-            let kind = if word == "savepoint" { SnapshotKind::Savepoint } else { SnapshotKind::Checkpoint };
+            let kind = if word == "savepoint" { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint };
             let mut writer = SnapshotWriter::new(CheckpointId(1), kind);
             let mut event = match word {
                 "known" => continue,
@@ -104,7 +108,7 @@ mod tests {
             ("idle time known time", "time idle time"),
             ("5 end time", "time 5 end time"),
             ("checkpoint 5 checkpoint known checkpoint", "checkpoint declined time 5 checkpoint"),
-            ("5 savepoint 6", "time 5 savepoint 6"),
+            ("savepoint 5 savepoint 6", "savepoint time 5 savepoint 6"),
         ];
         for (events, expected) in table {
             assert_eq!(passed(&TaskClock::new(), events), expected);

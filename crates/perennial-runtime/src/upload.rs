@@ -180,7 +180,7 @@ fn run<E: From<Uploaded>>(
                 continue;
             }
         };
-        let (attempt, checkpoint) = (taken.of.attempt, taken.writer.checkpoint());
+        let (attempt, checkpoint, started) = (taken.of.attempt, taken.writer.checkpoint(), Instant::now());
         let is_given_up = given_up().contains(&checkpoint) && (refuses || taken.writer.kind().is_savepoint());
         // Code of sinks runs here, which may panic; that is a snapshot less, not a thread.
         let result = crate::panics::catch(|| {
@@ -199,7 +199,9 @@ fn run<E: From<Uploaded>>(
             Ok(upload(places, *taken, &directory))
         });
         let result = result.unwrap_or_else(|panic| Err(Declined::Failed(panic.to_string())));
-        refuses = matches!(result, Err(Declined::Failed(_)));
+        // Checkpoints would pile up behind tasks that wait for their restore, one after the other.
+        let has_waited = result.is_err() && started.elapsed() >= UNREAD_PAUSE;
+        refuses = has_waited || matches!(result, Err(Declined::Failed(_)));
         // The owner has gone: nobody wants to know.
         let _ = events.send(Uploaded { attempt, checkpoint, result }.into());
     }
@@ -230,16 +232,16 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     let started = Instant::now();
     let Taken { of, writer, link, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
-    if writer.overtakes_watermark {
-        std::thread::sleep(UNREAD_PAUSE);
-        return Err(Declined::BaseGone("the timers of the restore are still being read".to_owned()));
-    }
     let order = match writer.kind() {
         SnapshotKind::Checkpoint => EntryOrder::AsSwept,
         // They are kept, and may be gone on from at any parallelism.
         SnapshotKind::FullCheckpoint | SnapshotKind::Savepoint | SnapshotKind::Suspend { .. } => EntryOrder::ByKeyGroup,
     };
     writer.durable.into_iter().try_for_each(|work| work())?;
+    if writer.overtakes_watermark {
+        std::thread::sleep(UNREAD_PAUSE);
+        return Err(Declined::BaseGone("the timers of the restore are still being read".to_owned()));
+    }
     let key_groups = KeyGroupRange::of_subtask(of.attempt.subtask, of.max_parallelism, of.parallelism);
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {
@@ -396,8 +398,8 @@ mod tests {
     /// A storage that cannot be reached may take long to say so, for each file. With those of a checkpoint that was given up the next one would wait
     /// too long as well.
     #[test]
-    fn what_was_given_up_is_written_unless_the_storage_refuses_files() {
-        for refuses in [false, true] {
+    fn what_was_given_up_is_written_unless_the_storage_refuses_files_or_a_restore_is_waited_for() {
+        for (refuses, overtakes_watermark) in [(false, false), (true, false), (false, true)] {
             let directory = tempfile::tempdir().unwrap();
             std::fs::write(directory.path().join("cluster-x"), "").unwrap();
             let place = directory.path().join("chk-1").display().to_string();
@@ -405,6 +407,7 @@ mod tests {
             let mut uploads = Uploads::new(events, Places::default());
             let (go_on, goes_on) = channel::<()>();
             let mut first = taken(1, SnapshotKind::Checkpoint, || {});
+            first.writer.overtakes_watermark = overtakes_watermark;
             first.writer.durable(Box::new(move || {
                 goes_on.recv_timeout(PATIENCE).unwrap();
                 if refuses { Err(io::Error::other("away")) } else { Ok(()) }
@@ -415,7 +418,7 @@ mod tests {
             uploads.give_up(CheckpointId(1), None);
             go_on.send(()).unwrap();
             let written: Vec<bool> = (0..2).map(|_| uploaded.recv_timeout(PATIENCE).unwrap().result.is_ok()).collect();
-            assert_eq!(written, [!refuses; 2]);
+            assert_eq!(written, [!refuses && !overtakes_watermark; 2]);
         }
     }
 

@@ -114,7 +114,6 @@ proptest! {
     }
 }
 
-/// Most of this state lies beside the table.
 #[test]
 fn a_table_whose_keys_come_slowly_grows_only_when_it_is_nearly_full() {
     let (mut store, selector) =
@@ -127,6 +126,7 @@ fn a_table_whose_keys_come_slowly_grows_only_when_it_is_nearly_full() {
     assert!(matches!(store.behind, Behind::Nothing) && store.table.len() > store.table.capacity() / 8 * 7);
 }
 
+/// Most of this state lies beside the table.
 #[test]
 fn texts_count_against_the_budget() {
     let (home, selector) = (StateHome::alone(2_000_000), ByRef::new(|word: &String| word));
