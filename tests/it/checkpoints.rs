@@ -5,9 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use perennial_examples::{event_timers, window_count};
 use perennial_tests::{Cluster, Flow, Held, Submission, send_signal, verify_exactly_once, wait_for};
 use rustix::process::Signal;
 
+use crate::golden::sorted_lines;
 use crate::taskmanagers::subtasks;
 use crate::{LIMIT, cluster};
 
@@ -200,6 +202,39 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     wait_restarts(&cluster, &job, 2)?;
     more(&mut cluster, 2)?;
     judge_keys(&mut cluster, &job, &out, KEYS)
+}
+
+/// Watermarks and checkpoints come while the timers of a restore are still being read. So do a savepoint, a stop and the end of the input.
+#[test]
+fn timers_and_sessions_on_disk_fire_once_through_restores() -> Result<()> {
+    const COUNT: u64 = 400_000;
+    const KEYS: u64 = 100_000;
+    let jobs = [("event_timers", event_timers::expected as fn(_, _) -> _), ("window_count", window_count::expected)];
+    for (name, expected) in jobs {
+        let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "3 mb").start()?;
+        let (out, count, keys) = (cluster.dir().join("out").display().to_string(), COUNT.to_string(), KEYS.to_string());
+        let arguments = ["--count", &count, "--keys", &keys, "--delay", "60", "--out", &out, "--rate", "10000"];
+        let options =
+            ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
+        let job = cluster.submit_with(name, 2, &options, &arguments)?;
+        wait_for("the first timers to fire", LIMIT, || {
+            ensure!(!sorted_lines(Path::new(&out))?.is_empty(), "there is no output");
+            Ok(())
+        })?;
+        kill_executor(&cluster)?;
+        wait_restarts(&cluster, &job, 1)?;
+        more(&mut cluster, 1)?;
+        cluster.kill_whole_taskmanager(usize::from(cluster.executors_on(0).is_empty()))?;
+        wait_restarts(&cluster, &job, 2)?;
+        cluster.run_cli(&["savepoint", &job.job])?;
+        let stopped = cluster.run_cli(&["stop", &job.job])?;
+        let savepoint = stopped.lines().find_map(|line| Some(line.split_once("Path: ")?.1.trim())).context("a path")?;
+        let job = cluster.submit_with(name, 1, &[&options[..], &["-s", savepoint]].concat(), &arguments[..8])?;
+        cluster.wait_state(&job, "FINISHED", 3 * LIMIT)?;
+        let (lines, expected) = (sorted_lines(Path::new(&out))?, expected(COUNT, KEYS));
+        ensure!(lines == expected, "{name} has {} lines, and {} are expected", lines.len(), expected.len());
+    }
+    Ok(())
 }
 
 /// The leader is killed between checkpoints and the tasks do not notice; the next leader goes on with the numbers, and an executor

@@ -1,8 +1,9 @@
-//! Counts generated numbers by key in every second of event time, by timers: `--count N --out DIR [--keys N] [--rate R]`.
+//! Counts generated numbers by key in every second of event time, by timers: `--count N --out DIR [--keys N] [--rate R] [--delay SECONDS]`.
 //!
 //! Number `i` happens at `i` ms. Each line is `key,second,count`, once for each key and second: the lines are the same in
 //! whichever order records come, at any parallelism and through any restore.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial::prelude::*;
@@ -13,10 +14,15 @@ use crate::keyed_count::{keys, limited};
 /// How much later than others a record may come. Subtasks of the source that go on from a checkpoint are not equally far.
 pub(crate) const OUT_OF_ORDERNESS: Duration = Duration::from_secs(5);
 
+/// The same, unless the arguments name another delay.
+pub(crate) fn out_of_orderness(args: &Args) -> Result<Duration, JobError> {
+    Ok(args.parse("delay")?.map_or(OUT_OF_ORDERNESS, Duration::from_secs))
+}
+
 /// Builds the job.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let (keys, out) = (keys(args)?, args.require("out")?);
-    let strategy = WatermarkStrategy::for_bounded_out_of_orderness(OUT_OF_ORDERNESS)
+    let strategy = WatermarkStrategy::for_bounded_out_of_orderness(out_of_orderness(args)?)
         .with_timestamp_assigner(|index: &u64| *index as i64);
     limited(env.generate(|index| index), args)?
         .uid("numbers")
@@ -31,16 +37,9 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobErr
 
 /// The lines of the job, in order.
 pub fn expected(count: u64, keys: u64) -> Vec<String> {
-    let mut lines = Vec::new();
-    for second in 0..count.div_ceil(1000) {
-        let indices = second * 1000..count.min((second + 1) * 1000);
-        for key in 0..keys {
-            let of_key = indices.clone().filter(|index| index % keys == key).count();
-            if of_key > 0 {
-                lines.push(format!("{key},{second},{of_key}"));
-            }
-        }
-    }
+    let mut counts = BTreeMap::<(u64, u64), u64>::new();
+    (0..count).for_each(|index| *counts.entry((index % keys, index / 1000)).or_default() += 1);
+    let mut lines = Vec::from_iter(counts.into_iter().map(|((key, second), count)| format!("{key},{second},{count}")));
     lines.sort();
     lines
 }

@@ -1,4 +1,4 @@
-//! Counts generated numbers by key in windows of three kinds: `--count N --out DIR [--keys N] [--rate R]`.
+//! Counts generated numbers by key in windows of three kinds: `--count N --out DIR [--keys N] [--rate R] [--delay SECONDS]`.
 //!
 //! Number `i` happens at `i` ms; a key is silent in every third stretch of 700 ms, so that it has sessions. Each line is
 //! `kind,key,start,count`, once for each window that has numbers in it: the lines are the same in whichever order records come, at any
@@ -10,7 +10,7 @@ use std::time::Duration;
 use perennial::prelude::*;
 use perennial_connectors::prelude::*;
 
-use crate::event_timers::OUT_OF_ORDERNESS;
+use crate::event_timers::out_of_orderness;
 use crate::keyed_count::{keys, limited};
 
 /// Length of a tumbling window, and how long a sliding one waits for the next.
@@ -28,7 +28,7 @@ type Line = (String, u64, i64, u64);
 /// Builds the job.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let (keys, out) = (keys(args)?, args.require("out")?);
-    let strategy = WatermarkStrategy::for_bounded_out_of_orderness(OUT_OF_ORDERNESS)
+    let strategy = WatermarkStrategy::for_bounded_out_of_orderness(out_of_orderness(args)?)
         .with_timestamp_assigner(|index: &u64| *index as i64);
     let ms = |ms: i64| Duration::from_millis(ms.unsigned_abs());
     let numbers = limited(env.generate(|index| index), args)?
