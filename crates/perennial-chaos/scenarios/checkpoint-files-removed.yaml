@@ -8,7 +8,7 @@ load:
   options: {execution.checkpointing.incremental: true}
 steps:
   - until test -n "$(find checkpoints/$JOB/shared -type f)"
-  - do find checkpoints/$JOB/shared -type f -mmin +0.02 -print -delete
+  - do find checkpoints/$JOB/shared -ignore_readdir_race -type f -mmin +0.02 -print -delete
   - wait 6 checkpoints
   - sh perennial job get $JOB | grep -E '^Restarts +0$'
   - kill executor
