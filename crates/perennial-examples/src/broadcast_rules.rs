@@ -73,7 +73,8 @@ impl KeyedBroadcastProcessFunction<u64, u64, Rule, Waiting, Rules, (u64, u64)> f
         _out: &mut Collector<'_, (u64, u64)>,
     ) -> Result<(), UserError> {
         waiting.add(index);
-        ctx.register_event_time_timer(index as i64);
+        // Each timer goes through the whole list, so the numbers of a second share a timer. They share their rule, too.
+        ctx.register_event_time_timer((index / 1000 * 1000 + 999) as i64);
         Ok(())
     }
 
