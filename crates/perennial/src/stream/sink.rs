@@ -141,7 +141,10 @@ impl<T: Record> DataStream<T> {
     }
 
     /// Keeps all records in memory, to be looked at once the job has run. For tests: only in an environment made by
-    /// [`StreamExecutionEnvironment::local`]. In a job that takes checkpoints they are there with the next one, each once.
+    /// [`StreamExecutionEnvironment::local`].
+    ///
+    /// After [`enable_checkpointing`](StreamExecutionEnvironment::enable_checkpointing), each record is there once, with the next checkpoint.
+    /// Without that call each record is there at once, and a failure brings the records since the last checkpoint again.
     pub fn collect(&self) -> Collected<T> {
         let collected = Collected::default();
         if self.environment().is_local() {

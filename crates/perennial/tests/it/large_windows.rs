@@ -28,6 +28,8 @@ fn compare(build: Build) {
         let env = StreamExecutionEnvironment::local();
         env.set_parallelism(parallelism).set_option("taskmanager.memory.managed.size", budget);
         env.set_option("execution.checkpointing.dir", checkpoints.path().to_str().unwrap());
+        // Without an interval, `collect` keeps the results between the last checkpoint and the failure twice.
+        env.enable_checkpointing(Duration::from_secs(3600));
         let results = build(&numbers.stream(&env, until, until == RECORDS)).uid("under test").collect();
         (env, results)
     };
