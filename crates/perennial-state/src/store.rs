@@ -48,6 +48,9 @@ const MOVED_PER_RECORD: usize = 8;
 /// Records after which a store looks at its budget, and at the work beside it.
 const LOOK_EVERY: usize = 1024;
 
+/// New keys are many when one in so many records has one.
+const MANY_NEW_KEYS: usize = 8;
+
 /// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
 /// such call. Only these calls read files, and fail.
 pub struct KeyedStore<K, V> {
@@ -57,6 +60,8 @@ pub struct KeyedStore<K, V> {
     credit: usize,
     /// Entries of the table at the last look.
     last_len: usize,
+    /// Whether many keys came to the table before the last look.
+    has_new_keys: bool,
     sizes: Sizes,
     account: Account,
 }
@@ -74,15 +79,15 @@ enum Behind<K, V> {
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// An empty store.
     pub fn new(home: &StateHome) -> Self {
-        let (table, account) = (KeyedTable::new(), Account::open(home));
-        Self { table, behind: Behind::Nothing, credit: 0, last_len: 0, sizes: Sizes::default(), account }
+        let (table, sizes, account) = (KeyedTable::new(), Sizes::default(), Account::open(home));
+        Self { table, behind: Behind::Nothing, credit: 0, last_len: 0, has_new_keys: false, sizes, account }
     }
 
     /// Has the keys of these records at hand.
     #[inline]
     pub fn begin<T, S: KeySelector<T, Key = K>>(&mut self, batch: &[T], selector: &S) -> Result<(), StateFileError> {
         self.make_room(batch.len())?;
-        self.table.prefetch(batch, selector);
+        self.table.prefetch(batch, selector, self.has_new_keys);
         if self.is_table() {
             return Ok(());
         }
@@ -377,6 +382,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             },
         };
         self.credit = room.min(step).max(wanted);
+        self.has_new_keys = self.table.len().saturating_sub(self.last_len) > step / MANY_NEW_KEYS;
         self.last_len = self.table.len();
         let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.sizes().disk_bytes } else { 0 };
         self.account.set(self.memory_bytes(), disk_bytes);

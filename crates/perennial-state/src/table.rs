@@ -27,6 +27,9 @@ use crate::{Freeze, Frozen, KeySelector};
 /// A table whose entries together have fewer bytes stays in the cache of a core.
 const PREFETCHED_BYTES_MIN: usize = 1 << 20;
 
+/// Bytes that an x86 processor loads at once.
+const CACHE_LINE: usize = 64;
+
 /// A value per key, in memory.
 pub struct KeyedTable<K, V> {
     hasher: RandomState,
@@ -124,22 +127,35 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Has the processor load the first buckets of these records' keys, so that their cache misses overlap.
     ///
-    /// The selector is called once more for this. So records and keys that own memory are left out: a selector may parse or copy their texts.
+    /// The selector is called once more for this, and may parse or copy texts. So keys that own memory are left out. Records that own memory
+    /// are left out unless many of their keys are new, because a new key is certain to miss the caches.
     #[inline]
-    pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S) {
-        if needs_drop::<(T, K)>() || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
+    pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S, has_new_keys: bool) {
+        let is_dear = needs_drop::<K>() || needs_drop::<T>() && !has_new_keys;
+        if is_dear || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
             return;
         }
-        let Some(address) = self.addresses() else { return };
-        batch.iter().for_each(|record| prefetch(address(self.hasher.hash_one(selector.key(record).borrow()))));
+        let Some(addresses) = self.addresses() else { return };
+        let all = batch.iter().map(|record| addresses(self.hasher.hash_one(selector.key(record).borrow())));
+        if !has_new_keys {
+            return all.for_each(|(bucket, _)| prefetch(bucket));
+        }
+        for (bucket, control) in all {
+            prefetch(control);
+            prefetch(bucket);
+            // A new entry takes the first free bucket, which is often in the next cache line.
+            prefetch(bucket.wrapping_byte_sub(CACHE_LINE));
+        }
     }
 
-    /// Gives the address of the bucket at which the search for a hash begins. hashbrown lays its buckets out from the highest address down.
+    /// Gives the addresses of the bucket at which the search for a hash begins, and of its control byte. hashbrown lays its buckets out from
+    /// the highest address down, and its control bytes from there up.
     #[inline]
-    fn addresses(&self) -> Option<impl Fn(u64) -> *const (K, V)> {
+    fn addresses(&self) -> Option<impl Fn(u64) -> (*const (K, V), *const u8)> {
         let used = self.entries.iter_buckets().next()?;
         let (first, mask) = (std::ptr::from_ref(self.bucket(used)?).wrapping_add(used), self.bucket_count() - 1);
-        Some(move |hash| first.wrapping_sub(hash as usize & mask))
+        let controls = first.wrapping_add(1).cast::<u8>();
+        Some(move |hash| (first.wrapping_sub(hash as usize & mask), controls.wrapping_add(hash as usize & mask)))
     }
 
     /// The value of a key.
@@ -412,9 +428,9 @@ mod tests {
     #[test]
     fn entries_lie_where_they_are_prefetched() {
         let table = filled(10_000);
-        let address = table.addresses().unwrap();
-        let found = table.entries.iter().filter(|entry| std::ptr::eq(*entry, address(table.hasher.hash_one(entry.0))));
-        assert!(found.count() > table.len() / 10);
+        let addresses = table.addresses().unwrap();
+        let is_there = |entry: &&(u16, u64)| std::ptr::eq(*entry, addresses(table.hasher.hash_one(entry.0)).0);
+        assert!(table.entries.iter().filter(is_there).count() > table.len() / 10);
     }
 
     #[test]
