@@ -328,6 +328,17 @@ fn encode_count(count: usize, out: &mut Vec<u8>) {
     u32::try_from(count).unwrap_or(u32::MAX).encode(out);
 }
 
+/// The check for ASCII takes a fraction of the time that the check for UTF-8 takes for a short text.
+#[inline]
+fn as_text(bytes: &[u8]) -> Result<&str, DecodeError> {
+    if bytes.is_ascii() {
+        #[expect(unsafe_code, reason = "Nexmark's q18 takes 3 % less time")]
+        // SAFETY: all ASCII is UTF-8.
+        return Ok(unsafe { std::str::from_utf8_unchecked(bytes) });
+    }
+    std::str::from_utf8(bytes).map_err(|_| DecodeError::Invalid("UTF-8 text"))
+}
+
 macro_rules! text {
     ($($type:ty, owned: $owned:expr;)*) => { $(
         impl Record for $type {
@@ -347,8 +358,7 @@ macro_rules! text {
             #[inline]
             fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
                 let count = u32::decode(input)? as usize;
-                let bytes = take(input, count)?;
-                std::str::from_utf8(bytes).map(Into::into).map_err(|_| DecodeError::Invalid("UTF-8 text"))
+                as_text(take(input, count)?).map(Into::into)
             }
         }
         key_as! { $type, |x| text_hash(x); }
@@ -508,6 +518,19 @@ mod tests {
             let compact = CompactString::from(&text);
             assert_eq!((encoded(&compact), compact.key_hash()), (encoded(&text), text.key_hash()));
             round_trip(vec![compact]);
+        }
+    }
+
+    #[test]
+    fn a_byte_that_is_no_text_is_found_at_each_place() {
+        for len in 1..150 {
+            let mut encoded = Vec::new();
+            "a".repeat(len).encode(&mut encoded);
+            for at in encoded.len() - len..encoded.len() {
+                let mut bad = encoded.clone();
+                bad[at] = 0x80;
+                assert_eq!(String::decode(&mut &bad[..]), Err(DecodeError::Invalid("UTF-8 text")));
+            }
         }
     }
 
