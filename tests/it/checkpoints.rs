@@ -158,10 +158,16 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("keys to come back from the disk", LIMIT, || {
         let shown = cluster.run_cli(&["job", "metrics", &job.job])?;
-        let mut reads = shown.lines().filter(|line| line.contains("stateDiskReadsPerRecord"));
-        ensure!(reads.any(|line| line.split_whitespace().next_back() != Some("0")), "{shown}");
+        let values = |metric: &'static str| {
+            let lines = shown.lines().filter(move |line| line.contains(metric));
+            lines.filter_map(|line| line.split_whitespace().next_back()?.parse::<f64>().ok())
+        };
+        ensure!(values("stateDiskReadsPerRecord").any(|reads| reads > 0.0), "{shown}");
+        ensure!(values("stateMemoryLimitBytes").eq([20480.0; 2]), "each of three slots has a third: {shown}");
         Ok(())
     })?;
+    let (_, listed) = cluster.rest_of(0, "/taskmanagers")?;
+    ensure!(listed.matches(r#""managedMemory":61440"#).count() == 2, "as hardware and as an option: {listed}");
     more(&mut cluster, 2)?;
     kill_executor(&cluster)?;
     wait_restarts(&cluster, &job, 1)?;
@@ -213,7 +219,8 @@ fn timers_and_sessions_on_disk_fire_once_through_restores() -> Result<()> {
     for (name, expected) in jobs {
         let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "3 mb").start()?;
         let (out, count, keys) = (cluster.dir().join("out").display().to_string(), COUNT.to_string(), KEYS.to_string());
-        let arguments = ["--count", &count, "--keys", &keys, "--delay", "60", "--out", &out, "--rate", "10000"];
+        // At this rate the input lasts longer than any wait of the test may.
+        let arguments = ["--count", &count, "--keys", &keys, "--delay", "60", "--out", &out, "--rate", "5000"];
         let options =
             ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
         let job = cluster.submit_with(name, 2, &options, &arguments)?;

@@ -113,6 +113,8 @@ pub struct Hardware {
     pub memory_bytes: u64,
     /// How much of it was free when the TaskManager registered.
     pub free_memory_bytes: u64,
+    /// Bytes that the keyed state of all its slots may take.
+    pub managed_memory_bytes: u64,
 }
 
 /// A live executor.

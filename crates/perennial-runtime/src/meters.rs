@@ -9,11 +9,11 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use perennial_exchange::{Counters, CreditView, Gate};
-use perennial_state::StateMeter;
+use perennial_state::{StateHome, StateMeter};
 use perennial_types::OperatorId;
 use perennial_types::metrics::{
     NEXT_EVENT_TIMER, NO_WATERMARK, OperatorMetrics, SILENT_SPLITS, STATE_DISK_BYTES, STATE_DISK_READS,
-    STATE_MEMORY_BYTES, TaskCounts, TaskMetrics,
+    STATE_MEMORY_BYTES, STATE_MEMORY_LIMIT_BYTES, TaskCounts, TaskMetrics, UserMetric,
 };
 
 use crate::metrics::{Gauge, MetricGroup};
@@ -126,6 +126,8 @@ pub struct OperatorMeters {
     next_event_timer: OnceLock<Gauge>,
     /// There once a split was silent.
     silent_splits: OnceLock<Gauge>,
+    /// Gauges that only some operators have. They do not count against the metrics that the operator's code may have.
+    built_in: MetricGroup,
     /// What its code measures.
     pub(crate) own: MetricGroup,
 }
@@ -152,7 +154,7 @@ impl OperatorMeters {
     /// Says for which event time the first window or timer waits.
     pub(crate) fn waits_for(&self, time: Option<i64>) {
         if time.is_some() || self.next_event_timer.get().is_some() {
-            let gauge = self.next_event_timer.get_or_init(|| self.own.gauge(NEXT_EVENT_TIMER));
+            let gauge = self.next_event_timer.get_or_init(|| self.built_in.gauge(NEXT_EVENT_TIMER));
             gauge.set(time.unwrap_or(0) as f64);
         }
     }
@@ -160,19 +162,29 @@ impl OperatorMeters {
     /// Says how many splits hold event time back without giving records.
     pub(crate) fn set_silent_splits(&self, count: usize) {
         if count > 0 || self.silent_splits.get().is_some() {
-            self.silent_splits.get_or_init(|| self.own.gauge(SILENT_SPLITS)).set(count as f64);
+            self.silent_splits.get_or_init(|| self.built_in.gauge(SILENT_SPLITS)).set(count as f64);
         }
     }
 
     /// Shows how large the keyed state of the operator is.
-    pub(crate) fn has_keyed_state(&self, meter: &Arc<StateMeter>) {
+    pub(crate) fn has_keyed_state(&self, StateHome { meter, budget, .. }: &StateHome) {
         let gauge = |name, value: fn(&StateMeter) -> &AtomicU64| {
             let meter = Arc::clone(meter);
-            self.own.gauge_of(name, move || value(&meter).load(Ordering::Relaxed) as f64);
+            self.built_in.gauge_of(name, move || value(&meter).load(Ordering::Relaxed) as f64);
         };
         gauge(STATE_MEMORY_BYTES, |meter| &meter.memory_bytes);
         gauge(STATE_DISK_BYTES, |meter| &meter.disk_bytes);
         gauge(STATE_DISK_READS, |meter| &meter.disk_reads);
+        let budget = Arc::clone(budget);
+        self.built_in.gauge_of(STATE_MEMORY_LIMIT_BYTES, move || budget.limit() as f64);
+    }
+
+    /// The metrics of its code and the built-in ones, by name. Of two with one name, the code's metric is shown.
+    fn named(&self) -> Vec<UserMetric> {
+        let mut all = [self.own.sample(), self.built_in.sample()].concat();
+        all.sort_by(|first, second| first.name.cmp(&second.name));
+        all.dedup_by(|later, earlier| later.name == earlier.name);
+        all
     }
 
     /// Says how many records a source could not read, in all.
@@ -364,7 +376,7 @@ impl TaskMeters {
                 output_watermark: output,
                 late_records_dropped,
                 records_in_errors: meters.records_in_errors.load(Ordering::Relaxed),
-                own: meters.own.sample(),
+                own: meters.named(),
             });
         }
         let buffers = self.buffers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -410,6 +422,21 @@ mod tests {
         watch.start(at(40));
         watch.discard();
         assert_eq!(ms(50), 20);
+    }
+
+    #[test]
+    fn gauges_of_state_leave_the_code_all_its_metrics() {
+        let (meters, home) = (OperatorMeters::default(), StateHome::alone(800));
+        meters.has_keyed_state(&home);
+        meters.own.gauge(STATE_DISK_BYTES).set(7.0);
+        (1..100).for_each(|number| meters.own.counter(&number.to_string()).inc());
+        let values = |name| {
+            let named = meters.named().into_iter().filter(|metric| metric.name == name);
+            named.map(|metric| metric.value().as_f64()).collect::<Vec<_>>()
+        };
+        assert_eq!(["99", STATE_DISK_BYTES, STATE_MEMORY_LIMIT_BYTES].map(values), [[1.0], [7.0], [800.0]]);
+        home.budget.halve();
+        assert_eq!(values(STATE_MEMORY_LIMIT_BYTES), [0.0]);
     }
 
     /// What one operator passes on, the next is given; the tail says how far the task's output is.

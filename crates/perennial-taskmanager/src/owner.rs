@@ -415,7 +415,7 @@ impl Owner {
             target: format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS),
             pid: std::process::id(),
             executors: self.ledger.live(),
-            hardware: hardware::describe(),
+            hardware: hardware::describe(self.settings.managed_bytes),
             drained: self.is_drained,
             unfit: self.fitness.problem().map(str::to_owned),
             carries_checkpoints: true,

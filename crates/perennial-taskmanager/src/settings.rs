@@ -60,7 +60,7 @@ pub(crate) struct Settings {
     pub(crate) artifact_cache_bytes_max: u64,
     /// Memory of the container or machine, and the part of it that is for state.
     memory_bytes: u64,
-    managed_bytes: u64,
+    pub(crate) managed_bytes: u64,
     /// Options that executors get below those of their job.
     executor_config: BTreeMap<String, String>,
 }

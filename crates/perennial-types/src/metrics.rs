@@ -26,6 +26,9 @@ pub const SILENT_SPLITS: &str = "silentSplits";
 /// Metric of an operator with keyed state: estimated bytes of it in memory.
 pub const STATE_MEMORY_BYTES: &str = "stateMemoryBytes";
 
+/// Metric of an operator with keyed state: bytes of memory that all keyed state of its slot may take. It falls when memory is short.
+pub const STATE_MEMORY_LIMIT_BYTES: &str = "stateMemoryLimitBytes";
+
 /// Metric of an operator with keyed state: bytes of it on the local disk.
 pub const STATE_DISK_BYTES: &str = "stateDiskBytes";
 

@@ -239,7 +239,12 @@ impl Fake {
                 heartbeat_age_ms: 10,
                 stale_commands: 3,
                 allocated: vec![RUNNING, RUNNING],
-                hardware: Hardware { cpu_cores: 8, memory_bytes: 1 << 33, free_memory_bytes: 1 << 32 },
+                hardware: Hardware {
+                    cpu_cores: 8,
+                    memory_bytes: 1 << 33,
+                    free_memory_bytes: 1 << 32,
+                    managed_memory_bytes: 1 << 31,
+                },
                 process: ProcessMetrics { data_bytes: 1 << 20, ..ProcessMetrics::default() },
                 unfit: None,
             }]

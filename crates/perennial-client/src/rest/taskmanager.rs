@@ -24,8 +24,7 @@ pub struct TaskManager {
     total_resource: Resource,
     free_resource: Resource,
     hardware: Hardware,
-    #[serde(serialize_with = "super::zeros")]
-    memory_configuration: &'static str,
+    memory_configuration: MemoryConfiguration,
     blocked: bool,
     #[serde(flatten)]
     details: Option<Details>,
@@ -56,7 +55,7 @@ struct Slot {
     resource: Resource,
 }
 
-/// Flink's `ResourceProfileInfo`. Memory is not divided between slots, so no pool of it has a size.
+/// Flink's `ResourceProfileInfo`. Only the memory for state is divided between slots. Flink counts it in MiB here.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Resource {
@@ -80,6 +79,14 @@ struct Hardware {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
+struct MemoryConfiguration {
+    managed_memory: u64,
+    #[serde(flatten, serialize_with = "super::zeros")]
+    others: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Metrics {
     heap_used: u64,
     heap_committed: u64,
@@ -90,7 +97,7 @@ struct Metrics {
 }
 
 /// Fields for which only a Java virtual machine has values.
-const MEMORY_CONFIGURATION: &str = "frameworkHeap taskHeap frameworkOffHeap taskOffHeap networkMemory managedMemory \
+const OTHER_MEMORY: &str = "frameworkHeap taskHeap frameworkOffHeap taskOffHeap networkMemory \
      jvmMetaspace jvmOverhead totalFlinkMemory totalProcessMemory";
 const OTHER_METRICS: &str = "nonHeapUsed nonHeapCommitted nonHeapMax directCount directUsed directMax mappedCount \
      mappedUsed mappedMax memorySegmentsAvailable memorySegmentsTotal nettyShuffleMemorySegmentsAvailable \
@@ -98,14 +105,17 @@ const OTHER_METRICS: &str = "nonHeapUsed nonHeapCommitted nonHeapMax directCount
      nettyShuffleMemoryUsed nettyShuffleMemoryTotal";
 
 impl Resource {
-    /// Of so many slots.
-    fn of(slots: u32) -> Self {
-        Self { cpu_cores: f64::from(slots), ..Self::default() }
+    /// Of so many slots of a TaskManager.
+    fn of(slots: u32, taskmanager: &TaskManagerSummary) -> Self {
+        let per_slot = taskmanager.hardware.managed_memory_bytes.checked_div(taskmanager.slots.into()).unwrap_or(0);
+        let managed_memory = per_slot.saturating_mul(slots.into()).div_ceil(1 << 20);
+        Self { cpu_cores: f64::from(slots), managed_memory, ..Self::default() }
     }
 }
 
 impl From<&TaskManagerSummary> for TaskManager {
     fn from(taskmanager: &TaskManagerSummary) -> Self {
+        let managed_memory = taskmanager.hardware.managed_memory_bytes;
         Self {
             id: taskmanager.id.clone(),
             path: taskmanager.host.clone(),
@@ -114,15 +124,15 @@ impl From<&TaskManagerSummary> for TaskManager {
             time_since_last_heartbeat: unix_ms().saturating_sub(taskmanager.heartbeat_age_ms),
             slots_number: taskmanager.slots,
             free_slots: taskmanager.free_slots,
-            total_resource: Resource::of(taskmanager.slots),
-            free_resource: Resource::of(taskmanager.free_slots),
+            total_resource: Resource::of(taskmanager.slots, taskmanager),
+            free_resource: Resource::of(taskmanager.free_slots, taskmanager),
             hardware: Hardware {
                 cpu_cores: taskmanager.hardware.cpu_cores,
                 physical_memory: taskmanager.hardware.memory_bytes,
                 free_memory: taskmanager.process.memory_bytes,
-                managed_memory: 0,
+                managed_memory,
             },
-            memory_configuration: MEMORY_CONFIGURATION,
+            memory_configuration: MemoryConfiguration { managed_memory, others: OTHER_MEMORY },
             blocked: taskmanager.slots == 0,
             details: None,
             ours: None,
@@ -133,7 +143,7 @@ impl From<&TaskManagerSummary> for TaskManager {
 impl TaskManager {
     /// With what is not in a listing.
     pub fn with_details(taskmanager: &TaskManagerSummary) -> Self {
-        let slot = |job: &JobId| Slot { job_id: *job, resource: Resource::of(1) };
+        let slot = |job: &JobId| Slot { job_id: *job, resource: Resource::of(1, taskmanager) };
         let (heap_used, heap_max) = (taskmanager.process.data_bytes, taskmanager.process.memory_bytes);
         let metrics =
             Metrics { heap_used, heap_committed: heap_used, heap_max, others: OTHER_METRICS, garbage_collectors: [] };

@@ -44,6 +44,7 @@ fn answer(at: &TaskManagerSummary) -> Value {
         "id": at.id, "host": at.host, "pid": at.pid, "slots": at.slots, "free-slots": at.free_slots,
         "heartbeat-age-ms": at.heartbeat_age_ms, "jobs": at.allocated,
         "cpu-cores": at.hardware.cpu_cores, "memory-bytes": at.hardware.memory_bytes,
+        "managed-memory-bytes": at.hardware.managed_memory_bytes,
         "metrics": metrics.collect::<serde_json::Map<_, _>>(), "unfit": at.unfit,
     })
 }

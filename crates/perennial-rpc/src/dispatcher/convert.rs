@@ -667,7 +667,7 @@ mod tests {
             heartbeat_age_ms: 4,
             stale_commands: 5,
             allocated: vec![JOB],
-            hardware: Hardware { cpu_cores: 6, memory_bytes: 7, free_memory_bytes: 8 },
+            hardware: Hardware { cpu_cores: 6, memory_bytes: 7, free_memory_bytes: 8, managed_memory_bytes: 5 },
             process: perennial_types::ProcessMetrics { cpu_ns: 9, ..Default::default() },
             unfit: Some("full".to_owned()),
         };

@@ -261,10 +261,8 @@ pub(crate) fn command_error() -> impl Strategy<Value = CommandError> {
 fn registration() -> impl Strategy<Value = Registration> {
     let who = (option::of(cluster()), address(), any::<[u8; 16]>(), address());
     let hardware =
-        (any::<u32>(), any::<u64>(), any::<u64>()).prop_map(|(cpu_cores, memory_bytes, free_memory_bytes)| Hardware {
-            cpu_cores,
-            memory_bytes,
-            free_memory_bytes,
+        any::<(u32, [u64; 3])>().prop_map(|(cpu_cores, [memory_bytes, free_memory_bytes, managed_memory_bytes])| {
+            Hardware { cpu_cores, memory_bytes, free_memory_bytes, managed_memory_bytes }
         });
     (who, 1..u32::MAX, any::<String>(), any::<u32>(), vec(executor(), FEW), hardware, any::<bool>()).prop_map(
         |((cluster, id, incarnation, host), slots, target, pid, executors, hardware, drained)| Registration {

@@ -139,15 +139,15 @@ impl TryFrom<pb::Registration> for Registration {
 
 impl From<Hardware> for pb::Hardware {
     fn from(hardware: Hardware) -> Self {
-        let Hardware { cpu_cores, memory_bytes, free_memory_bytes } = hardware;
-        Self { cpu_cores, memory_bytes, free_memory_bytes }
+        let Hardware { cpu_cores, memory_bytes, free_memory_bytes, managed_memory_bytes } = hardware;
+        Self { cpu_cores, memory_bytes, free_memory_bytes, managed_memory_bytes }
     }
 }
 
 impl From<pb::Hardware> for Hardware {
     fn from(hardware: pb::Hardware) -> Self {
-        let pb::Hardware { cpu_cores, memory_bytes, free_memory_bytes } = hardware;
-        Self { cpu_cores, memory_bytes, free_memory_bytes }
+        let pb::Hardware { cpu_cores, memory_bytes, free_memory_bytes, managed_memory_bytes } = hardware;
+        Self { cpu_cores, memory_bytes, free_memory_bytes, managed_memory_bytes }
     }
 }
 

@@ -109,7 +109,7 @@ impl StateContext {
 
     fn restore<K: Key, V: Record>(&self, name: &str, target: &mut impl Target<K, V>) -> Result<(), TaskError> {
         debug_assert!(self.declares(name, || (type_name::<K>(), type_name::<V>())), "{}: {name}", self.name);
-        self.meters.has_keyed_state(&self.home.meter);
+        self.meters.has_keyed_state(&self.home);
         let Restored::From(state) = &self.restored else { return Ok(()) };
         for files in self.files_of(state, name)? {
             self.restore_subtask(state, &files, target).map_err(|error| self.error(error))?;

@@ -121,7 +121,12 @@ impl Fake {
             heartbeat_age_ms: 10,
             stale_commands: 0,
             allocated: self.summaries().into_iter().take(2).map(|job| job.job).collect(),
-            hardware: Hardware { cpu_cores: 8, memory_bytes: 1 << 33, free_memory_bytes: 1 << 32 },
+            hardware: Hardware {
+                cpu_cores: 8,
+                memory_bytes: 1 << 33,
+                free_memory_bytes: 1 << 32,
+                managed_memory_bytes: 1 << 31,
+            },
             process: ProcessMetrics::default(),
             unfit: None,
         }]

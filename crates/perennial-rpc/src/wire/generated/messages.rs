@@ -50,6 +50,8 @@ pub struct Hardware {
     pub memory_bytes: u64,
     #[prost(uint64, tag = "3")]
     pub free_memory_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub managed_memory_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskMetrics {

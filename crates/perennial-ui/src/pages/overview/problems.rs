@@ -206,7 +206,7 @@ mod tests {
             heartbeat_age_ms: 0,
             stale_commands: 0,
             allocated: vec![of.job],
-            hardware: perennial_client::Hardware { cpu_cores: 1, memory_bytes: 1, free_memory_bytes: 1 },
+            hardware: perennial_client::Hardware { cpu_cores: 1, memory_bytes: 1, ..Default::default() },
             process: Default::default(),
             unfit: None,
         };
