@@ -1,6 +1,10 @@
 use std::sync::Mutex;
+use std::time::Instant;
+
+use perennial_types::OperatorId;
 
 use super::*;
+use crate::meters::TaskMeters;
 
 /// Notes what reaches it.
 #[derive(Clone, Default)]
@@ -177,17 +181,18 @@ fn a_watermark_comes_right_behind_the_record_that_brings_it() {
 #[test]
 fn a_split_that_is_silent_while_others_give_records_is_told_of() {
     let (operator, _, mut tell) = operator(Some(0), None);
-    let meters = Arc::<OperatorMeters>::default();
-    let mut operator = operator.measured_by(Arc::clone(&meters));
+    let task = TaskMeters::default();
+    let mut operator = operator.measured_by(task.operator(OperatorId::of_uid("watermarks")));
     operator.control(&mut ChainEvent::Splits(&[1, 2, 3])).unwrap();
     for at in 1..=30 {
         operator.control(&mut ChainEvent::From(1)).unwrap();
         operator.push(&mut vec![at]).unwrap();
         tell(&mut operator, at * 200);
     }
-    let told = |meters: &OperatorMeters| meters.own.sample().iter().map(|one| one.value().as_f64()).collect::<Vec<_>>();
-    assert_eq!(told(&meters), [2.0]);
+    let told =
+        || task.sample(Instant::now()).operators[0].own.iter().map(|one| one.value().as_f64()).collect::<Vec<_>>();
+    assert_eq!(told(), [2.0]);
     // Nobody gives any: that is no fault of these two.
     (31..=60).for_each(|at| tell(&mut operator, at * 200));
-    assert_eq!(told(&meters), [0.0]);
+    assert_eq!(told(), [0.0]);
 }

@@ -1,10 +1,13 @@
 //! Tumbling and sliding windows.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
+use perennial_types::OperatorId;
 use proptest::prelude::*;
 
 use super::{Event, Notes, context, event_time, restored, restored_after};
+use crate::meters::TaskMeters;
 use crate::operators::{Collector, OutputTag, SideOutputs};
 use crate::restore::pages::Written;
 use crate::windows::{
@@ -217,10 +220,11 @@ fn processing_time_windows_follow_the_clock() {
 #[test]
 fn it_is_told_for_which_event_time_the_first_window_waits() {
     for by_trigger in [false, true] {
-        let (of, fired, late) = (context(), Notes::default(), Notes::default());
-        let own = of.meters.own.clone();
+        let (task, mut of, fired, late) = (TaskMeters::default(), context(), Notes::default(), Notes::default());
+        of.meters = task.operator(OperatorId::of_uid("windows"));
+        let shown = || task.sample(Instant::now()).operators[0].own.clone();
         let mut windows = operator(of, Panes::new(10, 10, 0), 0, &fired, &late, by_trigger);
-        let told = || own.sample().iter().find(|one| one.name == "nextEventTimer").map(|one| one.value().as_f64());
+        let told = || shown().iter().find(|one| one.name == "nextEventTimer").map(|one| one.value().as_f64());
         assert_eq!(told(), None);
         windows.push(&mut vec![(1, 25, 0), (2, 5, 1)]).unwrap();
         assert_eq!(told(), Some(9.0));
