@@ -186,10 +186,14 @@ fn a_process_without_a_free_port_works_all_the_same() -> Result<()> {
 fn a_taskmanager_answers_probes() -> Result<()> {
     let port = free_ports(1)?.into_iter().next().context("a port")?;
     let cluster = cluster().config("taskmanager.rpc.port", &port.to_string()).start()?;
-    for path in ["/", "/readyz"] {
+    let probe = |path| -> Result<()> {
         let (status, answer) = Endpoint::at(port).request("GET", path, LIMIT)?;
         ensure!(status == 200, "{path}: {answer}");
-    }
+        Ok(())
+    };
+    probe("/")?;
+    // The leader lists a TaskManager before its acceptance has arrived there.
+    wait_for("the TaskManager to be ready", LIMIT, || probe("/readyz"))?;
     cluster.rest("/overview").map(drop)
 }
 
