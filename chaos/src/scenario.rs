@@ -4,7 +4,7 @@ mod catalog;
 mod step;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -203,6 +203,21 @@ impl Scenario {
             .into_iter()
             .filter_map(|step| if let Step::Fault(fault, _) = step { Some(fault) } else { None })
     }
+
+    /// Whether a network fault may have TaskManagers at both ends.
+    pub(crate) fn breaks_data_links(&self) -> bool {
+        let mut variables = BTreeSet::new();
+        // A variable may stand for another one, and may be bound again later.
+        while let Some(name) = self.all_steps().into_iter().find_map(|step| match step {
+            Step::Let(name, who) if !variables.contains(name) && who.may_be_taskmanager(&variables) => Some(name),
+            _ => None,
+        }) {
+            variables.insert(name.clone());
+        }
+        self.faults().any(|fault| {
+            matches!(fault, Fault::Network { from, to, .. } if [from, to].iter().all(|end| end.may_be_taskmanager(&variables)))
+        })
+    }
 }
 
 #[cfg(test)]
@@ -219,12 +234,40 @@ mod tests {
             ("about: x\nsteps: [kill ledaer]", "`ledaer` is not a valid target"),
             ("about: x\nsteps: [kill $old]", "no `let old"),
             ("about: x\nsteps: [kill leader for ever]", "`ever`"),
+            ("about: x\nsteps: [cut tm-1 from tm-2 above many bytes]", "`many` is not a number of bytes"),
             ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
             ("about: x\nsteps: [{repeat: 2}]", "a block is"),
             ("about: x\nsteps: [heal]\nload: {parallelism: 5}", "needs 5 slots"),
         ] {
             let error = format!("{:#}", Scenario::parse("x", text).unwrap_err());
             assert!(error.contains(expect), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_link_may_lose_only_large_packets() {
+        for (words, is_mutual) in [("cut tm-1 from tm-2", true), ("mute tm-1 to tm-2", false)] {
+            let scenario =
+                Scenario::parse("x", &format!("about: x\nsteps: [{words} above 1400 bytes for 1s]")).unwrap();
+            let [from, to] = ["tm-1", "tm-2"].map(|name| Target::Named(name.to_owned()));
+            let fault = Fault::Network { from, to, link: Link::SilentAbove(1400), is_mutual };
+            assert_eq!(scenario.steps, [Step::Fault(fault, Some(Duration::from_secs(1).into()))]);
+        }
+    }
+
+    #[test]
+    fn data_links_are_broken_only_with_taskmanagers_at_both_ends() {
+        for (steps, expect) in [
+            ("cut tm-1 from tm-2", true),
+            ("mute machine to all", true),
+            ("'reset leader,tm-1 from taskmanagers'", true),
+            ("let a = taskmanager, let b = $a, {repeat: 2, steps: [delay $b to all by 1s]}", true),
+            ("let a = leader, cut $a from all", false),
+            ("cut taskmanager from jobmanagers, mute jm-1 to tm-1", false),
+            ("kill taskmanagers", false),
+        ] {
+            let scenario = Scenario::parse("x", &format!("about: x\nsteps: [{steps}]")).unwrap();
+            assert_eq!(scenario.breaks_data_links(), expect, "{steps}");
         }
     }
 

@@ -38,7 +38,7 @@ impl Processes {
             builder = builder.config(key, &value.replace("$DIR", &directory.to_string_lossy()));
         }
         if scenario.faults().any(|fault| matches!(fault, Fault::Network { .. })) {
-            builder = builder.proxied();
+            builder = if scenario.breaks_data_links() { builder.data_proxied() } else { builder.proxied() };
         }
         if scenario.faults().any(|fault| matches!(fault, Fault::Skew(..))) {
             builder = builder.clocks(Clocks::compile(directory)?);

@@ -156,13 +156,15 @@ impl Play<'_> {
             ways.extend(self::ways(&to, &from));
         }
         let proxy = self.backend.processes()?.cluster.proxy()?;
-        // Ways that no process has used show nothing when they are broken. The ways between TaskManagers are such.
+        // Ways that no process has used show nothing when they are broken.
         if ways.iter().all(|(from, to)| proxy.carried(from, to) + proxy.carried(to, from) == 0) {
             return Ok(false);
         }
+        let (verb, toward) = if is_mutual { ("cut", "from") } else { ("mute", "to") };
+        let silent = format!("{verb} {} {toward} {}", names(&from), names(&to));
         let (flow, text) = match link {
-            Link::Silent if is_mutual => (Flow::Hold, format!("cut {} from {}", names(&from), names(&to))),
-            Link::Silent => (Flow::Hold, format!("mute {} to {}", names(&from), names(&to))),
+            Link::Silent => (Flow::Hold, silent),
+            Link::SilentAbove(bytes) => (Flow::HoldAbove(bytes), format!("{silent} above {bytes} bytes")),
             Link::Reset => (Flow::Cut, format!("reset {} from {}", names(&from), names(&to))),
             Link::Slow(time) => (Flow::Delay(time), format!("delay {} to {} by {time:?}", names(&from), names(&to))),
         };

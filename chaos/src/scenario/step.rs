@@ -73,6 +73,8 @@ pub(crate) enum Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     Silent,
+    /// Only packets of more than so many bytes are lost.
+    SilentAbove(usize),
     Reset,
     Slow(Duration),
 }
@@ -106,6 +108,21 @@ pub(crate) enum Target {
     Named(String),
     Variable(String),
     Several(Vec<Target>),
+}
+
+impl Target {
+    /// Whether it may include a TaskManager, given the variables that may.
+    pub(super) fn may_be_taskmanager(&self, variables: &BTreeSet<String>) -> bool {
+        match self {
+            Self::Leader | Self::Follower | Self::Followers | Self::JobManager | Self::JobManagers => false,
+            Self::TaskManager | Self::TaskManagers | Self::Machine | Self::Machines | Self::Executor | Self::All => {
+                true
+            }
+            Self::Named(name) => name.starts_with("tm-"),
+            Self::Variable(name) => variables.contains(name),
+            Self::Several(targets) => targets.iter().any(|target| target.may_be_taskmanager(variables)),
+        }
+    }
 }
 
 const TARGETS: [(&str, Target); 11] = [
@@ -234,6 +251,9 @@ impl Compiler {
         let network = |from, to, link, is_mutual| {
             Ok(Fault::Network { from: self.target(from)?, to: self.target(to)?, link, is_mutual })
         };
+        let above = |bytes: &str| {
+            bytes.parse().map(Link::SilentAbove).with_context(|| format!("`{bytes}` is not a number of bytes"))
+        };
         match *words {
             ["kill", who] => self.target(who).map(Fault::Kill),
             ["stop", who] => self.target(who).map(Fault::Stop),
@@ -245,6 +265,8 @@ impl Compiler {
             }
             ["cut", from, "from", to] => network(from, to, Link::Silent, true),
             ["mute", from, "to", to] => network(from, to, Link::Silent, false),
+            ["cut", from, "from", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, true),
+            ["mute", from, "to", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, false),
             ["reset", from, "from", to] => network(from, to, Link::Reset, true),
             ["delay", from, "to", to, "by", time] => {
                 network(from, to, Link::Slow(Duration::from_millis(time.parse::<Span>()?.most_ms)), true)

@@ -53,6 +53,7 @@ pub struct ClusterBuilder {
     config: BTreeMap<String, String>,
     environment: Vec<(String, PathBuf)>,
     proxied: bool,
+    data_proxied: bool,
     directory: Option<PathBuf>,
     attended: bool,
     clocks: Option<Clocks>,
@@ -70,6 +71,7 @@ impl ClusterBuilder {
             config: BTreeMap::new(),
             environment: Vec::new(),
             proxied: false,
+            data_proxied: false,
             directory: None,
             attended: false,
             clocks: None,
@@ -106,6 +108,13 @@ impl ClusterBuilder {
     pub fn proxied(mut self) -> Self {
         self.proxied = true;
         self
+    }
+
+    /// Puts the [`Proxy`] before the data ports too, so that the network between TaskManagers can be broken. The leader then notices
+    /// a killed machine only after `heartbeat.timeout`, because the proxy answers its probes.
+    pub fn data_proxied(mut self) -> Self {
+        self.data_proxied = true;
+        self.proxied()
     }
 
     /// Puts everything into this directory, which stays. By default a temporary directory is made and removed.
@@ -152,6 +161,12 @@ impl ClusterBuilder {
         let (rpc_ports, rest_ports) = ports.split_at(self.jobmanagers);
         let named = rpc_ports.iter().enumerate().map(|(index, port)| (format!("jm-{}", index + 1), *port));
         let proxy = if self.proxied { Some(Proxy::start(&named.collect::<Vec<_>>())?) } else { None };
+        let mut data_options = Vec::new();
+        if let Some(proxy) = proxy.as_ref().filter(|_| self.data_proxied) {
+            for name in (1..=self.taskmanagers).map(|number| format!("tm-{number}")) {
+                data_options.push(proxy.add_taskmanager(&name, &dir.join(&name))?);
+            }
+        }
         let tls = self.config.get(options::SSL_DIR.key);
         // Endpoints are copied into threads that outlive their cluster.
         let tls = tls.map(|dir| &*Box::leak(PathBuf::from(dir).into_boxed_path()));
@@ -171,6 +186,7 @@ impl ClusterBuilder {
             attended: self.attended,
             clocks: self.clocks,
             proxy,
+            data_options,
             application: self.application,
         })
     }
@@ -192,6 +208,8 @@ pub struct Cluster {
     attended: bool,
     clocks: Option<Clocks>,
     proxy: Option<Proxy>,
+    /// For each TaskManager, the options that lead its data connections through the proxy.
+    data_options: Vec<Vec<String>>,
     application: Vec<String>,
     /// Directory of the certificates, when REST speaks https.
     tls: Option<&'static Path>,
@@ -391,7 +409,8 @@ impl Cluster {
     /// Starts a TaskManager under its name.
     pub fn start_taskmanager(&mut self, index: usize) -> Result<()> {
         let name = format!("tm-{}", index + 1);
-        let command = self.command("taskmanager", &name)?;
+        let mut command = self.command("taskmanager", &name)?;
+        command.args(self.data_options.get(index).into_iter().flatten().flat_map(|option| ["-D", option]));
         let process = Process::start(&name, command, &self.dir.join(format!("{name}.log")))?;
         self.introduce(&process);
         *self.taskmanagers.get_mut(index).with_context(|| format!("there is no taskmanager {index}"))? = Some(process);

@@ -164,7 +164,7 @@ fn records(dir: &Path) -> impl Iterator<Item = (String, u32)> {
 }
 
 /// Job and pid of every executor of the TaskManager with this directory that lives.
-fn executors_below(home: &Path) -> impl Iterator<Item = (String, u32)> + use<> {
+pub(crate) fn executors_below(home: &Path) -> impl Iterator<Item = (String, u32)> + use<> {
     let executors = fs::read_dir(home.join("executors")).into_iter().flatten().flatten();
     executors.filter_map(|executor| {
         let record: Value = serde_json::from_slice(&fs::read(executor.path().join("executor.json")).ok()?).ok()?;

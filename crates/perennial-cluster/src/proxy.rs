@@ -10,13 +10,16 @@
 //! as any JobManager names it, and so would leave its own port for one that belongs to another process. Who has dialled is
 //! found out instead: the system says which process holds the other end of a local connection.
 //!
+//! A TaskManager may have fronts too, one for each data port of its executors. They count as the TaskManager, whichever end they are.
+//!
 //! A [`Flow`] belongs to the way from one process to another, whichever of the two has dialled. Bytes are never dropped:
 //! a TCP stream with a hole in it is no fault that a network has. One-way loss is [`Flow::Hold`]: nothing passes, and
 //! connections stay open, as with a network that has gone silent.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +32,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::Socket;
+use crate::faults::executors_below;
 
 /// Bytes that are read at once, and such pieces under way in one direction of a connection.
 const PIECE_BYTES: usize = 64 << 10;
@@ -40,6 +44,13 @@ const CONNECTIONS_MAX: usize = 4096;
 /// Time to find out who has dialled. A process may dial before the proxy was told its name.
 const IDENTIFY_LIMIT: Duration = Duration::from_secs(2);
 
+/// Data ports of one TaskManager that have a front. Each executor takes one.
+const DATA_PORTS: u16 = 32;
+
+/// The first of their fronts, and the first data port. Both lie between the ports of `free_ports` and those of connections.
+const DATA_FRONT: u16 = 32_100;
+const DATA_PORT: u16 = 32_200;
+
 /// What happens to bytes on the way from one process to another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Flow {
@@ -48,6 +59,9 @@ pub enum Flow {
     Pass,
     /// They wait, in order, until the way is open again. New connections are accepted and wait too.
     Hold,
+    /// A connection is held from its first write of more than so many bytes, as on a link with too small an MTU: TCP repeats the lost
+    /// packet in vain, and delivers nothing behind it. Other connections, also new ones, work.
+    HoldAbove(usize),
     /// They take so much longer.
     Delay(Duration),
     /// Connections are reset, and new ones at once.
@@ -73,7 +87,7 @@ struct Way {
 
 impl Way {
     fn mend(&mut self, held: Held) {
-        self.resets += u64::from(self.flow == Flow::Hold && held == Held::IsReset);
+        self.resets += u64::from(matches!(self.flow, Flow::Hold | Flow::HoldAbove(_)) && held == Held::IsReset);
         self.flow = Flow::Pass;
     }
 }
@@ -85,6 +99,8 @@ struct Shared {
     ways: watch::Sender<Ways>,
     /// Names of processes by pid.
     names: Mutex<BTreeMap<u32, String>>,
+    /// Working directories of the TaskManagers that have fronts. They hold the pids of executors, which may outlive their parent.
+    homes: Mutex<BTreeMap<String, PathBuf>>,
     /// The port that each process listens on itself.
     ports: BTreeMap<String, u16>,
     /// Names that lead to another process.
@@ -92,6 +108,16 @@ struct Shared {
     /// Connections made so far, by who dialled and who was dialled.
     carried: Mutex<BTreeMap<(String, String), u64>>,
     places: Arc<Semaphore>,
+}
+
+impl Shared {
+    /// The process at which connections to this name arrive, and its address.
+    fn destination(&self, name: &str) -> Option<(String, SocketAddrV4)> {
+        let misled = self.misled.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let target = misled.unwrap_or_else(|| name.to_owned());
+        let port = *self.ports.get(&target)?;
+        Some((target, SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)))
+    }
 }
 
 /// A network between processes that can be broken, one way at a time. Dropped, it ends all connections.
@@ -114,6 +140,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             ways: watch::Sender::new(Ways::new()),
             names: Mutex::default(),
+            homes: Mutex::default(),
             ports: targets.iter().cloned().collect(),
             misled: Mutex::default(),
             carried: Mutex::default(),
@@ -122,11 +149,37 @@ impl Proxy {
         let mut fronts = BTreeMap::new();
         for (name, _) in targets {
             let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
-            let front = listener.local_addr()?.port();
-            fronts.insert(name.clone(), front);
-            runtime.spawn(serve(listener, front, name.clone(), shared.clone()));
+            fronts.insert(name.clone(), listener.local_addr()?.port());
+            let name = name.clone();
+            runtime.spawn(serve(listener, shared.clone(), move |shared| shared.destination(&name)));
         }
         Ok(Self { shared, fronts, runtime: Some(runtime) })
+    }
+
+    /// Puts fronts before the data ports of a TaskManager that works in `home`. Gives the options with which it uses them.
+    ///
+    /// A front accepts even if no executor is behind it, so the leader's probe takes a dead executor for a living one.
+    pub(crate) fn add_taskmanager(&self, name: &str, home: &Path) -> Result<Vec<String>> {
+        let runtime = self.runtime.as_ref().context("the proxy has ended")?;
+        let mut homes = self.shared.homes.lock().unwrap_or_else(PoisonError::into_inner);
+        homes.insert(name.to_owned(), home.to_owned());
+        // Data ports are a range that nobody reserves, so each TaskManager has a loopback address to itself. No other proxy has this
+        // one's front, which makes the address unique on the machine.
+        let [high, low] = self.fronts.values().next().context("the proxy has no front")?.to_be_bytes();
+        let ip = Ipv4Addr::new(127, high, low, u8::try_from(homes.len()).context("there are too many TaskManagers")?);
+        for offset in 0..DATA_PORTS {
+            let front = SocketAddrV4::new(ip, DATA_FRONT + offset);
+            let listener = runtime.block_on(TcpListener::bind(front));
+            let listener = listener.with_context(|| format!("the proxy cannot listen on {front}"))?;
+            let destination = (name.to_owned(), SocketAddrV4::new(ip, DATA_PORT + offset));
+            runtime.spawn(serve(listener, self.shared.clone(), move |_| Some(destination.clone())));
+        }
+        Ok(vec![
+            format!("taskmanager.host={ip}"),
+            format!("taskmanager.bind-host={ip}"),
+            format!("taskmanager.data.port={DATA_FRONT}"),
+            format!("taskmanager.data.bind-port={DATA_PORT}"),
+        ])
     }
 
     /// The port under which everybody knows a process.
@@ -183,8 +236,12 @@ impl Drop for Proxy {
     }
 }
 
-/// Accepts at one front.
-async fn serve(listener: TcpListener, front: u16, name: String, shared: Arc<Shared>) {
+/// Accepts at one front. `destination` gives the name and address of the process behind it.
+async fn serve(
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    destination: impl Fn(&Shared) -> Option<(String, SocketAddrV4)>,
+) {
     loop {
         let Ok(place) = shared.places.clone().acquire_owned().await else { return };
         let (stream, peer) = match listener.accept().await {
@@ -194,17 +251,17 @@ async fn serve(listener: TcpListener, front: u16, name: String, shared: Arc<Shar
                 continue;
             }
         };
-        let misled = shared.misled.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
-        let (target, shared) = (misled.unwrap_or_else(|| name.clone()), shared.clone());
-        let Some(port) = shared.ports.get(&target).copied() else { continue };
+        let Some((target, address)) = destination(&shared) else { continue };
+        let shared = shared.clone();
         perennial_base::spawn(async move {
-            carry(stream, peer, front, target, port, &shared).await;
+            carry(stream, peer, target, address, &shared).await;
             drop(place);
         });
     }
 }
 
 /// One end of a connection as seen from one direction.
+#[derive(Clone)]
 struct Direction {
     ways: watch::Receiver<Ways>,
     key: (String, String),
@@ -235,13 +292,19 @@ impl Direction {
         if way.flow == Flow::Cut || way.resets != self.resets { Err(Reset) } else { Ok(way.flow) }
     }
 
-    /// Waits until bytes pass, and gives the time that they take.
-    async fn open(&mut self) -> Result<Duration, Reset> {
+    /// Waits until packets without data pass.
+    async fn open(&mut self) -> Result<(), Reset> {
+        self.admit(0).await.map(drop)
+    }
+
+    /// Waits until a write of so many bytes passes, and gives the time that it takes.
+    async fn admit(&mut self, bytes: usize) -> Result<Duration, Reset> {
         loop {
             match self.now()? {
                 Flow::Pass => return Ok(Duration::ZERO),
+                Flow::HoldAbove(most) if bytes <= most => return Ok(Duration::ZERO),
                 Flow::Delay(time) => return Ok(time),
-                Flow::Hold | Flow::Cut => self.ways.changed().await.map_err(|_| Reset)?,
+                Flow::Hold | Flow::HoldAbove(_) | Flow::Cut => self.ways.changed().await.map_err(|_| Reset)?,
             }
         }
     }
@@ -256,8 +319,8 @@ impl Direction {
         Reset
     }
 
-    /// Carries bytes until the end of the stream.
-    async fn carry(&mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> Result<(), Reset> {
+    /// Carries bytes until the end of the stream. The reset of a receiver that is gone travels the `opposite` direction.
+    async fn carry(mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut opposite: Self) -> Result<(), Reset> {
         // Delayed pieces travel side by side, as on a long line. An empty piece is the end.
         let (line, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
         let read = async {
@@ -265,11 +328,12 @@ impl Direction {
             loop {
                 self.open().await?;
                 let read = tokio::select! {
-                    read = from.read(&mut piece) => read?,
+                    read = from.read(&mut piece) => read,
                     reset = self.reset() => return Err(reset),
                 };
-                // The way may have been closed while nothing was there to read; an end waits like any byte.
-                let takes = self.open().await?;
+                // The way may have been closed while nothing was there to read; an end or a reset waits like any byte.
+                let takes = self.admit(*read.as_ref().unwrap_or(&0)).await?;
+                let read = read?;
                 tokio::select! {
                     sent = line.send((Instant::now() + takes, piece.get(..read).unwrap_or_default().to_vec())) => sent.map_err(|_| Reset)?,
                     reset = self.reset() => return Err(reset),
@@ -279,7 +343,7 @@ impl Direction {
                 }
             }
         };
-        let write = async {
+        let deliver = async {
             while let Some((at, bytes)) = arriving.recv().await {
                 // Even a timer that is due waits for the next millisecond.
                 if at > Instant::now() {
@@ -290,15 +354,21 @@ impl Direction {
                 }
                 to.write_all(&bytes).await?;
             }
-            Ok(to.shutdown().await?)
+            to.shutdown().await
+        };
+        let write = async {
+            match deliver.await {
+                Ok(()) => Ok(()),
+                Err(_) => opposite.open().await.and(Err(Reset)),
+            }
         };
         tokio::try_join!(read, write).map(drop)
     }
 }
 
 /// One connection, from the moment it was accepted.
-async fn carry(mut stream: TcpStream, peer: SocketAddr, front: u16, target: String, port: u16, shared: &Arc<Shared>) {
-    let Some(dialler) = dialler(peer, front, shared).await else {
+async fn carry(mut stream: TcpStream, peer: SocketAddr, target: String, address: SocketAddrV4, shared: &Shared) {
+    let Some(dialler) = dialler(peer, &stream, shared).await else {
         _ = stream.set_zero_linger();
         return;
     };
@@ -314,7 +384,7 @@ async fn carry(mut stream: TcpStream, peer: SocketAddr, front: u16, target: Stri
     let reached = async {
         there.open().await?;
         back.open().await?;
-        Ok::<_, Reset>(TcpStream::connect(("127.0.0.1", port)).await?)
+        Ok::<_, Reset>(TcpStream::connect(address).await?)
     };
     let Ok(mut target) = reached.await else {
         _ = stream.set_zero_linger();
@@ -324,7 +394,8 @@ async fn carry(mut stream: TcpStream, peer: SocketAddr, front: u16, target: Stri
     _ = target.set_nodelay(true);
     let ended = {
         let ((from_dialler, to_dialler), (from_target, to_target)) = (stream.split(), target.split());
-        tokio::try_join!(there.carry(from_dialler, to_target), back.carry(from_target, to_dialler))
+        let sent = there.clone().carry(from_dialler, to_target, back.clone());
+        tokio::try_join!(sent, back.carry(from_target, to_dialler, there))
     };
     if ended.is_err() {
         _ = stream.set_zero_linger();
@@ -333,13 +404,17 @@ async fn carry(mut stream: TcpStream, peer: SocketAddr, front: u16, target: Stri
 }
 
 /// Name of the process at the other end of a connection that a front has accepted.
-async fn dialler(peer: SocketAddr, front: u16, shared: &Shared) -> Option<String> {
+async fn dialler(peer: SocketAddr, accepted: &TcpStream, shared: &Shared) -> Option<String> {
+    let (SocketAddr::V4(peer), SocketAddr::V4(front)) = (peer, accepted.local_addr().ok()?) else { return None };
     let deadline = Instant::now() + IDENTIFY_LIMIT;
     loop {
         let names = shared.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let homes = shared.homes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let found = perennial_base::spawn_blocking(move || {
-            let socket = Socket::between(peer.port(), front).ok()?;
-            names.into_iter().find(|(pid, _)| socket.is_held_by(*pid)).map(|(_, name)| name)
+            let socket = Socket::find(peer, front).ok()?;
+            let executors =
+                homes.iter().flat_map(|(name, home)| executors_below(home).map(|(_, pid)| (pid, name.clone())));
+            names.into_iter().chain(executors).find(|(pid, _)| socket.is_held_by(*pid)).map(|(_, name)| name)
         });
         match found.await {
             Ok(Some(name)) => return Some(name),
@@ -456,6 +531,66 @@ mod tests {
         proxy.heal(Held::IsReset);
         assert!(hear(&mut held).is_err());
         assert_eq!(ask(&mut dial(front), 1).unwrap(), 2, "a new connection is not meant");
+    }
+
+    #[test]
+    fn a_large_write_stalls_its_connection_and_no_other() {
+        let (proxy, front) = echo();
+        proxy.set("here", "there", Flow::HoldAbove(2));
+        let mut stream = dial(front);
+        stream.write_all(&[1, 2]).unwrap();
+        assert_eq!([hear(&mut stream).unwrap(), hear(&mut stream).unwrap()], [2, 3]);
+        stream.write_all(&[10, 20, 30]).unwrap();
+        assert!(silent(&mut stream));
+        stream.write_all(&[40]).unwrap();
+        assert!(silent(&mut stream), "a small write does not overtake");
+        assert_eq!(ask(&mut dial(front), 1).unwrap(), 2);
+        proxy.heal(Held::Arrives);
+        assert_eq!([(); 4].map(|()| hear(&mut stream).unwrap()), [11, 21, 31, 41]);
+    }
+
+    /// The target closes with unread bytes, which resets its connection, and then gets more.
+    #[test]
+    fn a_reset_does_not_pass_a_held_way() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = Proxy::start(&[("there".to_owned(), listener.local_addr().unwrap().port())]).unwrap();
+        proxy.know(std::process::id(), "here");
+        let mut stream = dial(proxy.front("there").unwrap());
+        stream.write_all(&[1]).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        accepted.peek(&mut [0]).unwrap();
+        proxy.set("there", "here", Flow::Hold);
+        drop(accepted);
+        assert!(silent(&mut stream));
+        stream.write_all(&[2]).unwrap();
+        assert!(silent(&mut stream));
+        proxy.heal(Held::Arrives);
+        assert!(hear(&mut stream).is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock));
+    }
+
+    /// This process is the executor at both ends, and is known only by its record.
+    #[test]
+    fn data_connections_belong_to_the_taskmanagers_of_their_executors() {
+        let (proxy, homes) = (Proxy::start(&[("jm".to_owned(), 1)]).unwrap(), tempfile::tempdir().unwrap());
+        let executor = homes.path().join("here/executors/job");
+        let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+        let start_ticks: u64 = stat.rsplit_once(") ").unwrap().1.split(' ').nth(19).unwrap().parse().unwrap();
+        let record = serde_json::json!({"pid": std::process::id(), "start_ticks": start_ticks});
+        std::fs::create_dir_all(&executor).unwrap();
+        std::fs::write(executor.join("executor.json"), record.to_string()).unwrap();
+        let [here, there] =
+            ["here", "there"].map(|name| proxy.add_taskmanager(name, &homes.path().join(name)).unwrap());
+        assert_ne!(here, there);
+        let host = there.iter().find_map(|option| option.strip_prefix("taskmanager.host=")).unwrap();
+        let listener = TcpListener::bind((host, DATA_PORT + 1)).unwrap();
+        let mut stream = TcpStream::connect((host, DATA_FRONT + 1)).unwrap();
+        let (mut accepted, _) = listener.accept().unwrap();
+        assert_eq!(proxy.carried("here", "there"), 1);
+        proxy.set("here", "there", Flow::Hold);
+        stream.write_all(&[1]).unwrap();
+        assert!(silent(&mut accepted));
+        proxy.heal(Held::Arrives);
+        assert_eq!(hear(&mut accepted).unwrap(), 1);
     }
 
     #[test]

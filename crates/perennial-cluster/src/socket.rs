@@ -1,8 +1,9 @@
-//! Which process holds one end of a TCP connection on 127.0.0.1.
+//! Which process holds one end of a TCP connection on this machine.
 //!
 //! The kernel is asked for the one socket, as in sock_diag(7). `/proc/net/tcp` lists all sockets of the machine, and tests leave tens of
 //! thousands behind: a connection would wait longer for that list than its process waits for an answer.
 
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::{fs, io};
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with};
@@ -23,11 +24,19 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// The end that has port `own`, and is connected to port `other`. With `other` 0 it is a listener.
+    /// The end that has port `own` of 127.0.0.1, and is connected to port `other`. With `other` 0 it is a listener.
     pub fn between(own: u16, other: u16) -> io::Result<Self> {
+        Self::find(SocketAddrV4::new(Ipv4Addr::LOCALHOST, own), SocketAddrV4::new(Ipv4Addr::LOCALHOST, other))
+    }
+
+    /// The end that has the address `own`, and is connected to `other`.
+    pub(crate) fn find(own: SocketAddrV4, other: SocketAddrV4) -> io::Result<Self> {
         let kernel =
             socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG))?;
-        let (ipv4_tcp, loopback) = ([2, 6, 0, 0], [127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let ipv4_tcp = [2, 6, 0, 0];
+        let ports = [own, other].map(|end| end.port().to_be_bytes()).concat();
+        // The fields are as wide as IPv6 addresses.
+        let ips = [own, other].map(|end| [&end.ip().octets()[..], &[0; 12]].concat()).concat();
         let head = [
             &REQUEST_BYTES.to_ne_bytes()[..],
             &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
@@ -35,7 +44,7 @@ impl Socket {
             &[0; 8],
         ];
         let (any_state, any_interface, any_cookie) = ([0xff; 4], [0; 4], [0xff; 8]);
-        let id = [&own.to_be_bytes()[..], &other.to_be_bytes(), &loopback, &loopback, &any_interface, &any_cookie];
+        let id = [&ports[..], &ips, &any_interface, &any_cookie];
         send(&kernel, &[&head.concat()[..], &ipv4_tcp, &any_state, &id.concat()].concat(), SendFlags::empty())?;
         let mut answer = [0; 256];
         // The kernel has answered before `send` returns.
