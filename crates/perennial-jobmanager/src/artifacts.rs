@@ -19,6 +19,7 @@ use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactClient, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
     PutScope,
 };
+use perennial_rpc::blob::BlobPeers;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport;
 use perennial_types::{ArtifactDigest, JobManagerId};
@@ -48,6 +49,7 @@ pub struct ArtifactHandle {
     role: RoleWatch,
     store: Arc<ArtifactStore>,
     room: Room,
+    peers: BlobPeers,
     /// Whether an upload that belongs to the leader is passed on to it.
     forwards: bool,
 }
@@ -71,8 +73,9 @@ impl ArtifactHandle {
         role: RoleWatch,
         store: Arc<ArtifactStore>,
         room: Room,
+        peers: BlobPeers,
     ) -> Self {
-        Self { this, meta, role, store, room, forwards: true }
+        Self { this, meta, role, store, room, peers, forwards: true }
     }
 
     /// The same for other members: what is not for this one is refused, so that nothing travels in circles.
@@ -179,14 +182,19 @@ impl ArtifactHandle {
         let record = self.meta.state().artifact(digest).map_err(unreadable)?;
         let record = record.ok_or(GetArtifactError::NotFound { digest })?;
         let mut reasons = Vec::new();
-        for member in self.meta.members() {
+        for member in self.peers.silent_last(self.meta.members(), |member| &member.address) {
             // A holder that lost its file asks nobody, so that two of them do not ask each other.
             if record.holders.contains(&self.this) || !record.holders.contains(&member.id) {
                 continue;
             }
             match client(&member.address)?.get(digest).await {
                 Ok(content) => return Ok(content),
-                Err(error) => reasons.push(format!("{}: {error}", member.name)),
+                Err(error) => {
+                    if matches!(error, GetArtifactError::Unavailable(Unavailable::Unreachable { .. })) {
+                        self.peers.mark_silent(&member.address);
+                    }
+                    reasons.push(format!("{}: {error}", member.name));
+                }
             }
         }
         if reasons.is_empty() {

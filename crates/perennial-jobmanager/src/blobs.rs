@@ -16,14 +16,14 @@ mod wanted;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use perennial_base::{OnError, TaskGroup, boxed};
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
-use perennial_rpc::blob::{Blob, BlobClient, BlobContent, BlobGateway, GetBlobError, PutBlobError};
+use perennial_rpc::blob::{Blob, BlobClient, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{FileDigest, JobManagerId};
 use tokio::task::JoinSet;
@@ -36,6 +36,9 @@ pub(crate) use store::BlobStore;
 
 /// Time another member has to say what it has.
 const MEMBER_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The same for a member that did not answer last time. If it is back, waiting for it saves an upload.
+const SILENT_MEMBER_DEADLINE: Duration = Duration::from_millis(100);
 
 /// How often a member looks for files that nobody needs; after a change of the log sooner, but never for more than a small part of its
 /// time.
@@ -74,7 +77,7 @@ impl Roster {
 pub struct BlobHandle {
     roster: Arc<dyn Fn() -> Roster + Send + Sync>,
     store: Arc<BlobStore>,
-    clients: Arc<Mutex<HashMap<String, BlobClient>>>,
+    peers: BlobPeers,
 }
 
 impl std::fmt::Debug for BlobHandle {
@@ -90,17 +93,16 @@ impl BlobHandle {
     }
 
     fn among(roster: impl Fn() -> Roster + Send + Sync + 'static, store: Arc<BlobStore>) -> Self {
-        Self { roster: Arc::new(roster), store, clients: Arc::default() }
+        Self { roster: Arc::new(roster), store, peers: BlobPeers::default() }
     }
 
     fn client(&self, member: &Member) -> Result<BlobClient, Unavailable> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = clients.get(&member.address) {
-            return Ok(client.clone());
-        }
-        let client = BlobClient::new(&member.address)?;
-        clients.insert(member.address.clone(), client.clone());
-        Ok(client)
+        self.peers.client(&member.address)
+    }
+
+    /// The other members, and which of them do not answer.
+    pub(crate) fn peers(&self) -> BlobPeers {
+        self.peers.clone()
     }
 
     /// Number and bytes of the files that this member has.
@@ -160,7 +162,10 @@ impl BlobHandle {
                 };
                 let list = match tokio::time::timeout(MEMBER_DEADLINE, list).await {
                     Ok(list) => list.map_err(|error| error.to_string()),
-                    Err(_) => Err("it does not answer".to_owned()),
+                    Err(_) => {
+                        handle.peers.mark_silent(&member.address);
+                        Err("it does not answer".to_owned())
+                    }
                 };
                 (member.id, list)
             }));
@@ -206,18 +211,26 @@ impl BlobGateway for BlobHandle {
         }
         let roster = (self.roster)();
         let (needed, mut copies, mut asked) = (roster.needed(), vec![0; files.len()], JoinSet::new());
+        let answering = roster.voters().filter(|member| !self.peers.is_silent(&member.address)).count();
         for member in roster.voters().cloned() {
             let (handle, files, is_this) = (self.clone(), files.clone(), member.id == roster.this);
             asked.spawn(boxed(async move {
                 if is_this {
                     return Ok(handle.store.claim(&files, keep));
                 }
-                let claimed = handle.client(&member)?.claim(files, keep, PutScope::LocalOnly).await;
+                let is_optional = answering >= needed && handle.peers.is_silent(&member.address);
+                let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { MEMBER_DEADLINE };
+                let client = handle.client(&member)?;
+                let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
+                let claimed = claimed.unwrap_or_else(|_| {
+                    handle.peers.mark_silent(&member.address);
+                    Err(Unavailable::Unreachable { reason: "it does not answer".to_owned() })
+                });
                 claimed.inspect_err(|error| debug!(jobmanager = member.name, %error, "it does not say what it has"))
             }));
         }
         while copies.iter().any(|copies| *copies < needed)
-            && let Ok(Some(answered)) = tokio::time::timeout(MEMBER_DEADLINE, asked.join_next()).await
+            && let Some(answered) = asked.join_next().await
         {
             let there = answered.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
             copies.iter_mut().zip(there).for_each(|(copies, there)| *copies += usize::from(there));
@@ -237,7 +250,8 @@ impl BlobGateway for BlobHandle {
             return Ok(content);
         }
         let (roster, mut reasons) = ((self.roster)(), Vec::new());
-        for member in roster.members.iter().filter(|member| member.id != roster.this) {
+        let others = roster.members.iter().filter(|member| member.id != roster.this);
+        for member in self.peers.silent_last(others, |member| &member.address) {
             match self.get_at(member, digest, range.clone()).await {
                 Err(GetBlobError::NotFound { .. }) => {}
                 Err(GetBlobError::Unavailable(error)) => reasons.push(format!("{}: {error}", member.name)),

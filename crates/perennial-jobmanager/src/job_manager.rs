@@ -32,6 +32,7 @@ use crate::conversation::Attachments;
 use crate::dispatcher::{DispatcherHandle, LeaderOnly, Local};
 use crate::ended::EndedJobs;
 use crate::group::GroupHandle;
+use crate::health::Peers;
 use crate::leader::Leader;
 use crate::maintenance::Maintenance;
 use crate::metrics::{self, JobManagerMetrics};
@@ -130,9 +131,11 @@ impl JobManager {
                 started,
                 room: room.clone(),
                 maintenance: maintenance.watch(),
+                peers: Peers::spawn(&tasks, meta.clone(), watched.clone()),
                 repair: repair.clone(),
             };
-            let artifacts = ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room);
+            let artifacts =
+                ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, blobs.peers());
             let attendance = Attendance::default();
             let attachments = Attachments {
                 this,
@@ -172,7 +175,7 @@ impl JobManager {
                 role: watched.clone(),
                 process,
                 blobs: blobs.clone(),
-                repair: repair.clone(),
+                local: local.clone(),
             };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
             let dispatcher = DispatcherHandle::new(local, watched);

@@ -3,6 +3,7 @@
 //! A TaskManager brings a file to any JobManager, which has it copied to a majority before it answers. Everybody reads from any of them.
 
 mod grpc;
+mod peers;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use crate::artifact::{ArtifactBytes, PutScope};
 use crate::dispatcher::Unavailable;
 
 pub use grpc::{BlobClient, BlobServer};
+pub use peers::BlobPeers;
 
 /// A file of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

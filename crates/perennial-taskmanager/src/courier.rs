@@ -20,8 +20,7 @@ use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
-use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, PutBlobError, persist};
-use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, PutBlobError, persist};
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, FileDigest, Home, JobId, SHARED_DIRECTORY, StateFile, TaskSnapshot,
@@ -57,7 +56,7 @@ const REMOVED: &str = ".removed";
 pub(crate) struct Courier {
     dir: PathBuf,
     jobs: Arc<Mutex<HashMap<JobId, Job>>>,
-    clients: Arc<Mutex<HashMap<String, BlobClient>>>,
+    peers: BlobPeers,
     under_way: Arc<Semaphore>,
 }
 
@@ -89,7 +88,7 @@ impl Courier {
     /// A courier that keeps its files below this directory.
     pub(crate) fn new(dir: PathBuf) -> Self {
         let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
-        Self { dir, jobs: Arc::default(), clients: Arc::default(), under_way }
+        Self { dir, jobs: Arc::default(), peers: BlobPeers::default(), under_way }
     }
 
     /// Where an executor writes what the cluster is to keep of a checkpoint. The directory is there when this returns, and tells from then on that
@@ -201,8 +200,8 @@ impl Courier {
             blobs.push(Blob { digest, bytes: of.bytes });
         }
         let mut reasons = Vec::new();
-        for jobmanager in jobmanagers {
-            let claimed = match self.client(jobmanager) {
+        for jobmanager in self.silent_last(jobmanagers) {
+            let claimed = match self.peers.client(jobmanager) {
                 Ok(client) => client.claim(blobs.clone(), KEEP, PutScope::Replicated).await,
                 Err(error) => Err(error),
             };
@@ -230,8 +229,8 @@ impl Courier {
         // Never closed.
         let _under_way = self.under_way.acquire().await;
         let (blob, mut reasons) = (Blob { digest, bytes: of.bytes }, Vec::new());
-        for jobmanager in jobmanagers {
-            let put = match self.client(jobmanager) {
+        for jobmanager in self.silent_last(jobmanagers) {
+            let put = match self.peers.client(jobmanager) {
                 Ok(client) => client.put(blob, KEEP, PutScope::Replicated, of.read().await?).await,
                 Err(error) => Err(error.into()),
             };
@@ -359,8 +358,8 @@ impl Courier {
         let disk = |error: io::Error| self.unusable(&error);
         fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(disk)?;
         let (partial, mut reasons) = (path.with_extension(PARTIAL), Vec::new());
-        for jobmanager in jobmanagers {
-            let content = match self.client(jobmanager) {
+        for jobmanager in self.silent_last(jobmanagers) {
+            let content = match self.peers.client(jobmanager) {
                 Ok(client) => client.get(blob.digest, None).await,
                 Err(error) => Err(error.into()),
             };
@@ -442,14 +441,8 @@ impl Courier {
         }
     }
 
-    fn client(&self, jobmanager: &str) -> Result<BlobClient, Unavailable> {
-        let mut clients = lock(&self.clients);
-        if let Some(client) = clients.get(jobmanager) {
-            return Ok(client.clone());
-        }
-        let client = BlobClient::new(jobmanager)?;
-        clients.insert(jobmanager.to_owned(), client.clone());
-        Ok(client)
+    fn silent_last<'a>(&self, jobmanagers: &'a [String]) -> Vec<&'a String> {
+        self.peers.silent_last(jobmanagers, |address| address)
     }
 
     fn unusable(&self, error: &io::Error) -> String {

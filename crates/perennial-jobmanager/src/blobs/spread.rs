@@ -55,7 +55,8 @@ impl BlobHandle {
         mut bytes: ArtifactBytes,
     ) -> Result<(), PutBlobError> {
         let roster = (self.roster)();
-        let (needed, mut takers) = (roster.needed(), roster.takers(file.digest));
+        let needed = roster.needed();
+        let mut takers = VecDeque::from(self.peers.silent_last(roster.takers(file.digest), |member| &member.address));
         let (ask, mut asked) = mpsc::channel::<(JobManagerId, Feed)>(takers.len().max(1));
         let (mut puts, mut offered) = (JoinSet::new(), Vec::<Taker>::new());
         let (mut ready, mut holders, mut refused) = (Vec::<(Taker, Feed)>::new(), Vec::<Member>::new(), Vec::new());
@@ -99,6 +100,7 @@ impl BlobHandle {
                 Err(_) => {
                     for late in offered.extract_if(.., |taker| taker.deadline <= deadline) {
                         late.task.abort();
+                        self.peers.mark_silent(&late.member.address);
                         refused.push(silent(&late.member));
                     }
                 }
@@ -119,6 +121,7 @@ impl BlobHandle {
                     Ok(Err(_)) => {}
                     Err(_) => {
                         taker.task.abort();
+                        self.peers.mark_silent(&taker.member.address);
                         refused.push(silent(&taker.member));
                     }
                 }

@@ -59,13 +59,18 @@ impl Group {
 
     /// The process of a member is started again, with the disk it had.
     pub(super) async fn restart(&mut self, number: usize) {
-        let listener = loop {
+        let listener = self.bind_again(number).await;
+        (self.handles[number - 1], self.servers[number - 1]) = self.serve(number - 1, listener, false);
+    }
+
+    /// The port of a member that was stopped.
+    async fn bind_again(&self, number: usize) -> TcpListener {
+        loop {
             match TcpListener::bind(&self.members[number - 1].address).await {
                 Ok(listener) => break listener,
                 Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
-        };
-        (self.handles[number - 1], self.servers[number - 1]) = self.serve(number - 1, listener, false);
+        }
     }
 
     /// As a TaskManager reaches a member.
@@ -198,4 +203,37 @@ async fn files_get_their_copies_among_the_voters_of_now_before_an_entry_names_th
     assert_eq!(group.holders(file), [2, 3, 4]);
     let refused = group.handles[0].secure(vec![file, blob(b"lost")]).await.unwrap_err();
     assert!(refused.contains(&blob(b"lost").digest.to_string()), "{refused}");
+}
+
+/// The member is back before the second upload, so only the memory of its silence keeps that file from it.
+#[tokio::test]
+async fn a_member_that_did_not_answer_is_asked_last_until_it_does() {
+    let mut group = Group::start(3, &[]).await;
+    group.stop(3);
+    // Like a paused process, it accepts connections and says nothing.
+    let paused = group.bind_again(3).await;
+    let first = group.put(2, b"first").await.unwrap();
+    assert_eq!(group.holders(first), [1, 2]);
+    drop(paused);
+    group.restart(3).await;
+    let second = group.put(2, b"second").await.unwrap();
+    assert_eq!(group.holders(second), [1, 2]);
+    while group.handles[1].peers.is_silent(&group.members[2].address) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let third = group.put(2, b"third").await.unwrap();
+    assert_eq!(group.holders(third), [2, 3]);
+}
+
+#[tokio::test]
+async fn members_that_did_not_answer_still_count_when_they_are_needed() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put(2, CONTENT).await.unwrap();
+    let silence = || group.members[1..].iter().for_each(|member| group.handles[0].peers.mark_silent(&member.address));
+    silence();
+    assert_eq!(read(&group.client(1), file).await.unwrap(), CONTENT);
+    silence();
+    assert_eq!(group.client(1).claim(vec![file], Duration::ZERO, PutScope::Replicated).await, Ok(vec![true]));
+    silence();
+    assert_eq!(group.holders(group.put(1, b"new").await.unwrap()).len(), 2);
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -220,6 +221,8 @@ impl pb::blobs_server::Blobs for BlobServer {
 pub struct BlobClient {
     client: pb::blobs_client::BlobsClient,
     peer: Peer,
+    /// Whether the last call of this client or a clone got no answer.
+    is_silent: Arc<AtomicBool>,
 }
 
 impl BlobClient {
@@ -232,7 +235,22 @@ impl BlobClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn over(channel: Channel, endpoint: impl Into<String>) -> Self {
         let caller = Caller::new(channel).with_token().message_bytes_max(PART_BYTES_MAX);
-        Self { client: pb::blobs_client::BlobsClient(caller), peer: Peer(endpoint.into()) }
+        Self { client: pb::blobs_client::BlobsClient(caller), peer: Peer(endpoint.into()), is_silent: Arc::default() }
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_silent(&self, is_silent: bool) {
+        self.is_silent.store(is_silent, Ordering::Relaxed);
+    }
+
+    /// Waits for an answer, and records whether one came.
+    async fn answer<T>(&self, call: impl Future<Output = Result<T, Status>> + Send) -> Result<T, Unavailable> {
+        let answer = self.peer.answer(CALL_DEADLINE, call).await;
+        self.set_silent(answer.is_err());
+        answer
     }
 
     fn refused(&self, error: pb::Unavailable) -> Unavailable {
@@ -248,8 +266,8 @@ impl BlobClient {
         use pb::get_blob_response::Part;
         let range = range.map(|range| pb::get_blob_request::Range { start: range.start, end: range.end });
         let request = pb::GetBlobRequest { digest: Bytes::copy_from_slice(digest.as_bytes()), range, from_here };
-        let mut parts = self.peer.answer(CALL_DEADLINE, self.client.get_blob(request)).await?.into_inner();
-        let first = self.peer.answer(CALL_DEADLINE, parts.message()).await?;
+        let mut parts = self.answer(self.client.get_blob(request)).await?.into_inner();
+        let first = self.answer(parts.message()).await?;
         match first.and_then(|message| message.part) {
             Some(Part::Header(header)) => {
                 let bytes = downloaded(parts, |message| match message.part {
@@ -276,7 +294,7 @@ impl BlobGateway for BlobClient {
                 keep_ms: millis(keep),
                 scope: pb::PutScope::from(scope).into(),
             };
-            match self.peer.answer(CALL_DEADLINE, self.client.claim_blobs(request)).await?.into_inner().result {
+            match self.answer(self.client.claim_blobs(request)).await?.into_inner().result {
                 Some(Answer::Claimed(claimed)) if claimed.there.len() == files.len() => all.extend(claimed.there),
                 Some(Answer::Unavailable(error)) => return Err(self.refused(error)),
                 Some(Answer::Claimed(_)) | None => {
@@ -314,7 +332,9 @@ impl BlobGateway for BlobClient {
             _ = send.send(());
             Ok(answers.message().await?.unwrap_or_default())
         });
-        read_put_answer(response.await?).map_err(|error| self.peer.unreachable(error))?
+        let response = response.await;
+        self.set_silent(response.is_err());
+        read_put_answer(response?).map_err(|error| self.peer.unreachable(error))?
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
@@ -327,9 +347,9 @@ impl BlobGateway for BlobClient {
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
         let request = self.client.list_blobs(pb::ListBlobsRequest {});
-        let mut pages = self.peer.answer(CALL_DEADLINE, request).await?.into_inner();
+        let mut pages = self.answer(request).await?.into_inner();
         let mut all = Vec::new();
-        while let Some(page) = self.peer.answer(CALL_DEADLINE, pages.message()).await? {
+        while let Some(page) = self.answer(pages.message()).await? {
             if let Some(error) = page.unavailable {
                 return Err(self.refused(error));
             }

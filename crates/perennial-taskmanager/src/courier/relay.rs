@@ -79,10 +79,11 @@ async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) 
 
 async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {
     let mut reasons = Vec::new();
-    for keeper in keepers {
+    for keeper in courier.silent_last(keepers) {
         let read = async {
-            let client = courier.client(keeper).map_err(io::Error::other)?;
-            timeout(DEADLINE, blob_bytes::read(&client, digest, Some(range.clone()))).await?
+            let client = courier.peers.client(keeper).map_err(io::Error::other)?;
+            let read = timeout(DEADLINE, blob_bytes::read(&client, digest, Some(range.clone()))).await;
+            read.inspect_err(|_| courier.peers.mark_silent(keeper))?
         };
         match read.await {
             Ok(bytes) => return Ok(bytes),

@@ -2,6 +2,7 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 use perennial_rpc::blob::{BlobContent, BlobServer, GetBlobError};
+use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::TaskDeployment;
 use perennial_rpc::transport::{self, Port};
 use perennial_types::{
@@ -343,4 +344,14 @@ async fn what_the_newest_checkpoint_does_not_name_goes() {
     courier.place(other, CLUSTER, CheckpointId(1)).unwrap();
     courier.forget_all_but(&[other]);
     assert!(names_of(&courier).is_empty() && courier.dir.join(other.to_string()).exists());
+}
+
+#[tokio::test]
+async fn a_jobmanager_that_did_not_answer_is_asked_last() {
+    let (directory, first, second) = (tempfile::tempdir().unwrap(), Store::default(), Store::default());
+    let (courier, jobmanagers) =
+        (Courier::new(directory.path().to_owned()), vec![first.serve().await, second.serve().await]);
+    courier.peers.mark_silent(&jobmanagers[0]);
+    courier.bring_out(take(&courier, 1, &[]), jobmanagers).await.result.unwrap();
+    assert_eq!((first.asked().0, second.asked().0), (0, 1));
 }

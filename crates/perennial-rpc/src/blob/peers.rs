@@ -1,0 +1,68 @@
+//! The JobManagers that a process exchanges files with, and which of them do not answer.
+//!
+//! A call to a silent JobManager fails only after seconds. Callers therefore try such a JobManager last, and a probe in the
+//! background finds out when it is back.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use perennial_types::FileDigest;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{BlobClient, BlobGateway};
+use crate::dispatcher::Unavailable;
+
+/// Clients of JobManagers, by address. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct BlobPeers(Arc<Mutex<HashMap<String, Peer>>>);
+
+#[derive(Debug)]
+struct Peer {
+    client: BlobClient,
+    probe: Option<AbortOnDropHandle<()>>,
+}
+
+impl BlobPeers {
+    /// The client of a JobManager. Each of its calls records whether the JobManager answered.
+    pub fn client(&self, address: &str) -> Result<BlobClient, Unavailable> {
+        let mut peers = self.lock();
+        if let Some(peer) = peers.get(address) {
+            return Ok(peer.client.clone());
+        }
+        let client = BlobClient::new(address)?;
+        peers.insert(address.to_owned(), Peer { client: client.clone(), probe: None });
+        Ok(client)
+    }
+
+    /// Records that a JobManager has missed a timeout of the caller.
+    pub fn mark_silent(&self, address: &str) {
+        if let Ok(client) = self.client(address) {
+            client.set_silent(true);
+        }
+    }
+
+    /// Whether the last call to a JobManager got no answer. If so, probes it in the background.
+    pub fn is_silent(&self, address: &str) -> bool {
+        let mut peers = self.lock();
+        let Some(peer) = peers.get_mut(address).filter(|peer| peer.client.is_silent()) else { return false };
+        if peer.probe.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
+            let client = peer.client.clone();
+            // No file has this digest. "Not found" is an answer, and released versions give it too.
+            let probe = async move { _ = client.get_from_here(FileDigest::from_bytes([0; 32]), None).await };
+            peer.probe = Some(AbortOnDropHandle::new(perennial_base::spawn(probe)));
+        }
+        true
+    }
+
+    /// These JobManagers with the silent ones last, and otherwise in the same order.
+    pub fn silent_last<T>(&self, peers: impl IntoIterator<Item = T>, address: impl Fn(&T) -> &str) -> Vec<T> {
+        let (mut silent, mut ordered): (Vec<T>, Vec<T>) =
+            peers.into_iter().partition(|peer| self.is_silent(address(peer)));
+        ordered.append(&mut silent);
+        ordered
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Peer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
