@@ -18,11 +18,13 @@ pub(super) struct RunFile {
     arrival: Option<Arrival>,
     /// Open from the first look-up on.
     file: OnceLock<File>,
+    /// Why a sync failed. Linux reports lost writes only once and then drops them, so the file is never used again.
+    sync_failure: OnceLock<String>,
 }
 
 impl RunFile {
     pub(super) fn new(place: Arc<SpillFile>, arrival: Option<Arrival>) -> Self {
-        Self { place, arrival, file: OnceLock::new() }
+        Self { place, arrival, file: OnceLock::new(), sync_failure: OnceLock::new() }
     }
 
     pub(super) fn is_under_way(&self) -> bool {
@@ -48,7 +50,13 @@ impl RunFile {
     /// Waits until the file is here, and on the disk.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.wait_until_here()?;
-        self.local()?.sync_data().map_err(|error| self.place.cannot_write(error))
+        self.check_usable()?;
+        let synced = self.local()?.sync_data().map_err(|error| self.place.cannot_write(error));
+        synced.inspect_err(|error| _ = self.sync_failure.set(error.to_string()))
+    }
+
+    fn check_usable(&self) -> io::Result<()> {
+        self.sync_failure.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
     }
 
     fn wait_until_here(&self) -> io::Result<()> {
@@ -56,6 +64,7 @@ impl RunFile {
     }
 
     fn read_from(&self, file: &File, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        self.check_usable()?;
         let bytes = range.end.saturating_sub(range.start) as usize;
         buffer.reserve_exact(bytes.saturating_sub(buffer.len()));
         buffer.resize(bytes, 0);
@@ -74,5 +83,26 @@ impl RunFile {
         // A read that updates the access time may wait for the journal of the file system. Only the file's owner may set this flag.
         _ = fcntl_setfl(&file, OFlags::NOATIME);
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SpillDirectory;
+
+    #[test]
+    fn a_run_whose_sync_failed_is_neither_synced_nor_read_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = SpillDirectory::below(directory.path()).new_file().unwrap();
+        std::fs::write(&place.path, b"state").unwrap();
+        let mut run = RunFile::new(Arc::new(place), None);
+        // A pipe cannot be synced.
+        run.file = OnceLock::from(File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0)));
+        let failure = run.sync().unwrap_err().to_string();
+        run.file = OnceLock::new();
+        for result in [run.sync(), run.read(0..5, &mut Vec::new()), run.read_in_order(0..5, &mut Vec::new())] {
+            assert_eq!(result.unwrap_err().to_string(), failure);
+        }
     }
 }
