@@ -227,6 +227,7 @@ fn keep_metadata(
     location: String,
     metadata: CheckpointMetadata,
 ) -> std::io::Result<(String, EncodedMetadata)> {
+    in_cluster::check_uploaded(&metadata)?;
     let metadata = encode_metadata(metadata)?;
     let location = match metadata.encoded.len() <= INLINE_BYTES_MAX {
         true => location,
@@ -309,7 +310,9 @@ pub(crate) fn open_restored(
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{OperatorId, OperatorSnapshot, TaskSnapshot, VertexId, VertexSnapshot};
+    use perennial_types::{
+        FileDigest, OperatorId, OperatorSnapshot, StateFile, TaskSnapshot, VertexId, VertexSnapshot,
+    };
 
     use super::*;
 
@@ -340,6 +343,39 @@ mod tests {
         assert_eq!(stored(&Places::default(), entry.clone()).unwrap(), *written);
         std::fs::write(format!("{location}/_metadata"), "{}\n{}").unwrap();
         assert!(matches!(stored(&Places::default(), entry), Err(CannotRecover::Damaged { .. })));
+    }
+
+    #[test]
+    fn the_cluster_keeps_no_checkpoint_whose_file_is_missing_or_damaged() {
+        let keep = |digest, inline: Option<&[u8]>| {
+            let (name, crc, inline) = ("a.state".to_owned(), crc32fast::hash(b"state"), inline.map(Vec::from));
+            let keyed = vec![StateFile { name, shared: true, bytes: 5, crc, key_groups: None, digest, inline }];
+            let operator = OperatorId::of_uid("a");
+            let operators =
+                vec![OperatorSnapshot { operator, keyed, list: Vec::new(), union_list: Vec::new(), broadcast: None }];
+            let vertex = VertexSnapshot {
+                vertex: VertexId::from_bytes([2; 16]),
+                name: "count".to_owned(),
+                operators: Vec::new(),
+                max_parallelism: 128,
+                subtasks: vec![TaskSnapshot { operators, ..TaskSnapshot::default() }],
+            };
+            let metadata = CheckpointMetadata {
+                job: JobId::from_bytes([7; 16]),
+                checkpoint: CheckpointId(3),
+                kind: SnapshotKind::Checkpoint,
+                at_ms: 9,
+                vertices: vec![vertex],
+                counts: Default::default(),
+                output: None,
+            };
+            let location = format!("cluster:/{}/chk-3", metadata.job);
+            store(&Places::default(), location, metadata, 5).map_err(|error| error.to_string())
+        };
+        keep(Some(FileDigest::from_bytes([1; 32])), None).unwrap();
+        keep(None, Some(b"state")).unwrap();
+        assert!(keep(None, None).unwrap_err().contains("a.state was not uploaded"));
+        assert!(keep(None, Some(b"stale")).unwrap_err().contains("a.state is damaged"));
     }
 
     #[test]

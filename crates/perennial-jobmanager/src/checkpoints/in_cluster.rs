@@ -9,16 +9,34 @@ use perennial_meta::{CompletedCheckpoint, StateReader};
 use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
 use perennial_state::{ClusterFiles, encode_metadata, metadata_file};
-use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput};
+use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput, StateFile};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
+fn state_files(metadata: &CheckpointMetadata) -> impl Iterator<Item = &StateFile> {
+    let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
+    subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed)
+}
+
 /// The files of the store that a checkpoint names, each once.
 pub(crate) fn stored_files(metadata: &CheckpointMetadata) -> Vec<Blob> {
-    let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
-    let keyed = subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed);
-    let files: HashMap<FileDigest, u64> = keyed.filter_map(|file| Some((file.digest?, file.bytes))).collect();
+    let files: HashMap<FileDigest, u64> =
+        state_files(metadata).filter_map(|file| Some((file.digest?, file.bytes))).collect();
     files.into_iter().map(|(digest, bytes)| Blob { digest, bytes }).collect()
+}
+
+/// Refuses a checkpoint that could not be restored: each file must be in the store, or inline with the checksum that its task
+/// computed.
+pub(super) fn check_uploaded(metadata: &CheckpointMetadata) -> io::Result<()> {
+    for file in state_files(metadata) {
+        let problem = match (&file.inline, file.digest) {
+            (Some(content), _) if crc32fast::hash(content) != file.crc => "is damaged: its checksum is wrong",
+            (None, None) => "was not uploaded; was it removed from the TaskManager's process.working-dir?",
+            _ => continue,
+        };
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("state file {} {problem}", file.name)));
+    }
+    Ok(())
 }
 
 /// What this member reads and writes for the cluster.
