@@ -177,8 +177,8 @@ pub(crate) async fn greet_all(
         let greeting = Greeting { directory: marker.get().directory };
         let members = identity.members();
         answers.retain(|id, _| members.nodes.contains_key(&id.0));
-        for (id, _) in members.others(identity.this()) {
-            answers.entry(id).or_insert_with(|| Greeted::Unreached(format!("{id} was not asked yet")));
+        for (id, node) in members.others(identity.this()) {
+            answers.entry(id).or_insert_with(|| Greeted::Unreached(format!("{} was not asked yet", node.name)));
         }
         let unheard = answers.iter_mut().filter(|(_, answer)| !matches!(answer, Greeted::Welcome { .. }));
         let asked = unheard.map(|(peer, answer)| {
@@ -217,23 +217,24 @@ async fn greet(
 ) -> Greeted {
     let payload = Bytes::from(wire::encode(&greeting));
     let answer = peers.call(peer, RaftCall::Handshake, payload, GREETING_DEADLINE).await;
+    let name = identity.name(peer);
     match answer.and_then(|bytes| wire::decode::<Welcome>(&bytes)) {
         Ok(Welcome { empty, seen, directory, members }) => {
             identity.hear_of(members);
             let Some(now) = now() else { return Greeted::Unreached("this member's log has failed".to_owned()) };
             if let Some(reason) = forgotten(seen, now) {
-                return Greeted::Refused(format!("{peer} refuses this JobManager: {reason}"));
+                return Greeted::Refused(format!("{name} refuses this JobManager: {reason}"));
             }
             match remember(marker, peer, directory).await {
                 Ok(()) => Greeted::Welcome { empty },
                 Err(reason) => {
-                    identity.complain(peer, &format!("{peer} does not count: {reason}"));
-                    Greeted::Unreached(format!("{peer}: {reason}"))
+                    identity.complain(peer, &format!("{name} does not count: {reason}"));
+                    Greeted::Unreached(format!("{name}: {reason}"))
                 }
             }
         }
-        Err(RaftRpcError::Refused(reason)) => Greeted::Refused(format!("{peer} refuses this JobManager: {reason}")),
-        Err(error) => Greeted::Unreached(error.to_string()),
+        Err(RaftRpcError::Refused(reason)) => Greeted::Refused(format!("{name} refuses this JobManager: {reason}")),
+        Err(error) => Greeted::Unreached(format!("{name}: {error}")),
     }
 }
 

@@ -306,7 +306,8 @@ impl MetaStore {
             if member.this {
                 let next = may_lead(&seen, None)?;
                 let (leader, _) = self.hand_over_to(next.id).await?;
-                return Err(Unavailable::NoLeader { reason: format!("it handed over to {leader}") }.into());
+                let reason = format!("it handed over to {}", self.inner.identity.name(leader));
+                return Err(Unavailable::NoLeader { reason }.into());
             }
             // Made before: afterwards its address is no longer known.
             let client = self.inner.peers.client(member.id).ok();
@@ -375,7 +376,7 @@ impl MetaStore {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
-            return Err(Unavailable::NoLeader { reason: format!("{this} does not lead") }.into());
+            return Err(Unavailable::NoLeader { reason: format!("{} does not lead", self.inner.config.name) }.into());
         }
         let last = metrics.last_log_index.unwrap_or(0);
         let members = Members::read(&metrics.membership_config, &self.inner.config.peers);
@@ -416,7 +417,7 @@ impl MetaStore {
         &self,
         change: ChangeMembers<u64, openraft::impls::BasicNode>,
     ) -> Result<ClientWriteResponse<TypeConfig>, GroupError> {
-        let changed = self.inner.raft.change_membership(change, false);
+        let changed = self.with_lease(|| Box::pin(self.inner.raft.change_membership(change.clone(), false)));
         match tokio::time::timeout(WRITE_DEADLINE, changed).await {
             Ok(Ok(changed)) => Ok(changed),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
@@ -445,6 +446,7 @@ impl MetaStore {
         raft.runtime_config().heartbeat(false);
         let led = tokio::time::timeout(ELECTION_DEADLINE, self.other_leader()).await;
         raft.runtime_config().heartbeat(true);
+        let next = self.inner.identity.name(next);
         let nobody = || Unavailable::NoLeader { reason: format!("{next} did not take over, and nobody else did") };
         led.map_err(|_| nobody())?.ok_or_else(stopped)
     }

@@ -15,6 +15,8 @@
 //! member leads. Meanwhile the survivors agree again after each election.
 //!
 //! A leader that is heard again after its death was seen lives: then this member was wrong, and says so no more.
+//!
+//! The times below are for near members; the measured round trip extends them.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -40,6 +42,7 @@ use crate::identity::Identity;
 use crate::log::LogStore;
 use crate::network::Peers;
 use crate::raft::Vote;
+use crate::round_trip::RoundTrip;
 use crate::service::Raft;
 use crate::succession::{Effect, Event, GoneAnswer, LogEnd, Succession};
 use crate::wire;
@@ -65,6 +68,9 @@ const ASK_DEADLINE: Duration = Duration::from_millis(100);
 /// Time from seeing a death to the first turn, when nobody was let stand at once: more than an election takes on a busy machine,
 /// whose candidate would otherwise lose the vote of the one whose turn it is.
 const FIRST_TURN: Duration = Duration::from_millis(500);
+
+/// Requests that follow each other until a new leader is known: two to agree on a candidate, the vote, the first heartbeat.
+const ELECTION_EXCHANGES: u32 = 4;
 
 /// Time from a turn to the next one: an election takes less.
 const TURN: Duration = Duration::from_millis(100);
@@ -284,12 +290,12 @@ impl Detector {
     fn seen(&mut self, evidence: Evidence) {
         let Some(case) = &mut self.case else { return };
         let (term, leader) = (case.vote.leader_id().term, case.leader);
-        tracing::info!(epoch = term, %leader, ?evidence, "the leader's process is gone");
+        tracing::info!(epoch = term, leader = %self.context.identity.name(leader), ?evidence, "the leader's process is gone");
         case.watching = None;
         let now = Instant::now();
         case.seen = Some(now);
         if !case.succession.is_paused() {
-            case.take_turns();
+            case.take_turns(self.context.peers.round_trips.longest());
         }
         let gone = Some(Gone { term, leader: leader.0, at: now });
         self.context.contact.gone(gone);
@@ -330,7 +336,7 @@ impl Detector {
         case.due = None;
         let heard = self.context.contact.last_word(case.leader.0);
         if case.seen.is_some_and(|seen| heard.is_some_and(|word| word > seen + LAST_WORDS)) {
-            tracing::info!(leader = %case.leader, "the leader is there after all");
+            tracing::info!(leader = %self.context.identity.name(case.leader), "the leader is there after all");
             case.seen = None;
             if let Some(address) = self.context.identity.address(case.leader) {
                 let watching =
@@ -355,7 +361,7 @@ impl Detector {
         if case.turn >= case.succession.turns() {
             (case.turn, pause) = (0, DOUBT);
         }
-        case.due = Some(Instant::now() + pause);
+        case.due = Some(Instant::now() + self.context.peers.round_trips.longest().extend(pause, 1));
         self.apply(Event::Turn(turn), None);
     }
 
@@ -371,10 +377,10 @@ impl Detector {
         let effects = case.succession.apply(event);
         let round = case.succession.round();
         if paused && !case.succession.is_paused() {
-            case.take_turns();
+            case.take_turns(self.context.peers.round_trips.longest());
         }
         for effect in effects {
-            tracing::debug!(%leader, ?event, ?effect, "succession");
+            tracing::debug!(leader = %self.context.identity.name(leader), ?event, ?effect, "succession");
             match effect {
                 Effect::Answer(answer) => {
                     if let Some(reply) = reply.take() {
@@ -391,7 +397,8 @@ impl Detector {
 
     fn pause(&mut self) {
         if let Some(case) = &mut self.case {
-            case.due = Some(Instant::now() + case.election);
+            let election = self.context.peers.round_trips.longest().extend(case.election, 1);
+            case.due = Some(Instant::now() + election);
             case.election = (case.election * 2).min(ELECTION_MAX);
         }
     }
@@ -419,8 +426,8 @@ impl Detector {
 
 impl Case {
     /// Counts turns from now on.
-    fn take_turns(&mut self) {
-        (self.turn, self.due) = (0, Some(Instant::now() + FIRST_TURN));
+    fn take_turns(&mut self, round_trip: RoundTrip) {
+        (self.turn, self.due) = (0, Some(Instant::now() + round_trip.extend(FIRST_TURN, ELECTION_EXCHANGES)));
     }
 }
 
@@ -486,7 +493,7 @@ async fn until_gone(peers: Arc<Peers>, contact: Arc<Contact>, leader: JobManager
         }
         // Before it was reached or heard once, a refusal may mean that it does not listen yet.
         let was_there = process.is_some() || contact.last_word(leader.0).is_some();
-        if was_there && is_refused(&address).await {
+        if was_there && is_refused(&address, peers.round_trips.to(leader).extend(PROBE_DEADLINE, 1)).await {
             return Evidence::Refused;
         }
         if begun.elapsed() > WATCH_PAUSE_MAX {
@@ -498,12 +505,12 @@ async fn until_gone(peers: Arc<Peers>, contact: Arc<Contact>, leader: JobManager
 }
 
 /// Whether nobody listens at an address on a host that answers.
-async fn is_refused(address: &str) -> bool {
+async fn is_refused(address: &str, deadline: Duration) -> bool {
     for attempt in 0..REFUSALS {
         if attempt > 0 {
             tokio::time::sleep(REFUSAL_PAUSE).await;
         }
-        let refused = match tokio::time::timeout(PROBE_DEADLINE, ground::connect(address)).await {
+        let refused = match tokio::time::timeout(deadline, ground::connect(address)).await {
             Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
             _ => false,
         };

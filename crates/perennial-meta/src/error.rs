@@ -68,7 +68,7 @@ pub enum OpenError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// This member does not lead. Nothing was written; ask the leader.
-    #[error("this JobManager is not the leader{}", leader.as_ref().map(|(id, address)| format!("; {id} at {address} is")).unwrap_or_default())]
+    #[error("this JobManager is not the leader{}", leader.as_ref().map(|(_, address)| format!("; the leader is at {address}")).unwrap_or_default())]
     NotLeader {
         /// Who leads, if that is known: number and RPC address.
         leader: Option<(JobManagerId, String)>,

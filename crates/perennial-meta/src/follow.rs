@@ -28,6 +28,7 @@ use crate::members::Members;
 use crate::meters::Meters;
 use crate::network::Peers;
 use crate::raft::{LogId, Proposal, TypeConfig};
+use crate::round_trip::RoundTrip;
 use crate::service::{Gate, Raft};
 use crate::silence::Silence;
 use crate::state::{Shared, StateDb};
@@ -114,9 +115,10 @@ impl Follow {
             if voted.0 != Some(now.vote) {
                 voted = (Some(now.vote), tokio::time::Instant::now());
             }
-            let wait = lateness.wait();
-            self.let_elect(voted.1, wait);
-            let silent = self.is_silent(&now, wait);
+            let round_trip = self.peers.round_trips.longest();
+            let wait = lateness.wait().max(round_trip.silence());
+            self.let_elect(voted.1, wait + self.stagger(round_trip, now.current_term));
+            let silent = self.is_silent(&now, wait, round_trip);
             self.peers.set_silent(silent);
             let view = self.view_of(&now, progress, gone, wait);
             if let (Some(epoch), Some(begun)) = (view.serving, begun) {
@@ -132,7 +134,7 @@ impl Follow {
                 changed
             });
             if changed {
-                let leader = view.leader.as_ref().map(|leader| leader.id.0);
+                let leader = view.leader.as_ref().map(|leader| tracing::field::display(self.identity.name(leader.id)));
                 tracing::info!(epoch = view.epoch.0, leader, serving = view.serving.is_some(), "leadership");
             }
             let opened = progress.lead == Some((LeaderEpoch(now.current_term), self.identity.this()));
@@ -184,7 +186,14 @@ impl Follow {
         self.view.send_modify(|view| view.serving = None);
     }
 
-    /// Timers elect once nothing was heard for as long as messages may lie here, neither from a leader nor of a vote. That a leader's process is gone is
+    /// How much longer than others this member waits before an election.
+    fn stagger(&self, round_trip: RoundTrip, term: u64) -> Duration {
+        let members = self.identity.members();
+        let rank = members.voters().take_while(|voter| *voter < self.identity.this()).count();
+        round_trip.stagger(rank, members.voters().count(), term)
+    }
+
+    /// Timers elect once nothing was heard for as long as messages may travel or lie here, neither from a leader nor of a vote. That a leader's process is gone is
     /// seen by the detector, which needs no timers.
     fn let_elect(&self, voted: tokio::time::Instant, wait: Duration) {
         let heard = self.contact.age(self.identity.this().0).unwrap_or(Duration::MAX);
@@ -196,14 +205,14 @@ impl Follow {
     }
 
     /// Whether this member leads, and nobody answers it.
-    fn is_silent(&mut self, now: &RaftMetrics<TypeConfig>, wait: Duration) -> bool {
+    fn is_silent(&mut self, now: &RaftMetrics<TypeConfig>, wait: Duration, round_trip: RoundTrip) -> bool {
         let alone = self.identity.members().is_sole_voter(self.identity.this());
         if now.state != ServerState::Leader || alone {
             self.silence.rests();
             return false;
         }
         let acknowledged = now.last_quorum_acked.map(|at| *at);
-        self.silence.leads(now.current_term, acknowledged, wait, tokio::time::Instant::now())
+        self.silence.leads(now.current_term, acknowledged, wait, round_trip.election(), tokio::time::Instant::now())
     }
 
     /// Tells once how a leadership began.

@@ -18,6 +18,7 @@ const COMPLAINTS_MAX: usize = 64;
 /// This member among its peers.
 pub(crate) struct Identity {
     this: JobManagerId,
+    name: String,
     group: u64,
     founders: Vec<Peer>,
     data_dir: PathBuf,
@@ -49,6 +50,7 @@ impl Identity {
         };
         Self {
             this: JobManagerId(held.member),
+            name: config.name.clone(),
             group: held.group,
             founders: config.peers.clone(),
             data_dir: config.data_dir.clone(),
@@ -68,6 +70,23 @@ impl Identity {
     /// This member's number.
     pub(crate) fn this(&self) -> JobManagerId {
         self.this
+    }
+
+    /// The configured name of a member, for logs and errors; its number if the name is not known here.
+    pub(crate) fn name(&self, id: JobManagerId) -> String {
+        if id == self.this {
+            return self.name.clone();
+        }
+        let current = self.members().nodes.get(&id.0).map(|node| node.name.clone());
+        current.or_else(|| self.is_removed(id)).unwrap_or_else(|| format!("member {}", id.0))
+    }
+
+    /// The same for a caller. In a group with other founders, its number stands for another name.
+    fn caller(&self, from: &RaftIdentity) -> String {
+        match from.group == self.group {
+            true => self.name(from.from),
+            false => format!("member {} of another peer list", from.from.0),
+        }
     }
 
     /// This life of this process.
@@ -152,7 +171,7 @@ impl Identity {
         let checked = self.mismatch(from).map_or(Ok(()), |reason| Err(RaftRpcError::Refused(reason)));
         let checked = checked.and_then(|()| self.check_removed(from.from));
         if let Err(RaftRpcError::Refused(reason) | RaftRpcError::Removed(reason)) = &checked {
-            self.complain(from.from, &format!("a call of {} was refused: {reason}", from.from));
+            self.complain(from.from, &format!("a call of {} was refused: {reason}", self.caller(from)));
         }
         checked
     }
@@ -163,18 +182,18 @@ impl Identity {
         let mut speakers = self.speakers.lock().unwrap_or_else(PoisonError::into_inner);
         match speakers.speaks(from.from.0, from.start, from.incarnation) {
             true => Ok(()),
-            false => Err(RaftRpcError::Refused(format!("another process has started as {}", from.from))),
+            false => Err(RaftRpcError::Refused(format!("another process has started as {}", self.name(from.from)))),
         }
     }
 
     fn mismatch(&self, from: &RaftIdentity) -> Option<String> {
-        let this = self.this;
+        let this = &self.name;
         let known = match (self.marker.cluster(), from.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Some(format!(
                     "{this} belongs to cluster {ours}, {} to cluster {theirs}; correct `jobmanager.raft.peers`, or give one of \
                      them another `jobmanager.data-dir`",
-                    from.from
+                    self.caller(from)
                 ));
             }
             // A member of this cluster that is not known here was added after what this log has.
@@ -183,31 +202,34 @@ impl Identity {
             (Some(_), None) if from.group != self.group => {
                 let members: Vec<String> = self.members().nodes.values().map(|node| node.name.clone()).collect();
                 return Some(format!(
-                    "{this} and {} have different lists of members: {this} has founded a group of {}, and a list founds one once. Add {} \
-                     to the group, and start it again: perennial member add NAME=HOST:PORT",
-                    from.from,
-                    members.join(", "),
-                    from.from
+                    "{this} and the caller have different lists of members: {this} has founded a group of {}, and a list founds one once. \
+                     Add the caller to the group, and start it again: perennial member add NAME=HOST:PORT",
+                    members.join(", ")
                 ));
             }
             _ if from.group != self.group => {
                 return Some(format!(
-                    "{this} and {} have different lists of members; make `jobmanager.raft.peers` equal",
-                    from.from
+                    "{this} and the caller have different lists of members; make `jobmanager.raft.peers` equal"
                 ));
             }
             // This log does not even have the cluster's name yet, and members can be added as soon as there is one.
             (None, Some(_)) => true,
             _ => self.members().nodes.contains_key(&from.from.0) || self.is_removed(from.from).is_some(),
         };
-        if from.to != this {
+        if from.to != self.this {
+            // With numbers: a replaced member has the name of its predecessor.
             return Some(format!(
-                "this is {this}, {} is meant; check the addresses in `jobmanager.raft.peers`",
-                from.to
+                "this is {this} (number {}), {} (number {}) is meant; check the addresses in `jobmanager.raft.peers`",
+                self.this.0,
+                self.name(from.to),
+                from.to.0
             ));
         }
-        if from.from == this || !known {
-            return Some(format!("{} is no other member of this group; check `jobmanager.resource-id`", from.from));
+        if from.from == self.this || !known {
+            return Some(format!(
+                "{} is no other member of this group; check `jobmanager.resource-id`",
+                self.caller(from)
+            ));
         }
         None
     }
@@ -238,7 +260,7 @@ impl Identity {
     pub(crate) fn complain(&self, about: JobManagerId, what: &str) {
         let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);
         if complaints.len() < COMPLAINTS_MAX && complaints.insert((about.0, what.to_owned())) {
-            tracing::error!(peer = %about, "{what}");
+            tracing::error!(peer_id = about.0, "{what}");
         }
     }
 }
@@ -278,8 +300,9 @@ pub(crate) fn next_start(before: u64, unix_ms: u64) -> u64 {
 /// What a removed member is told.
 pub(crate) fn removed_text(name: &str, id: JobManagerId) -> String {
     format!(
-        "{name} ({id}) was removed from the group; to bring this JobManager back, remove its data directory, and if perennial member list \
-         does not show {name}, add it again: perennial member add {name}=HOST:PORT"
+        "{name} (number {}) was removed from the group; to bring this JobManager back, remove its data directory, and if perennial member list \
+         does not show {name}, add it again: perennial member add {name}=HOST:PORT",
+        id.0
     )
 }
 

@@ -8,14 +8,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use perennial_rpc::group::{GroupClient, GroupError, GroupGateway, Place};
 use perennial_rpc::transport::member;
+use tokio::time::Instant;
 
 use crate::config::{MetaConfig, Peer, peer_list};
+use crate::ground;
 
 /// Pause between two rounds of asking.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Time a JobManager has to answer. Those that found a group start together, and one that is starting answers late: nobody waits for it for long.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(500);
+
+/// Round trips of a request on a new connection, with one to spare: TCP, TLS, the request itself.
+const REQUEST_ROUND_TRIPS: u32 = 4;
 
 /// What came of one round.
 enum Round {
@@ -63,7 +68,7 @@ async fn ask_all(config: &MetaConfig) -> Round {
     for answer in join_all(others.map(|peer| ask(peer, &config.name))).await {
         round = match (round, answer) {
             (_, Round::Found(place)) => {
-                tracing::info!(name = config.name, id = %place.id, cluster = %place.cluster, "found the place in the group");
+                tracing::info!(name = config.name, id = place.id.0, cluster = %place.cluster, "found the place in the group");
                 return Round::Found(place);
             }
             (Round::NoGroup(reasons), Round::NoGroup(reason)) if reasons.is_empty() => Round::NoGroup(reason),
@@ -80,11 +85,31 @@ async fn ask(peer: &Peer, name: &str) -> Round {
         Err(error) => return Round::NoGroup(error.to_string()),
     };
     let client = GroupClient::new(channel, &peer.address);
-    match tokio::time::timeout(ANSWER_DEADLINE, client.find_place(name.to_owned())).await {
-        Ok(Ok(Some(place))) => Round::Found(place),
-        Ok(Err(GroupError::UnknownMember(_))) => Round::NotAdded,
-        Ok(Ok(None)) => Round::NoGroup(format!("{} knows none", peer.address)),
-        Ok(Err(error)) => Round::NoGroup(error.to_string()),
-        Err(_) => Round::NoGroup(format!("{}: no answer within {} ms", peer.address, ANSWER_DEADLINE.as_millis())),
+    let began = Instant::now();
+    let overdue = async {
+        let round_trip = connect_time(&peer.address).await;
+        tokio::time::sleep_until(began + ANSWER_DEADLINE + round_trip * REQUEST_ROUND_TRIPS).await;
+    };
+    let answer = tokio::select! {
+        // An answer counts even if the deadline has passed at the same moment.
+        biased;
+        answer = client.find_place(name.to_owned()) => Some(answer),
+        () = overdue => None,
+    };
+    match answer {
+        Some(Ok(Some(place))) => Round::Found(place),
+        Some(Err(GroupError::UnknownMember(_))) => Round::NotAdded,
+        Some(Ok(None)) => Round::NoGroup(format!("{} knows none", peer.address)),
+        Some(Err(error)) => Round::NoGroup(error.to_string()),
+        None => Round::NoGroup(format!("{}: no answer in time", peer.address)),
+    }
+}
+
+/// One round trip, measured by connecting; zero if that fails.
+async fn connect_time(address: &str) -> Duration {
+    let began = Instant::now();
+    match tokio::time::timeout(ANSWER_DEADLINE, ground::connect(address)).await {
+        Ok(Ok(())) => began.elapsed(),
+        _ => Duration::ZERO,
     }
 }

@@ -81,7 +81,8 @@ struct State {
 
 enum Waiter {
     Entries(IOFlushed<TypeConfig>),
-    Vote(oneshot::Sender<io::Result<()>>),
+    /// A vote, or [`LogStore::sync`].
+    Caller(oneshot::Sender<io::Result<()>>),
     /// Truncation or purge: nobody waits, but it has to reach the disk.
     Nobody,
 }
@@ -156,6 +157,13 @@ impl LogStore {
         files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     }
 
+    /// Resolves when everything that was written before the call is durable.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        let (reply, durable) = oneshot::channel();
+        self.inner.submit(&mut self.inner.lock(), Waiter::Caller(reply))?;
+        durable.await.map_err(|_| io::Error::other("the log's writer has stopped"))?
+    }
+
     /// Resolves when the log takes nothing any more, with the reason.
     pub(crate) async fn failed(&self) -> String {
         let mut failed = self.inner.failed.subscribe();
@@ -189,6 +197,7 @@ impl Inner {
 
     /// Notes that something waits, and starts a flush unless one is in flight.
     fn submit(self: &Arc<Self>, state: &mut State, waiter: Waiter) -> io::Result<()> {
+        state.check()?;
         state.waiting.push(waiter);
         match state.flushing {
             true => Ok(()),
@@ -294,7 +303,7 @@ impl Waiter {
         match self {
             Self::Entries(callback) => callback.io_completed(result),
             // openraft has stopped when nobody receives.
-            Self::Vote(reply) => drop(reply.send(result)),
+            Self::Caller(reply) => drop(reply.send(result)),
             Self::Nobody => {}
         }
     }
@@ -354,14 +363,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let (reply, durable) = oneshot::channel();
-        {
-            let mut state = self.inner.lock();
-            let saved = state.wal_mut()?.save_vote(StoredVote::from(vote));
-            saved.map_err(|error| self.inner.named(&error))?;
-            self.inner.submit(&mut state, Waiter::Vote(reply))?;
-        }
-        durable.await.map_err(|_| io::Error::other("the log's writer has stopped"))??;
+        let saved = self.inner.lock().wal_mut()?.save_vote(StoredVote::from(vote));
+        saved.map_err(|error| self.inner.named(&error))?;
+        self.sync().await?;
         // The marker follows within a moment ([`LogStore::note`]): an election does not wait for two more syncs.
         self.inner.voted.fetch_max(vote.leader_id.term, Ordering::Relaxed);
         Ok(())

@@ -87,6 +87,11 @@ impl Members {
         self.nodes.iter().filter(move |(id, _)| **id != this.0).map(|(id, node)| (JobManagerId(*id), node))
     }
 
+    /// Numbers of those that vote, ascending.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = JobManagerId> {
+        self.nodes.iter().filter(|(_, node)| node.voter).map(|(id, _)| JobManagerId(*id))
+    }
+
     /// Whether this member is the only one that votes.
     pub(crate) fn is_sole_voter(&self, this: JobManagerId) -> bool {
         self.nodes.get(&this.0).is_some_and(|node| node.voter) && !self.others(this).any(|(_, node)| node.voter)

@@ -25,18 +25,24 @@ use tokio::time::Instant;
 
 use crate::ground::{self, RaftClient};
 use crate::identity::Identity;
+use crate::probe::RoundTrips;
 use crate::raft::{SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::wire;
 
-/// Time a peer has to accept a connection. Peers are near each other; a dead one must not hold up an election.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+/// Time a peer has to accept a connection: two round trips with TLS, which cannot be measured before. Less than the second after
+/// which TCP sends again, so that a healed partition is noticed sooner.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Silence after which a connection is probed, and time the answer has.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// Time a peer has to accept a pipeline of appends: a connection attempt and an answer.
 const STREAM_DEADLINE: Duration = Duration::from_millis(400);
+
+/// Time a peer has at least to answer a heartbeat. It must not depend on the measured round trip alone, which lags behind a sudden
+/// rise. The next heartbeat waits for it, so it is shorter than the silence after which followers elect.
+const HEARTBEAT_DEADLINE: Duration = Duration::from_millis(300);
 
 /// Time a peer has at least to answer a vote. openraft gives it the shortest election timeout; on a busy machine with a busy disk
 /// that is over before the vote is durable, and an answer that comes later still counts.
@@ -55,9 +61,10 @@ const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// Time for a whole snapshot: 100 MB over a slow disk.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Connections to all other members.
+/// Connections to all other members. Deadlines are given for a near member, and extended here by the measured round trip.
 pub(crate) struct Peers {
     identity: Arc<Identity>,
+    pub(crate) round_trips: RoundTrips,
     /// By number.
     clients: Mutex<BTreeMap<u64, Connection>>,
     /// Whether a leadership of this member is kept from the others.
@@ -81,8 +88,8 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl Peers {
-    pub(crate) fn new(identity: Arc<Identity>) -> Self {
-        Self { identity, clients: Mutex::default(), silent: AtomicBool::new(false) }
+    pub(crate) fn new(identity: Arc<Identity>, round_trips: RoundTrips) -> Self {
+        Self { identity, round_trips, clients: Mutex::default(), silent: AtomicBool::new(false) }
     }
 
     /// Says nothing more as a leader, neither heartbeats nor entries, or speaks again.
@@ -104,6 +111,7 @@ impl Peers {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RaftRpcError> {
+        let deadline = self.round_trips.to(to).extend(deadline, 1);
         let answer = self.client(to)?.call(call, self.identity.toward(to), payload, deadline).await;
         self.note(to, answer)
     }
@@ -114,13 +122,14 @@ impl Peers {
         to: JobManagerId,
         deadline: Duration,
     ) -> Result<(Incarnation, PayloadStream), RaftRpcError> {
+        let deadline = self.round_trips.to(to).extend(deadline, 1);
         let watched = self.client(to)?.watch(self.identity.toward(to), deadline).await;
         self.note(to, watched)
     }
 
     /// The connection to a member, made when it is first needed and when its address has changed.
     pub(crate) fn client(&self, to: JobManagerId) -> Result<RaftClient, RaftRpcError> {
-        let unknown = || RaftRpcError::NotReady(format!("{to} is no member this JobManager knows of"));
+        let unknown = || RaftRpcError::NotReady(format!("this JobManager knows no member {}", to.0));
         let address = self.identity.address(to).ok_or_else(unknown)?;
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = clients.get(&to.0)
@@ -145,7 +154,7 @@ impl Peers {
     fn note<T>(&self, to: JobManagerId, answer: Result<T, RaftRpcError>) -> Result<T, RaftRpcError> {
         match &answer {
             Err(RaftRpcError::Refused(reason)) => {
-                self.identity.complain(to, &format!("{to} refused a call: {reason}"));
+                self.identity.complain(to, &format!("{} refused a call: {reason}", self.identity.name(to)));
                 let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
                 if clients.get(&to.0).is_some_and(|known| known.since.elapsed() >= REFUSED_AFTER) {
                     clients.remove(&to.0);
@@ -210,8 +219,8 @@ impl Network {
         let requests = stream::iter([first]).chain(input.take_while(move |_| std::future::ready(!peers.is_silent())));
         let requests = requests.map(|request| Bytes::from(wire::encode(&request)));
         let client = self.peers.client(self.to).map_err(rpc_error)?;
-        let opened =
-            client.append_stream(self.peers.identity.toward(self.to), Box::pin(requests), STREAM_DEADLINE).await;
+        let deadline = self.peers.round_trips.to(self.to).extend(STREAM_DEADLINE, 1);
+        let opened = client.append_stream(self.peers.identity.toward(self.to), Box::pin(requests), deadline).await;
         let answers = self.peers.note(self.to, opened).map_err(rpc_error)?;
         Ok(Box::pin(answers.map(|answer| answer.and_then(|bytes| wire::decode(&bytes)).map_err(rpc_error))))
     }
@@ -228,7 +237,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if self.peers.is_silent() {
             return Err(silent());
         }
-        self.ask(RaftCall::Append, &request, option.hard_ttl()).await
+        self.ask(RaftCall::Append, &request, option.hard_ttl().max(HEARTBEAT_DEADLINE)).await
     }
 
     fn stream_append<'s, S>(

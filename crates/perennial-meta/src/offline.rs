@@ -306,7 +306,11 @@ pub fn recover_quorum(data_dir: &Path, mode: RecoverMode) -> BoxFuture<'_, Resul
         let term = log.term().map_err(io)?;
         let members = filed(Members::read(&members, &[]));
         let this = members.iter().find(|member| member.id.0 == held.member).cloned().ok_or_else(|| {
-            OpenError::Refused(format!("{} is of jm-{}, which is no member of its group", dir.display(), held.member))
+            OpenError::Refused(format!(
+                "{} belongs to member {}, which is not in its group",
+                dir.display(),
+                held.member
+            ))
         })?;
         let recovery = Recovery {
             this: this.clone(),

@@ -9,7 +9,11 @@ use perennial_base::boxed;
 
 use crate::ground;
 
-/// tokio's, but tasks are boxed (`perennial_base::spawn` says why), and random numbers come from [`ground`].
+/// Added to openraft's timeouts. It gives a heartbeat one heartbeat interval and a vote the shortest election timeout, and discards
+/// later responses; neither can be configured separately. With this, the deadlines of `network.rs` end these calls instead.
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(2);
+
+/// tokio's, but tasks are boxed (`perennial_base::spawn` says why), timeouts are longer, and random numbers come from [`ground`].
 pub(crate) struct Runtime(TokioRuntime);
 
 impl fmt::Debug for Runtime {
@@ -48,7 +52,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(duration.saturating_add(TIMEOUT_EXTENSION), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

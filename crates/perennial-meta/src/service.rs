@@ -1,4 +1,6 @@
 //! The side that is called: checks who calls, then lets openraft answer.
+//!
+//! Two of openraft's responses are corrected here: a heartbeat does not wait for the disk, and a snapshot does.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -79,7 +81,8 @@ impl RaftGateway for Handle {
         let service = self.0.clone();
         Box::pin(async move {
             service.admit(&from)?;
-            let requests = decoded(from, requests).take_until(service.stop.clone().cancelled_owned());
+            let requests =
+                decoded(service.identity.name(from.from), requests).take_until(service.stop.clone().cancelled_owned());
             let answers = service.raft.stream_append(requests);
             let contact = service.contact.clone();
             let answers = answers.map(move |answer| {
@@ -122,7 +125,7 @@ impl Service {
             Gate::Open => Ok(()),
             Gate::Closed => Err(RaftRpcError::NotReady(format!(
                 "{} waits for its peers to agree that its data directory is complete",
-                self.identity.this()
+                self.identity.name(self.identity.this())
             ))),
         }
     }
@@ -154,7 +157,7 @@ impl Service {
             RaftCall::Append => {
                 let request: AppendEntriesRequest<TypeConfig> = wire::decode(&payload)?;
                 check_entries(&request)?;
-                let answer = self.raft.append_entries(request).await.map_err(stopped)?;
+                let answer = self.heartbeat(request).await?;
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.contact.heard(from.from.0);
                 }
@@ -174,13 +177,34 @@ impl Service {
         }
     }
 
+    /// Answers a single append, which leaders send only as a heartbeat.
+    ///
+    /// openraft responds when all earlier appends are durable, so slow disks of followers would end the leadership. A heartbeat
+    /// acknowledges no entries. It confirms that this member has not voted in a later term, which is known without the disk.
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftRpcError> {
+        let vote = request.vote;
+        // A log that lacks what it has acknowledged has to be reported as a conflict.
+        let is_plain = request.entries.is_empty() && self.log.last().is_ok_and(|last| request.prev_log_id <= last);
+        let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        tokio::select! {
+            // openraft handles both in this order, so the heartbeat has renewed the lease when the vote is read.
+            biased;
+            answer = self.raft.append_entries(request) => answer.map_err(stopped),
+            Ok(true) = follows, if is_plain => Ok(AppendEntriesResponse::Success),
+        }
+    }
+
     /// Answers a greeting: remembers the caller's directory, or refuses one that has forgotten something.
     async fn welcome(&self, from: RaftIdentity, payload: &[u8]) -> Result<Bytes, RaftRpcError> {
         self.identity.check(&from)?;
         let greeting: Greeting = wire::decode(payload)?;
         let known = self.marker.get().members.get(&from.from.0).copied();
         let remember = judge(known, &greeting).map_err(|reason| {
-            self.identity.complain(from.from, &format!("{} may not take part: {reason}", from.from));
+            self.identity
+                .complain(from.from, &format!("{} may not take part: {reason}", self.identity.name(from.from)));
             RaftRpcError::Refused(reason)
         })?;
         self.identity.greet(&from);
@@ -252,10 +276,11 @@ impl Service {
         let snapshot = openraft::Snapshot { meta: header.meta, snapshot };
         let installed = self.raft.install_full_snapshot(header.vote, snapshot).await;
         drop(incoming);
-        if installed.is_ok() {
-            self.contact.heard(from.from.0);
-        }
-        installed.map(|answer| encoded(&answer)).map_err(stopped)
+        let answer = installed.map_err(stopped)?;
+        self.contact.heard(from.from.0);
+        // If the log already has the snapshot's entries, openraft skips it and responds at once, although they may not be durable yet.
+        self.log.sync().await.map_err(stopped)?;
+        Ok(encoded(&answer))
     }
 }
 
@@ -283,7 +308,7 @@ fn stopped(error: impl std::fmt::Display) -> RaftRpcError {
 
 /// The requests of a pipeline. It ends at the first that cannot be read, which is logged.
 fn decoded(
-    from: RaftIdentity,
+    peer: String,
     requests: PayloadStream,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     requests.scan((), move |(), payload| {
@@ -294,7 +319,7 @@ fn decoded(
         let request = match request {
             Ok(request) => Some(request),
             Err(error @ RaftRpcError::Malformed(_)) => {
-                tracing::error!(peer = %from.from, %error, "an append was refused");
+                tracing::error!(%peer, %error, "an append was refused");
                 None
             }
             // The connection broke, which openraft notices by itself.

@@ -47,8 +47,15 @@ impl<T: Copy + PartialOrd> Silence<T> {
     }
 
     /// This member leads in a term; `acknowledged` is the newest of what it sent that a quorum has acknowledged. Answers may take as
-    /// long as `wait`. Returns whether it is silent.
-    pub(crate) fn leads(&mut self, term: u64, acknowledged: Option<T>, wait: Duration, now: Instant) -> bool {
+    /// long as `wait`, and distance delays an election by `election`. Returns whether it is silent.
+    pub(crate) fn leads(
+        &mut self,
+        term: u64,
+        acknowledged: Option<T>,
+        wait: Duration,
+        election: Duration,
+        now: Instant,
+    ) -> bool {
         let new = Leads { term, looked: now, acknowledged, since: Duration::ZERO, silent: false };
         let leads = match &mut self.leads {
             Some(leads) if leads.term == term => leads,
@@ -59,7 +66,7 @@ impl<T: Copy + PartialOrd> Silence<T> {
         if acknowledged > leads.acknowledged {
             (leads.acknowledged, leads.since, leads.silent) = (acknowledged, Duration::ZERO, false);
         }
-        let limit = if leads.silent { self.patience.silent } else { self.patience.speaks.max(wait) };
+        let limit = if leads.silent { self.patience.silent + election } else { self.patience.speaks.max(wait) };
         if leads.since >= limit {
             (leads.since, leads.silent) = (Duration::ZERO, !leads.silent);
         }
@@ -97,7 +104,7 @@ mod tests {
         let mut turns = Vec::new();
         let mut silent = silence.leads.as_ref().is_some_and(|leads| leads.silent);
         for now in (from..=to).step_by(50) {
-            let is = silence.leads(1, acknowledged(now), ms(0), start + ms(now));
+            let is = silence.leads(1, acknowledged(now), ms(0), ms(0), start + ms(now));
             if is != silent {
                 turns.push((now, is));
                 silent = is;
@@ -126,14 +133,14 @@ mod tests {
     async fn a_leader_that_stood_still_itself_speaks() {
         let (mut silence, start) = (Silence::new(PATIENCE), Instant::now());
         assert_eq!(look(&mut silence, start, 0, 500, |_| Some(0)), []);
-        assert!(!silence.leads(1, Some(0), ms(0), start + ms(5000)));
+        assert!(!silence.leads(1, Some(0), ms(0), ms(0), start + ms(5000)));
         assert_eq!(look(&mut silence, start, 5050, 5500, Some), []);
     }
 
     #[tokio::test]
     async fn a_leader_waits_for_answers_that_may_take_longer() {
         let (mut silence, start) = (Silence::<u64>::new(PATIENCE), Instant::now());
-        let looks = (0..=2000).step_by(50).map(|now| (now, silence.leads(1, None, ms(1500), start + ms(now))));
+        let looks = (0..=2000).step_by(50).map(|now| (now, silence.leads(1, None, ms(1500), ms(0), start + ms(now))));
         assert_eq!(looks.into_iter().find(|(_, silent)| *silent), Some((1500, true)));
     }
 
@@ -141,9 +148,9 @@ mod tests {
     async fn a_new_leadership_speaks() {
         let (mut silence, start) = (Silence::new(PATIENCE), Instant::now());
         assert_eq!(look(&mut silence, start, 0, 1000, |_| None), [(900, true)]);
-        assert!(!silence.leads(2, None, ms(0), start + ms(1050)));
+        assert!(!silence.leads(2, None, ms(0), ms(0), start + ms(1050)));
         assert_eq!(look(&mut silence, start, 1100, 1150, |_| None), []);
         silence.rests();
-        assert!(!silence.leads(2, None, ms(0), start + ms(5000)));
+        assert!(!silence.leads(2, None, ms(0), ms(0), start + ms(5000)));
     }
 }

@@ -4,9 +4,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
+use openraft::errors::{
+    ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
+};
 use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::raft::{ClientWriteResponse, ReadPolicy};
 use openraft::{Instant as _, ServerState, SnapshotPolicy};
 use perennial_base::{BoxFuture, DiskGate, unix_ms};
 use perennial_rpc::raft::{RaftService, raft_service};
@@ -32,8 +34,10 @@ use crate::marker::MarkerFile;
 use crate::members::{Members, stored_node};
 use crate::meters::{Counts, Meters};
 use crate::network::{Networks, Peers};
+use crate::probe::{self, RoundTrips};
 use crate::raft::{Proposal, TypeConfig, term_of};
 use crate::reader::StateReader;
+use crate::round_trip::warning_threshold;
 use crate::service::{Gate, Handle, Raft, Service};
 use crate::silence::{Patience, Silence};
 use crate::snapshot::SnapshotDir;
@@ -62,6 +66,9 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 
 /// Entries purged at once.
 const PURGE_BATCH: u64 = 128;
+
+/// openraft's response to a proposal.
+type Proposed = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 /// A command that is committed by a quorum and applied here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -221,7 +228,8 @@ impl MetaStore {
                 return Err(WriteError::TooLarge { bytes: bytes.len() });
             }
             let proposed = tokio::time::Instant::now();
-            let written = self.inner.raft.client_write(Proposal(bytes.into()));
+            let proposal = Proposal(bytes.into());
+            let written = self.with_lease(|| Box::pin(self.inner.raft.client_write(proposal.clone())));
             match tokio::time::timeout(WRITE_DEADLINE, written).await {
                 Ok(Ok(written)) => {
                     self.inner.meters.proposals.note(proposed.elapsed());
@@ -239,6 +247,33 @@ impl MetaStore {
                 Err(_) => Err(no_quorum()),
             }
         })
+    }
+
+    /// Proposes an entry, and again if openraft refuses it between two acknowledgements while this member still serves.
+    ///
+    /// openraft's lease is fixed, and with a long round trip it expires shortly before each heartbeat response renews it.
+    pub(crate) async fn with_lease<'a>(&self, propose: impl Fn() -> BoxFuture<'a, Proposed>) -> Proposed {
+        let (mut metrics, mut view) = (self.inner.raft.metrics(), self.leadership());
+        let serving = view.borrow().serving;
+        loop {
+            let acknowledged = metrics.borrow_watched().last_quorum_acked;
+            let proposed = propose().await;
+            let expired = matches!(
+                &proposed,
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) if forward.reason == ForwardReason::LeaseExpired
+            );
+            if !expired || serving.is_none() {
+                return proposed;
+            }
+            while metrics.borrow_and_update().last_quorum_acked == acknowledged {
+                tokio::select! {
+                    // First, so that nothing is proposed again after the leadership has ended.
+                    biased;
+                    _ = view.wait_for(|view| view.serving != serving) => return proposed,
+                    changed = metrics.changed() => if changed.is_err() { return proposed },
+                }
+            }
+        }
     }
 
     /// Reads of the applied state.
@@ -324,6 +359,17 @@ impl MetaStore {
         }
     }
 
+    /// The network round trip from this member to another: the shortest of the last few seconds. Every member measures it, leader or
+    /// not. `None` for this member itself, and for one that does not answer or is not measured yet.
+    pub fn round_trip(&self, to: JobManagerId) -> Option<Duration> {
+        self.inner.peers.round_trips.reported(to)
+    }
+
+    /// A [`MetaStore::round_trip`] of at least this is too close to the longest that the group tolerates: 200 ms of 250 ms by default.
+    pub fn round_trip_warning(&self) -> Duration {
+        self.inner.peers.round_trips.warning
+    }
+
     /// What this member has counted since it was started.
     pub fn counts(&self) -> Counts {
         self.inner.meters.read()
@@ -360,6 +406,7 @@ impl MetaStore {
     /// Whether this member heard from a leader within the time after which members elect another.
     pub fn is_led(&self) -> bool {
         let patience = self.inner.config.election_timeout_max + self.inner.config.election_timeout_min;
+        let patience = patience.max(self.inner.peers.round_trips.longest().silence());
         self.last_contact().is_some_and(|age| age < patience)
     }
 
@@ -440,7 +487,8 @@ impl MetaStore {
         if !self.inner.raft.is_leader() || self.inner.identity.members().is_sole_voter(self.this()) {
             return;
         }
-        match tokio::time::timeout(HAND_OVER_DEADLINE, self.transfer_leader(None)).await {
+        let deadline = self.inner.peers.round_trips.longest().extend(HAND_OVER_DEADLINE, 2);
+        match tokio::time::timeout(deadline, self.transfer_leader(None)).await {
             Ok(Ok(handed)) => tracing::info!(to = handed.to.name, gap_ms = handed.gap_ms, "leadership handed over"),
             Ok(Err(error)) => tracing::info!(%error, "the leadership could not be handed over; the others will elect"),
             Err(_) => tracing::info!("nobody took over the leadership in time; the others will elect"),
@@ -502,7 +550,8 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         ground::spawn_blocking(move || counting.update(|marker| marker.start = next_start(marker.start, unix_ms())));
     counted.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
     let identity = Arc::new(Identity::new(&config, marker.clone(), fatal_sender.clone()));
-    let peers = Arc::new(Peers::new(identity.clone()));
+    let round_trips = RoundTrips::new(identity.clone(), warning_threshold(config.election_timeout_max));
+    let peers = Arc::new(Peers::new(identity.clone(), round_trips));
     let (progress_sender, progress) = watch::channel(Progress::default());
     let (applied_sender, applied) = watch::channel(0);
     let machine = Machine::new(state.clone(), snapshots.clone(), marker.clone(), progress_sender, applied_sender)
@@ -565,6 +614,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         stop: stop.clone(),
     };
     perennial_base::spawn(follow.run());
+    perennial_base::spawn(probe::run(peers.clone(), stop.clone()));
     perennial_base::spawn(settle(state.clone(), fatal_sender.clone(), stop.clone()));
     perennial_base::spawn(note(log.clone(), fatal_sender.clone(), stop.clone()));
     perennial_base::spawn(trim::run(raft.clone(), log.clone(), snapshots.clone(), stop.clone()));
@@ -572,6 +622,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         raft: raft.clone(),
         config: config.clone(),
         identity: identity.clone(),
+        peers: peers.clone(),
         marker: marker.clone(),
         gate: gate_sender,
         fatal: fatal_sender,
@@ -693,6 +744,7 @@ struct Joining {
     raft: Raft,
     config: MetaConfig,
     identity: Arc<Identity>,
+    peers: Arc<Peers>,
     marker: Arc<MarkerFile>,
     gate: watch::Sender<Gate>,
     fatal: watch::Sender<Option<String>>,
@@ -750,7 +802,8 @@ impl Joining {
             return Ok(());
         }
         let rank = self.config.peers.iter().take_while(|peer| peer.id != founder.id).count();
-        tokio::time::sleep(FOUNDING_STAGGER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
+        let stagger = self.peers.round_trips.longest().extend(FOUNDING_STAGGER, 1);
+        tokio::time::sleep(stagger * u32::try_from(rank).unwrap_or(u32::MAX)).await;
         let members = self.config.peers.iter().map(|peer| (peer.id.0, stored_node(&peer.name, &peer.address)));
         let members: std::collections::BTreeMap<u64, _> = members.collect();
         match self.raft.initialize(members).await {

@@ -59,7 +59,7 @@ pub enum RaftCall {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaftRpcError {
     /// It was not reached, or its answer was lost.
-    #[error("{peer} is not reached: {reason}")]
+    #[error("member {} is not reached: {reason}", peer.0)]
     Unreachable {
         /// The peer.
         peer: JobManagerId,
@@ -67,7 +67,7 @@ pub enum RaftRpcError {
         reason: String,
     },
     /// It did not answer in time.
-    #[error("{peer} did not answer in time")]
+    #[error("member {} did not answer in time", peer.0)]
     Timeout {
         /// The peer.
         peer: JobManagerId,

@@ -39,6 +39,8 @@ struct State {
     log: Log,
     tree: TreeModel,
     stalled: bool,
+    /// Time of a sync of the log, if it is fixed.
+    log_sync: Option<Duration>,
     /// The next sync fails.
     broken: bool,
 }
@@ -53,7 +55,17 @@ pub(super) struct Lost {
 impl Disk {
     pub(super) fn new(node: Node, rng: SmallRng, bug: Option<Bug>, checker: Arc<Mutex<Checker>>) -> Self {
         let (log, tree) = (Log::default(), TreeModel::default());
-        Self(Arc::new(Mutex::new(State { node, rng, bug, checker, log, tree, stalled: false, broken: false })))
+        Self(Arc::new(Mutex::new(State {
+            node,
+            rng,
+            bug,
+            checker,
+            log,
+            tree,
+            stalled: false,
+            log_sync: None,
+            broken: false,
+        })))
     }
 
     pub(super) fn open_log(&self) -> Box<dyn LogDisk> {
@@ -76,6 +88,18 @@ impl Disk {
 
     pub(super) fn set_stalled(&self, stalled: bool) {
         self.lock().stalled = stalled;
+    }
+
+    /// Makes every sync of the log take so long.
+    pub(super) fn set_log_sync(&self, time: Duration) {
+        self.lock().log_sync = Some(time);
+    }
+
+    /// Index of the last entry that was appended and synced.
+    pub(super) fn synced_index(&self) -> u64 {
+        let log = &self.lock().log;
+        let index = |record: &Record| if let Record::Append(id, _) = record { Some(id.index) } else { None };
+        log.journal[..log.synced].iter().rev().find_map(index).unwrap_or(0)
     }
 
     /// Makes the next sync fail.
@@ -240,7 +264,8 @@ impl LogDisk for LogModel {
     }
 
     fn flush(&mut self, flush: Flush) -> io::Result<()> {
-        let delay = self.0.delay();
+        let fixed = self.0.lock().log_sync;
+        let delay = fixed.unwrap_or_else(|| self.0.delay());
         let disk = self.0.clone();
         let (written, bug) = {
             let state = disk.lock();

@@ -52,6 +52,8 @@ struct State {
     cut: Vec<Vec<bool>>,
     /// Milliseconds that are added at most.
     slow: Vec<Vec<u64>>,
+    /// Milliseconds that are added to every message.
+    distance_ms: u64,
     /// Who hears nothing now, but will.
     frozen: Vec<bool>,
     /// Whose process takes connections.
@@ -175,6 +177,7 @@ impl Net {
             rng,
             cut: vec![vec![false; nodes]; nodes],
             slow: vec![vec![0; nodes]; nodes],
+            distance_ms: 0,
             frozen: vec![false; nodes],
             listening: vec![false; nodes],
             lost: None,
@@ -199,6 +202,11 @@ impl Net {
         self.lock().slow[from][to] = extra_ms;
     }
 
+    /// Adds a constant time to every message.
+    pub(super) fn set_distance(&self, one_way_ms: u64) {
+        self.lock().distance_ms = one_way_ms;
+    }
+
     /// Loses all questions of a kind, or none.
     pub(super) fn lose(&self, call: Option<RaftCall>) {
         self.lock().lost = call;
@@ -214,7 +222,10 @@ impl Net {
 
     /// Connects, for as long as it takes to see whether somebody listens.
     pub(super) async fn connect(&self, from: Node, to: Node) -> std::io::Result<()> {
-        let delay = self.lock().delay(from, to);
+        let delay = {
+            let mut state = self.lock();
+            state.delay(from, to) + state.distance_ms
+        };
         tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
         let (cut, listens) = {
             let state = self.lock();
@@ -326,7 +337,7 @@ impl State {
     fn delay(&mut self, from: Node, to: Node) -> u64 {
         let straggles = self.rng.random_ratio(1, 100);
         let straggling = if straggles { self.rng.random_range(STRAGGLER_MS) } else { 0 };
-        self.rng.random_range(DELAY_MS) + straggling + self.rng.random_range(0..=self.slow[from][to])
+        self.distance_ms + self.rng.random_range(DELAY_MS) + straggling + self.rng.random_range(0..=self.slow[from][to])
     }
 
     fn open(&mut self, ends: (Node, Node), caller: Option<mpsc::UnboundedSender<Frame>>) -> ConnId {

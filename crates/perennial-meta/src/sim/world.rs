@@ -1,5 +1,7 @@
 //! The simulation's loop: each millisecond, what is due happens, then every process runs for as long.
 
+mod timing;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

@@ -147,6 +147,11 @@ impl Group {
         group
     }
 
+    /// Gives the members other names than `jm-` and their numbers, before they start. The names have to be ascending.
+    pub(crate) fn rename(&mut self, names: &[&str]) {
+        self.peers.iter_mut().zip(names).for_each(|(peer, name)| peer.name = (*name).to_owned());
+    }
+
     /// Lets a member listen elsewhere than at its address. Returns both.
     pub(crate) async fn behind_proxy(&mut self, n: usize) -> (String, String) {
         let (reserved, address) = reserve_port();

@@ -17,7 +17,9 @@ async fn fatal(group: &Group, n: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_directory_was_emptied_is_refused() {
-    let mut group = Group::started(3).await;
+    let mut group = Group::new(3).await;
+    group.rename(&["zone-a", "zone-b", "zone-c"]);
+    group.start_all().await;
     group.write(1).await;
     let victim = group.follower().await;
     group.await_artifact(victim, 1).await;
@@ -26,7 +28,8 @@ async fn a_member_whose_directory_was_emptied_is_refused() {
     group.start(victim).await;
     let reason = fatal(&group, victim).await;
     assert!(reason.contains("known with another data directory"), "{reason}");
-    assert!(reason.contains("perennial member replace jm-"), "{reason}");
+    assert!(reason.starts_with("zone-") && !reason.contains("jm-"), "members have their configured names: {reason}");
+    assert!(reason.contains(&format!("perennial member replace {}", group.name(victim))), "{reason}");
     assert_eq!(group.store(victim).state().applied(), 0, "it took nothing in");
     group.write(2).await;
     let leader = group.leader().await;

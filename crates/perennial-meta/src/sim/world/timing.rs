@@ -1,0 +1,173 @@
+//! Groups whose members are far apart, or whose logs are slow.
+
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use perennial_rpc::raft::RaftGateway;
+use perennial_types::JobManagerId;
+
+use super::*;
+use crate::network::SnapshotHeader;
+use crate::store::MetaStore;
+
+/// Seeds of a group of three and of one of five.
+const THREE: u64 = 0;
+const FIVE: u64 = 4;
+
+/// Time of a sync on a slow disk: several leases.
+const SLOW_SYNC_MS: u64 = 2000;
+
+/// A write that changes nothing.
+fn no_op() -> Command {
+    Command::ForgetJobs { jobs: Vec::new() }
+}
+
+impl World {
+    /// A group without faults whose members are so far apart, after its first election; clients write if it is loaded.
+    fn elected(seed: u64, round_trip_ms: u64, loaded: bool) -> (Self, Node) {
+        let mut world = Self::new(seed, None);
+        world.agenda.retain(|_, plan| matches!(plan, Plan::Start(_)) || (loaded && matches!(plan, Plan::Wish(_))));
+        world.net.set_distance(round_trip_ms / 2);
+        assert!(world.pass(HEAL_MS, |world| world.leader().is_some()), "no leader: {}", world.standing());
+        let leader = world.leader().unwrap();
+        (world, leader)
+    }
+
+    fn store(&self, node: Node) -> MetaStore {
+        self.members[node].store().unwrap().clone()
+    }
+
+    /// Runs a task in a member's process; its result appears in what is returned.
+    fn begin<T: Send + 'static>(
+        &self,
+        node: Node,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Arc<Mutex<Option<T>>> {
+        let result = Arc::new(Mutex::new(None));
+        let done = result.clone();
+        self.members[node].spawn(async move {
+            let value = task.await;
+            *lock(&done) = Some(value);
+        });
+        result
+    }
+
+    /// Lets time pass until a result is there. The leader has to serve in the same epoch throughout.
+    #[track_caller]
+    fn finish<T>(&mut self, leader: Node, result: &Mutex<Option<T>>) -> T {
+        let epoch = self.members[leader].serving();
+        self.pass(HEAL_MS, |world| lock(result).is_some() || world.members[leader].serving() != epoch);
+        assert_eq!(
+            self.members[leader].serving(),
+            epoch,
+            "seed {}, at {} ms: {}",
+            self.seed,
+            self.now,
+            self.standing()
+        );
+        lock(result).take().expect("the task has ended")
+    }
+
+    #[track_caller]
+    fn end_without_violations(self) {
+        assert_eq!(self.end().violations, Vec::<String>::new());
+    }
+}
+
+/// Heartbeat responses that took more than 50 ms were discarded before, and an idle leader stopped serving.
+#[test]
+fn distant_members_keep_their_first_leader() {
+    for (seed, round_trip_ms, loaded) in [
+        (THREE, 80, false),
+        (THREE, 150, false),
+        (FIVE, 150, false),
+        (FIVE, 80, true),
+        (THREE, 150, true),
+        (FIVE, 230, false),
+    ] {
+        let (mut world, leader) = World::elected(seed, round_trip_ms, loaded);
+        let store = world.store(leader);
+        let served = world.begin(leader, async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            // At different distances from the last heartbeat.
+            for pause_ms in (0..8).map(|step| 200 + step * 37) {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                store.write(no_op()).await?;
+            }
+            store.read_barrier().await
+        });
+        assert_eq!(world.finish(leader, &served), Ok(()), "at {round_trip_ms} ms");
+        assert_eq!(lock(&world.checker).leaderships(), 1, "at {round_trip_ms} ms");
+        for node in 0..world.members.len() {
+            let next = JobManagerId((node as u64 + 1) % world.members.len() as u64 + 1);
+            let measured = world.store(node).round_trip(next).unwrap().as_millis() as u64;
+            assert!((round_trip_ms..round_trip_ms + 10).contains(&measured), "{measured} ms at {round_trip_ms} ms");
+        }
+        world.end_without_violations();
+    }
+}
+
+/// Votes that took more than 150 ms were discarded before.
+#[test]
+fn distant_members_replace_a_leader_however_it_fails() {
+    for (seed, round_trip_ms) in [(THREE, 150), (FIVE, 150), (THREE, 230)] {
+        for fault in ["crash", "freeze", "receives nothing"] {
+            let (mut world, leader) = World::elected(seed, round_trip_ms, false);
+            world.pass(500, |_| false);
+            match fault {
+                "crash" => drop(world.members[leader].crash(&world.net)),
+                "freeze" => world.strike(Fault::Freeze(leader), 2 * HEAL_MS),
+                _ => (0..world.members.len()).for_each(|other| world.net.cut(other, leader, true)),
+            }
+            let replaced = |world: &World| world.members.iter().any(|it| it.node != leader && it.serving().is_some());
+            assert!(world.pass(HEAL_MS, replaced), "{fault} at {round_trip_ms} ms: {}", world.standing());
+            assert_eq!(lock(&world.checker).leaderships(), 2, "{fault} at {round_trip_ms} ms");
+            world.end_without_violations();
+        }
+    }
+}
+
+/// openraft answers a heartbeat only when the entries before it are durable.
+#[test]
+fn a_leader_serves_while_its_followers_wait_for_their_disks() {
+    let (mut world, leader) = World::elected(THREE, 0, false);
+    world.pass(500, |_| false);
+    for follower in world.members.iter().filter(|member| member.node != leader) {
+        follower.disk.set_log_sync(Duration::from_millis(SLOW_SYNC_MS));
+    }
+    let (store, began) = (world.store(leader), world.now);
+    let written = world.begin(leader, async move { store.write(no_op()).await.map(drop) });
+    assert_eq!(world.finish(leader, &written), Ok(()));
+    assert!(world.now - began >= SLOW_SYNC_MS, "the entry was committed before a follower had synced it");
+    world.end_without_violations();
+}
+
+/// openraft acknowledges a snapshot at once if the log has its entries, durable or not.
+#[test]
+fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
+    let (mut world, leader) = World::elected(THREE, 0, true);
+    let follower = (leader + 1) % world.members.len();
+    world.members[follower].disk.set_log_sync(Duration::from_millis(SLOW_SYNC_MS));
+    let (store, disk) = (world.store(leader), world.members[follower].disk.clone());
+    // The snapshot has entries that the follower knows to be committed, and has not synced.
+    let is_ahead_of_disk = |world: &World| {
+        let index = store.standing().snapshot;
+        index > disk.synced_index() && world.store(follower).standing().committed >= index
+    };
+    assert!(world.pass(HEAL_MS, is_ahead_of_disk), "{}", world.standing());
+    let snapshot = store.inner.snapshots.current().unwrap().unwrap();
+    let index = snapshot.meta.last_log_id.unwrap().index;
+    let mut content = vec![0; snapshot.file.metadata().unwrap().len() as usize];
+    snapshot.file.read_exact_at(&mut content, 0).unwrap();
+    let vote = crate::raft::Vote::new_committed(world.members[leader].serving().unwrap(), store.this().0);
+    let header = wire::encode(&SnapshotHeader { vote, meta: snapshot.meta, bytes: content.len() as u64 });
+    let payloads = futures_util::stream::iter([header, content].map(|payload| Ok(Bytes::from(payload))));
+    let receiver = world.store(follower);
+    let sent = receiver.gateway().install_snapshot(store.inner.identity.toward(receiver.this()), Box::pin(payloads));
+    let synced = world.begin(follower, async move { sent.await.map(|_| disk.synced_index()) });
+    let synced = world.finish(leader, &synced).unwrap();
+    assert!(synced >= index, "entry {index} was acknowledged, and {synced} is durable");
+    drop((store, receiver));
+    world.end_without_violations();
+}
