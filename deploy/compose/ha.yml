@@ -20,8 +20,9 @@ x-options: &options
 x-jobmanager: &jobmanager
   <<: *process
   command: jobmanager
+  # Independent of the quorum: restarting a JobManager does not bring back the others.
   healthcheck:
-    test: [CMD, perennial, health]
+    test: [CMD, perennial, health, --live]
     interval: 5s
     timeout: 5s
     retries: 3
@@ -86,7 +87,7 @@ services:
       - sh
       - -ec
       - |
-        perennial status --wait-healthy 5min
+        perennial status --wait-available 5min
         jobs=$$(perennial list)
         echo "$$jobs" | grep -w exactly_once ||
           perennial run -d -c exactly_once -p 2 -D execution.checkpointing.interval=1s \

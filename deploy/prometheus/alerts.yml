@@ -8,6 +8,23 @@ groups:
         for: 30s
         annotations:
           summary: No JobManager leads.
+      # The leader reports the verdict of `perennial status`.
+      - alert: ClusterIsUnhealthy
+        expr: max(perennial_health{verdict!="healthy"}) == 1
+        for: 5m
+        annotations:
+          summary: The cluster has been degraded or unavailable for 5 minutes. `perennial status` says why.
+      - alert: JobManagerIsUnhealthy
+        expr: min by (member) (perennial_member_healthy) == 0
+        for: 5m
+        annotations:
+          summary: The JobManager {{ $labels.member }} has been unreachable or behind for 5 minutes.
+      # JobHasEnded covers failed jobs.
+      - alert: ClusterHasWarning
+        expr: max by (kind) (perennial_health_reasons{severity="warning", kind!="job-failed"}) > 0
+        for: 15m
+        annotations:
+          summary: The cluster has had the warning {{ $labels.kind }} for 15 minutes. `perennial status` has the details.
       - alert: JobIsDown
         expr: max by (job_name) (flink_jobmanager_job_downtime) > 60e3
         annotations:

@@ -144,9 +144,27 @@ fn a_member_cut_off_from_the_quorum_answers_only_stale_reads() -> Result<()> {
     let status = cluster.cli(&["status", "--wait-healthy", "1s"]).output()?;
     assert_eq!(status.status.code(), Some(7), "{}", String::from_utf8_lossy(&status.stderr));
 
-    let back = (kept + 1) % 3;
+    let port = cluster.endpoint(kept)?.to_string().replace("127.0.0.1:", "rest.port=");
+    let ready = cluster.cli(&["health", "-D", &port]).output()?;
+    assert_eq!(ready.status.code(), Some(9), "{ready:?}");
+    cluster.run_cli(&["health", "--live", "-D", &port])?;
+
+    let (back, dead) = ((kept + 1) % 3, (kept + 2) % 3);
     cluster.start_jobmanager(back)?;
+    let available = cluster.run_cli(&["status", "--wait-available", "60s"])?;
+    assert!(available.starts_with("degraded: jm-") && available.contains("not reached: 127.0.0.1:"), "{available}");
+    // As through a load balancer: the dead member is no endpoint.
+    let endpoint = cluster.endpoint(kept)?.to_string();
+    wait_for("the leader to name the dead member", LIMIT, || {
+        let status = cluster.cli(&["status", "--endpoints", &endpoint]).output()?;
+        let text = String::from_utf8_lossy(&status.stdout);
+        assert!(!status.status.success(), "{text}");
+        let names_it = text.contains(&format!("perennial member replace jm-{}", dead + 1));
+        ensure!(status.status.code() == Some(9) && text.starts_with("degraded: ") && names_it, "{text}");
+        Ok(())
+    })?;
+    cluster.start_jobmanager(dead)?;
     let healthy = cluster.run_cli(&["status", "--wait-healthy", "60s"])?;
-    assert!(healthy.contains("healthy: jm-") && healthy.contains("not reached: 127.0.0.1:"), "{healthy}");
+    assert!(healthy.starts_with("healthy: jm-"), "{healthy}");
     Ok(())
 }

@@ -208,6 +208,8 @@ fn a_jobmanager_whose_disk_is_lost_comes_back_by_one_command() -> Result<()> {
     assert!(replaced.contains(&format!("{name} (4)")), "{replaced}");
     cluster.start_jobmanager(lost)?;
     wait_for("a group that is well", LIMIT, || cluster.run_cli(&["raft", "autopilot", "state"]))?;
+    let status = cluster.run_cli(&["status", "--wait-healthy", "60s"])?;
+    assert!(status.contains(&name) && !status.contains("jm-4"), "member 4 has kept its name: {status}");
     let port = cluster.rpc_address(lost)?.rsplit(':').next().context("a port")?.to_owned();
     let artifacts = cluster.dir().join(&name).join(format!("jobmanager-{port}/artifacts"));
     wait_for("its artifacts to be there", LIMIT, || {

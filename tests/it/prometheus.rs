@@ -153,6 +153,8 @@ fn all_that_is_documented_is_shown_and_the_dashboard_finds_it() -> Result<()> {
             Ok(of_label.map(|sample| sample.value).sum())
         };
         ensure!(sum("perennial_raft_role", ("role", "leader"))? == 1.0, "one leads");
+        ensure!(sum("perennial_health", ("verdict", "healthy"))? == 1.0, "{:?}", all.get("perennial_health_reasons"));
+        ensure!(sum("perennial_member_healthy", ("member", "jm-2"))? == 1.0, "jm-2 is not healthy");
         ensure!(sum("flink_jobmanager_job_numberOfCompletedCheckpoints", ("job_id", &job.job))? > 0.0, "no checkpoint");
         for subtask in ["0", "1"] {
             let label = ("subtask_index", subtask);

@@ -7,6 +7,7 @@
 mod artifact;
 mod client;
 mod follow;
+pub mod health;
 mod members;
 pub mod query;
 pub mod rest;

@@ -220,11 +220,14 @@ pub enum ClientCommand {
         #[command(subcommand)]
         command: TaskManagersCommand,
     },
-    /// Show members, leader, TaskManagers and jobs; exit code 9 if there is no leader or no TaskManager. A failed
-    /// minority of JobManagers does not change the exit code: use `raft autopilot state` to detect it
+    /// Show the health of the cluster with its members, TaskManagers and jobs; exit code 9 if it is degraded or unavailable
     Status(Status),
-    /// Check the health of the local JobManager; exit code 0 if it knows a leader
-    Health,
+    /// Check the local JobManager, not the cluster; exit code 0 if it knows a leader
+    Health {
+        /// Check only that the process answers, with or without a leader: for probes that restart it
+        #[arg(long)]
+        live: bool,
+    },
     /// List, add, promote, replace and remove members of the JobManager group
     Member {
         #[command(subcommand)]

@@ -30,6 +30,7 @@ mod take;
 mod taskmanagers;
 mod tls;
 mod token;
+mod verdict;
 mod version;
 
 pub use jars::Jars;
@@ -80,7 +81,7 @@ pub fn run(command: ClientCommand, global: &Global, sources: &[u8]) -> Result<Ex
         ClientCommand::Job { command } => asking(global, &config, job::run(command, global, &config)),
         ClientCommand::TaskManagers { command } => asking(global, &config, taskmanagers::run(command, global, &config)),
         ClientCommand::Status(options) => asking(global, &config, status::run(options, global, &config)),
-        ClientCommand::Health => client(&config, health::run(&config)),
+        ClientCommand::Health { live } => client(&config, health::run(live, &config)),
         ClientCommand::Member { command: MemberCommand::List { output } }
         | ClientCommand::Raft { command: RaftCommand::ListPeers { output } } => {
             client(&config, endpoint::members(output.format, global, &config))

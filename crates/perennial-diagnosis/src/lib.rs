@@ -1,9 +1,11 @@
 //! What holds a job up, in one sentence for each cause, with what helps.
 //!
 //! A pure function over what is known of the job. `perennial job explain` and the job's page show the same sentences.
+//! [`health()`] is the same for the cluster as a whole.
 
 mod bottleneck;
 mod event_time;
+mod health;
 mod no_output;
 mod slow;
 mod tasks;
@@ -13,12 +15,14 @@ mod tests;
 use perennial_rpc::dispatcher::query::{Cause, Explanation};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
 use perennial_types::{
-    CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobStatus, VertexCheckpoint,
+    CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobId, JobStatus,
+    VertexCheckpoint,
 };
 
 use self::tasks::{Task, Vertex};
 
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
+pub use self::health::{Facts, LeaderFacts, Reply, health};
 
 /// How long a failure is told of after the job has been restarted.
 const RECENT_MS: u64 = 300_000;
@@ -28,6 +32,9 @@ const CHECKPOINTS_FAILED: u32 = 2;
 
 /// How long a checkpoint may take before it is told of.
 const SLOW_CHECKPOINT_MS: u64 = 10_000;
+
+/// Milliseconds in one call of the job's code after which a function counts as hung.
+const HUNG_MS: u64 = 10_000;
 
 /// All that is known of a job and says what holds it up.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +62,7 @@ impl Symptoms<'_> {
         let vertices = Vertex::all(self.graph, self.executions);
         let is_measured =
             status == JobStatus::Running && vertices.iter().flat_map(|one| &one.tasks).all(Task::is_measured);
-        let hung = tasks::hung(&vertices);
+        let hung = tasks::hung(&vertices, HUNG_MS);
         // A hung function stops its whole slot, so the rates of the job would only mislead.
         let has_rates = is_measured && hung.is_none();
         let mut causes: Vec<Cause> =
@@ -78,7 +85,7 @@ impl Symptoms<'_> {
 
     /// As commands take it.
     fn short_id(&self) -> String {
-        self.summary.job.to_string().chars().take(8).collect()
+        short_id(self.summary.job)
     }
 
     /// The failure that has ended the job, or made it restart not long ago.
@@ -162,6 +169,11 @@ impl Symptoms<'_> {
         };
         Some(new_cause("no-checkpoint", cause, next))
     }
+}
+
+/// The prefix of a job's id that commands accept.
+fn short_id(job: JobId) -> String {
+    job.to_string().chars().take(8).collect()
 }
 
 fn new_cause(kind: &str, cause: String, next_step: impl Into<String>) -> Cause {

@@ -13,9 +13,6 @@ const MEASURED_MS: u64 = 3_000;
 /// Share of its time that a task may work or wait for others, and have nothing to do.
 const QUIET_MAX: f64 = 0.1;
 
-/// Milliseconds in one call of the job's code after which a function counts as hung.
-const HUNG_MS: u64 = 10_000;
-
 /// Metric of connectors: attempts after the first, for a server that does not answer.
 const RETRIES: &str = "retries";
 
@@ -173,11 +170,11 @@ pub(super) fn no_input(vertices: &[Vertex<'_>]) -> Option<Cause> {
     Some(new_cause("no-input", cause, "Look at what it reads: the path or topic, and where in it the source begins."))
 }
 
-/// A task that does not return from the job's code.
-pub(super) fn hung(vertices: &[Vertex<'_>]) -> Option<Cause> {
+/// A task that has not returned from the job's code for at least `min_ms`.
+pub(super) fn hung(vertices: &[Vertex<'_>], min_ms: u64) -> Option<Cause> {
     vertices.iter().find_map(|vertex| {
         let in_call = |task: &Task<'_>| task.gauge(CURRENT_CALL_TIME).unwrap_or_default() as u64;
-        let hung: Vec<Task<'_>> = vertex.tasks.iter().copied().filter(|task| in_call(task) >= HUNG_MS).collect();
+        let hung: Vec<Task<'_>> = vertex.tasks.iter().copied().filter(|task| in_call(task) >= min_ms).collect();
         let time = span(hung.iter().map(in_call).min()?);
         let (who, verb) = (subtasks(&hung, &vertex.name()), if hung.len() == 1 { "has" } else { "have" });
         let cause = format!("{who} {verb} not returned from the job's code for {time}: a function hangs.");

@@ -16,17 +16,17 @@ use perennial_types::{
 use super::*;
 
 /// 2026-12-23 10:00:00.
-const NOW_MS: u64 = 1_798_020_000_000;
+pub(crate) const NOW_MS: u64 = 1_798_020_000_000;
 const NOW: i64 = NOW_MS as i64;
 
 /// A job that is well: a source with two subtasks, and a window behind an exchange by key.
-struct Job {
-    summary: JobSummary,
+pub(crate) struct Job {
+    pub(crate) summary: JobSummary,
     graph: JobGraph,
-    executions: Vec<ExecutionSummary>,
-    checkpoints: CheckpointStatistics,
+    pub(crate) executions: Vec<ExecutionSummary>,
+    pub(crate) checkpoints: CheckpointStatistics,
     takes_checkpoints: bool,
-    exceptions: Vec<ExceptionEntry>,
+    pub(crate) exceptions: Vec<ExceptionEntry>,
 }
 
 const SOURCE: &str = "Source: orders";
@@ -48,7 +48,7 @@ fn operator(name: &str, watermark: i64) -> OperatorMetrics {
 }
 
 impl Job {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let vertex = |name: &str| JobVertex {
             id: OperatorId::of_uid(name).into(),
             name: name.to_owned(),
@@ -111,6 +111,12 @@ impl Job {
         job
     }
 
+    pub(crate) fn symptoms(&self) -> Symptoms<'_> {
+        let Self { summary, graph, executions, checkpoints, takes_checkpoints, exceptions } = self;
+        let takes_checkpoints = *takes_checkpoints;
+        Symptoms { summary, graph, executions, checkpoints, takes_checkpoints, exceptions, now_ms: NOW_MS }
+    }
+
     fn task(&mut self, at: usize) -> &mut TaskMetrics {
         &mut self.executions[at].metrics
     }
@@ -122,7 +128,7 @@ impl Job {
         self.task(at).operators = operators.into();
     }
 
-    fn own(&mut self, at: usize, name: &str, value: f64) {
+    pub(crate) fn own(&mut self, at: usize, name: &str, value: f64) {
         let (name, kind, bits) = (name.to_owned(), MetricKind::Gauge, value.to_bits());
         self.operator(at, |operator| operator.own = vec![UserMetric { name: name.clone(), kind, bits }]);
     }
@@ -203,9 +209,7 @@ impl Job {
     }
 
     fn explain(&self) -> Explanation {
-        let Self { summary, graph, executions, checkpoints, exceptions, .. } = self;
-        let (takes_checkpoints, now_ms) = (self.takes_checkpoints, NOW_MS);
-        Symptoms { summary, graph, executions, checkpoints, takes_checkpoints, exceptions, now_ms }.explain()
+        self.symptoms().explain()
     }
 }
 

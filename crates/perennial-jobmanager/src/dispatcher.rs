@@ -23,6 +23,7 @@ use perennial_types::{JobId, JobManagerId, Parallelism, RequestId};
 use tokio::sync::watch;
 
 use crate::blobs::Repair;
+use crate::health::{self, Peers};
 use crate::leader::{Leader, recorded_details, recorded_summary, unreadable};
 use crate::role::{RoleWatch, Route, lead_here, route};
 use crate::room::Room;
@@ -49,6 +50,7 @@ pub(crate) struct Local {
     /// Whether it is in maintenance.
     pub(crate) maintenance: watch::Receiver<bool>,
     pub(crate) repair: Repair,
+    pub(crate) peers: Peers,
 }
 
 impl Local {
@@ -73,7 +75,7 @@ impl Local {
         }
     }
 
-    fn cluster_status(&self) -> Result<ClusterStatus, Unavailable> {
+    pub(crate) fn cluster_status(&self) -> Result<ClusterStatus, Unavailable> {
         let view = self.meta.leadership().borrow().clone();
         // One that has lost its quorum, or was not heard of for too long, may still be the last there was.
         let leader = view.leader.filter(|leader| match leader.id == self.this {
@@ -128,6 +130,17 @@ impl Local {
             Query::Stored(_) => Ok(Answer::Stored(Some(self.repair.copies()?))),
             _ => return None,
         })
+    }
+
+    /// Answers what only a leader can, which this member is.
+    async fn answer_as(&self, leader: &Leader, query: Query) -> Result<Answer, Unavailable> {
+        match query {
+            Query::Health(_) => {
+                let replies = self.peers.current().await;
+                Ok(Answer::Health(Some(health::assess(self, leader, replies).await?)))
+            }
+            query => leader.answer(query).await,
+        }
     }
 
     /// Looks at this process, which reads files.
@@ -400,7 +413,7 @@ impl DispatcherGateway for DispatcherHandle {
         self.at_leader(
             |leader| {
                 let query = query.clone();
-                async move { leader.answer(query).await }
+                async move { self.local.answer_as(&leader, query).await }
             },
             |client| {
                 let query = query.clone();
@@ -455,7 +468,7 @@ impl DispatcherGateway for LeaderOnly {
                 Some(member) if member.id == self.local.this => self.local.look(inquiry).await,
                 _ => Ok(Answer::Inspect(None)),
             },
-            query => lead_here(&self.role).await?.answer(query).await,
+            query => self.local.answer_as(&*lead_here(&self.role).await?, query).await,
         }
     }
 }

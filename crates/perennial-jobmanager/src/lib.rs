@@ -30,6 +30,7 @@ mod conversation;
 mod dispatcher;
 mod ended;
 mod group;
+mod health;
 mod job_manager;
 mod job_master;
 mod leader;

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use perennial_coordination::checkpoint::Progress;
 use perennial_coordination::job::Event;
+use perennial_diagnosis::Symptoms;
 use perennial_rpc::dispatcher::{ExecutionSummary, JobDetails, JobSummary};
 use perennial_types::{
     CheckpointId, CheckpointStatistics, ExceptionEntry, ExecutionAttemptId, JobGraph, JobId, RequestId, TaskMetrics,
@@ -44,6 +45,15 @@ pub(crate) struct JobView {
     pub(crate) first_checkpoint: Option<Instant>,
     /// The snapshot that a user has asked for and that is served, and how far it is.
     pub(crate) requested: Option<(RequestId, Progress)>,
+}
+
+impl JobView {
+    /// What the job is diagnosed from. `summary` may be newer than the view's own.
+    pub(crate) fn symptoms<'a>(&'a self, summary: &'a JobSummary, now_ms: u64) -> Symptoms<'a> {
+        let Self { graph, executions, checkpoints, exceptions, .. } = self;
+        let takes_checkpoints = !self.checkpoint_directory.is_empty();
+        Symptoms { summary, graph, executions, checkpoints, takes_checkpoints, exceptions, now_ms }
+    }
 }
 
 /// Reaches a JobMaster and what it shows.

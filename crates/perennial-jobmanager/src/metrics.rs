@@ -6,11 +6,14 @@ use std::time::{Duration, Instant};
 use perennial_base::exposition::{Exposition, Kind, Labels};
 use perennial_base::{BoxFuture, OnError, ProcessMeter, TaskGroup};
 use perennial_meta::{LeadershipView, MetaStore, RaftRole};
+use perennial_rpc::dispatcher::query::{ClusterHealth, ReasonKind, Verdict};
 use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::blobs::{BlobHandle, Repair};
+use crate::blobs::BlobHandle;
+use crate::dispatcher::Local;
+use crate::health;
 use crate::role::{Role, RoleWatch};
 
 /// How often the process is measured.
@@ -39,7 +42,7 @@ pub struct JobManagerMetrics {
     pub(crate) role: RoleWatch,
     pub(crate) process: watch::Receiver<ProcessMetrics>,
     pub(crate) blobs: BlobHandle,
-    pub(crate) repair: Repair,
+    pub(crate) local: Local,
 }
 
 impl JobManagerMetrics {
@@ -59,6 +62,10 @@ impl JobManagerMetrics {
             let role = self.role.borrow().clone();
             if let Role::Leader(leader) = role {
                 leader.show(&mut all, &labels).await;
+                // It fails only when this leadership is over.
+                if let Ok(health) = health::assess(&self.local, &leader, self.local.peers.polled()).await {
+                    show_health(&mut all, &health);
+                }
             }
             self.show_raft(&mut all).await;
             self.show_files(&mut all);
@@ -69,7 +76,7 @@ impl JobManagerMetrics {
     /// The files of checkpoints that this JobManager keeps, and what lacks copies while it leads.
     fn show_files(&self, all: &mut Exposition) {
         let (none, (files, bytes)) = (Labels::default(), self.blobs.size());
-        let stored = self.repair.copies().map(|stored| stored.short.values().sum());
+        let stored = self.local.repair.copies().map(|stored| stored.short.values().sum());
         let gauges = [
             ("stored_files", "Files of checkpoints that this JobManager keeps.", Some(files)),
             ("stored_bytes", "Bytes of the files of checkpoints that this JobManager keeps.", Some(bytes)),
@@ -109,6 +116,14 @@ impl JobManagerMetrics {
         for (name, help, value) in gauges {
             all.add_own(name, help, Kind::Gauge, &none, MetricValue::count(value));
         }
+        for member in self.meta.members() {
+            if let Some(round_trip) = self.meta.round_trip(member.id) {
+                let help = "Network round trip to another JobManager that answers.";
+                let (labels, seconds) =
+                    (none.with("member", member.name), MetricValue::Number(round_trip.as_secs_f64()));
+                all.add_own("raft_round_trip_seconds", help, Kind::Gauge, &labels, seconds);
+            }
+        }
         let help = "Leaders that it has seen begin since it was started.";
         let changes = MetricValue::count(counts.leader_changes);
         all.add_own("raft_leader_changes_total", help, Kind::Counter, &none, changes);
@@ -116,5 +131,26 @@ impl JobManagerMetrics {
         let proposals = counts.proposals;
         let (up_to, total) = (&proposals.up_to, proposals.total.as_secs_f64());
         all.add_histogram("raft_proposal_duration_seconds", help, up_to, proposals.count, total);
+    }
+}
+
+/// The verdict, and a series for every rule and member, so that a graph or an alert has one before anything goes wrong.
+fn show_health(all: &mut Exposition, health: &ClusterHealth) {
+    let none = Labels::default();
+    for verdict in Verdict::ALL {
+        let (labels, is_it) = (none.with("verdict", verdict.as_str()), MetricValue::Flag(health.verdict() == verdict));
+        all.add_own("health", "1 for the verdict of perennial status, 0 for the others.", Kind::Gauge, &labels, is_it);
+    }
+    for (kind, name, verdict) in ReasonKind::ALL {
+        let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
+        let severity = if verdict == Verdict::Healthy { "warning" } else { verdict.as_str() };
+        let labels = none.with("kind", name).with("severity", severity);
+        let help = "Reasons and warnings of this kind in the verdict.";
+        all.add_own("health_reasons", help, Kind::Gauge, &labels, MetricValue::count(count as u64));
+    }
+    for member in &health.members {
+        let labels = none.with("member", &member.name);
+        let help = "1 if this JobManager answers the leader and keeps up with it.";
+        all.add_own("member_healthy", help, Kind::Gauge, &labels, MetricValue::Flag(member.fault.is_none()));
     }
 }

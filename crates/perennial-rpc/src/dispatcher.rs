@@ -366,6 +366,12 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// The name of a member; `#4` for one that has left the group, because `jm-4` may be the name of another.
+    pub fn name_of(&self, id: JobManagerId) -> String {
+        let member = self.members.iter().find(|member| member.id == id);
+        member.map_or_else(|| format!("#{}", id.0), |member| member.name.clone())
+    }
+
     /// Of several answers the greatest by this knows most: of the leader, else of the newest epoch.
     pub fn knowledge(&self) -> impl Ord + use<> {
         (self.epoch, self.leader == Some(self.from), self.leader.is_some(), self.applied)

@@ -18,7 +18,7 @@ use crate::history::History;
 use crate::rest::Rest;
 
 /// Time that a page waits for the leader. Without an answer it shows what this JobManager knows, and that there is no leader.
-const PATIENCE: Duration = Duration::from_millis(700);
+pub(crate) const PATIENCE: Duration = Duration::from_millis(700);
 
 /// Everything that a page is made from, besides its address.
 pub(crate) struct Context<'a> {

@@ -36,12 +36,14 @@ pub struct Status {
     #[arg(long)]
     pub stale: bool,
     /// Show the status again every second, until Ctrl-C
-    #[arg(long, conflicts_with = "wait_healthy")]
+    #[arg(long, conflicts_with_all = ["wait_healthy", "wait_available"])]
     pub watch: bool,
-    /// Wait up to this long, such as 60s, for a leader and a TaskManager; exit code 7 on timeout. Does not wait for all
-    /// JobManagers
+    /// Wait up to this long, such as 60s, until the cluster is healthy; exit code 7 on timeout
     #[arg(long, value_name = "DURATION", value_parser = perennial_types::parse_duration)]
     pub wait_healthy: Option<Duration>,
+    /// Wait up to this long for a leader and a TaskManager; exit code 0 even if the cluster is degraded, 7 on timeout
+    #[arg(long, value_name = "DURATION", value_parser = perennial_types::parse_duration, conflicts_with = "wait_healthy")]
+    pub wait_available: Option<Duration>,
     #[command(flatten)]
     pub output: Output,
 }
@@ -134,7 +136,7 @@ pub enum RaftCommand {
 /// What can be asked of the group's health.
 #[derive(Debug, Subcommand)]
 pub enum AutopilotCommand {
-    /// Show each member's health and last contact with the leader; exit code 9 if the group is unhealthy
+    /// Show each member's health and last contact with the leader; exit code 9 if the JobManagers or their files are unhealthy, whatever the state of jobs and TaskManagers
     State {
         #[command(flatten)]
         output: Output,

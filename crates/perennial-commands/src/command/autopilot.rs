@@ -1,152 +1,91 @@
-//! `perennial raft autopilot state`: whether the group is well, and how many members it can lose.
+//! `perennial raft autopilot state`: the part of the health verdict that is about the JobManagers, and how many of them may fail.
 
-use std::time::Duration;
-
-use perennial_client::query::StoredFiles;
-use perennial_client::{Ask, ClusterStatus, MemberSummary, query};
-use perennial_types::Configuration;
+use perennial_client::query::{ClusterHealth, MemberHealth, Reason, Verdict};
+use perennial_client::{Ask, query};
+use perennial_types::{Configuration, JobManagerId};
 use serde_json::{Value, json};
 
-use super::survey::{self, LAG_MAX, age_of};
+use super::survey::{self, age_of};
+use super::verdict;
 use crate::args::{Format, Global};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
-/// A member that has not heard from a leader for so long is not well: many times the interval of heartbeats.
-const LAST_CONTACT_MAX: Duration = Duration::from_secs(2);
-
-/// A member and how it is.
-struct Judged<'a> {
-    member: &'a MemberSummary,
-    last_contact_ms: Option<u64>,
-    /// What is wrong; none when it is well.
-    fault: Option<String>,
-}
-
 pub(crate) async fn state(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
-    let (view, said) = survey::members(&client).await?;
-    let stored = match view.leader {
-        // An older leader does not know the question.
+    let answers = client.survey().await;
+    let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
+    let health = verdict::assess_now(&client, view, &answers, config).await?;
+    let stored = match health.leader {
         Some(_) => client.ask(query::Stored).await.ok().flatten(),
         None => None,
     };
-    let short: Vec<String> = stored.iter().flat_map(StoredFiles::warnings).collect();
-    let members = view.members.iter().zip(&said).map(|(member, said)| judge(member, said, &view));
-    let members: Vec<Judged<'_>> = members.collect();
-    let tolerance = failure_tolerance(&members);
-    let well = view.leader.is_some() && members.iter().all(|judged| judged.fault.is_none()) && short.is_empty();
+    let is_healthy = health.group_verdict() == Verdict::Healthy;
     let answer = json!({
-        "healthy": well, "failure-tolerance": tolerance, "leader": view.leader, "epoch": view.epoch,
-        "stored-files": stored,
-        "members": members.iter().map(|judged| to_json(judged, &view)).collect::<Vec<_>>(),
+        "healthy": is_healthy, "failure-tolerance": health.failure_tolerance(), "leader": health.leader,
+        "epoch": health.epoch, "stored-files": stored, "health": health.verdict(), "reasons": health.reasons,
+        "members": health.members.iter().map(|member| to_json(member, &health)).collect::<Vec<_>>(),
     });
-    output::show(format, members.iter().map(|judged| &judged.member.name), &answer, || {
-        let leader = view.members.iter().find(|member| Some(member.id) == view.leader);
+    output::show(format, health.members.iter().map(|member| &member.name), &answer, || {
+        let leader = health.leader.and_then(|leader| health.member(leader));
         let fields = output::fields([
-            ("Healthy", if well { "yes" } else { "no" }.to_owned()),
-            ("Failure tolerance", tolerance.to_string()),
+            ("Healthy", yes_or_no(is_healthy)),
+            ("Failure tolerance", health.failure_tolerance().to_string()),
             ("Leader", leader.map_or_else(|| "none".to_owned(), |leader| leader.name.clone())),
-            ("Checkpoints", if short.is_empty() { "all copies are there".to_owned() } else { short.join(", ") }),
+            ("Checkpoints", files(&health)),
+            ("Cluster", health.verdict().as_str().to_owned()),
         ]);
-        let rows = members.iter().map(|judged| row(judged, &view));
-        let header = ["NAME", "ID", "ADDRESS", "ROLE", "HEALTHY", "LAST-CONTACT", "LAG", "REASON"];
-        format!("{fields}\n\n{}", output::table(header, rows))
+        let rows = health.members.iter().map(|member| row(member, &health));
+        let header = ["NAME", "ID", "ADDRESS", "ROLE", "HEALTHY", "LAST-CONTACT", "LAG", "ROUND-TRIP", "REASON"];
+        let details = verdict::details(&health);
+        let gap = if details.is_empty() { "" } else { "\n" };
+        format!("{fields}\n\n{}{gap}{details}", output::table(header, rows))
     })?;
-    Ok(if well { Exit::Done } else { Exit::Degraded })
+    Ok(if is_healthy { Exit::Done } else { Exit::Degraded })
 }
 
-/// How a member is, by what it said itself and what the leader says of it.
-fn judge<'a>(member: &'a MemberSummary, said: &Result<ClusterStatus, String>, view: &ClusterStatus) -> Judged<'a> {
-    let last_contact_ms = said.as_ref().ok().and_then(|said| said.age_ms);
-    let fault = match (said, last_contact_ms, member.lag) {
-        (Err(reason), ..) => Some(reason.clone()),
-        (Ok(said), ..) if said.epoch < view.epoch => Some(format!("it is in epoch {}, not {}", said.epoch, view.epoch)),
-        (_, None, _) => Some("it has not heard from a leader yet".to_owned()),
-        (_, Some(ms), _) if u128::from(ms) > LAST_CONTACT_MAX.as_millis() => {
-            Some(format!("it last heard from a leader {} ago", age_of(ms)))
-        }
-        (.., Some(lag)) if lag > LAG_MAX => Some(format!("it lacks {lag} entries of the log")),
-        _ => None,
-    };
-    Judged { member, last_contact_ms, fault }
+fn yes_or_no(is: bool) -> String {
+    if is { "yes" } else { "no" }.to_owned()
 }
 
-/// How many of the members that vote and are well may fail before the group has no quorum.
-fn failure_tolerance(members: &[Judged<'_>]) -> usize {
-    let voters = members.iter().filter(|judged| judged.member.voter);
-    let (all, well) = (voters.clone().count(), voters.filter(|judged| judged.fault.is_none()).count());
-    well.saturating_sub(all / 2 + 1)
+fn files(health: &ClusterHealth) -> String {
+    let reasons = health.reasons.iter().filter(|reason| reason.kind.is_about_files());
+    let problems: Vec<&str> =
+        reasons.map(|Reason { problem, .. }| problem.trim_start_matches("checkpoints: ")).collect();
+    match health.leader {
+        None => "unknown".to_owned(),
+        Some(_) if problems.is_empty() => "all copies are there".to_owned(),
+        Some(_) => problems.join(", "),
+    }
 }
 
-fn role(member: &MemberSummary, view: &ClusterStatus) -> &'static str {
-    match (view.leader == Some(member.id), member.voter) {
+fn role(member: &MemberHealth, health: &ClusterHealth) -> &'static str {
+    match (health.leader == Some(JobManagerId(member.id)), member.voter) {
         (true, _) => "leader",
         (false, true) => "follower",
         (false, false) => "learner",
     }
 }
 
-fn to_json(judged: &Judged<'_>, view: &ClusterStatus) -> Value {
-    let Judged { member, last_contact_ms, fault } = judged;
+fn to_json(member: &MemberHealth, health: &ClusterHealth) -> Value {
+    let MemberHealth { id, name, address, voter, last_contact_ms, lag, round_trip_us, fault, .. } = member;
     json!({
-        "name": member.name, "id": member.id, "address": member.address, "role": role(member, view), "voter": member.voter,
-        "healthy": fault.is_none(), "last-contact-ms": last_contact_ms, "lag": member.lag, "reason": fault,
+        "name": name, "id": id, "address": address, "role": role(member, health), "voter": voter,
+        "healthy": fault.is_none(), "last-contact-ms": last_contact_ms, "lag": lag, "reason": fault,
+        "round-trip-us": round_trip_us,
     })
 }
 
-fn row(judged: &Judged<'_>, view: &ClusterStatus) -> [String; 8] {
-    let Judged { member, last_contact_ms, fault } = judged;
+fn row(member: &MemberHealth, health: &ClusterHealth) -> [String; 9] {
     [
         member.name.clone(),
-        member.id.0.to_string(),
+        member.id.to_string(),
         member.address.clone(),
-        role(member, view).to_owned(),
-        if fault.is_none() { "yes" } else { "no" }.to_owned(),
-        last_contact_ms.map_or_else(|| "-".to_owned(), age_of),
+        role(member, health).to_owned(),
+        yes_or_no(member.fault.is_none()),
+        member.last_contact_ms.map_or_else(|| "-".to_owned(), age_of),
         member.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
-        fault.clone().unwrap_or_default(),
+        verdict::round_trip(member.round_trip_us),
+        member.fault.clone().unwrap_or_default(),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use perennial_types::{JobManagerId, LeaderEpoch};
-
-    use super::*;
-
-    #[test]
-    fn a_group_can_lose_what_it_has_beyond_its_quorum() {
-        let member = |id: u64, lag| MemberSummary {
-            id: JobManagerId(id),
-            name: format!("jm-{id}"),
-            address: String::new(),
-            voter: id < 4,
-            lag: Some(lag),
-        };
-        let members = [member(1, 0), member(2, 3), member(3, 0), member(4, 5000)];
-        let status = |epoch, age_ms| ClusterStatus {
-            cluster: None,
-            from: JobManagerId(1),
-            epoch: LeaderEpoch(epoch),
-            leader: Some(JobManagerId(1)),
-            applied: 0,
-            members: members.to_vec(),
-            own: Default::default(),
-            age_ms,
-        };
-        let view = status(7, Some(9));
-        let fault = |at: usize, said: ClusterStatus| judge(&members[at], &Ok(said), &view).fault;
-        assert_eq!(fault(1, view.clone()), None);
-        assert!(fault(1, status(7, Some(4200))).unwrap().contains("4.2 s ago"));
-        assert!(fault(1, status(6, Some(9))).unwrap().contains("epoch"));
-        assert!(fault(3, view.clone()).unwrap().contains("lacks 5000 entries"));
-
-        let tolerance = |reached: usize| {
-            let said = |at: usize| if at < reached { Ok(view.clone()) } else { Err("connection refused".to_owned()) };
-            let judged = members.iter().enumerate().map(|(at, member)| judge(member, &said(at), &view));
-            failure_tolerance(&judged.collect::<Vec<_>>())
-        };
-        assert_eq!((tolerance(4), tolerance(2), tolerance(1)), (1, 0, 0));
-    }
 }

@@ -56,8 +56,7 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
                 continue;
             }
         };
-        let name = status.members.iter().find(|member| member.id == status.from);
-        let name = name.map_or_else(|| status.from.to_string(), |member| member.name.clone());
+        let name = status.name_of(status.from);
         shown.show(&format!("asks {name}"));
         let client = Client::new(std::slice::from_ref(endpoint), PATIENCE)?;
         for path in OF_JOBMANAGER {

@@ -60,8 +60,7 @@ pub(crate) async fn status(
     let rows = answers.iter().map(|(address, answer)| match answer {
         Ok(said) => {
             let member = said.members.iter().find(|member| member.id == said.from);
-            let name = member.map_or_else(|| said.from.to_string(), |member| member.name.clone());
-            row(name, address.clone(), member, Some(said), view.as_ref(), String::new())
+            row(said.name_of(said.from), address.clone(), member, Some(said), view.as_ref(), String::new())
         }
         Err(error) => {
             let at = view.as_ref().and_then(|view| view.members.iter().find(|member| member.address == *address));

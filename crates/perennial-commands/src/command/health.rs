@@ -1,7 +1,7 @@
 //! `perennial health`: does the JobManager of this machine serve?
 
 use anyhow::Context;
-use perennial_client::{Client, ClusterStatus, Unavailable};
+use perennial_client::{Client, ClusterStatus};
 use perennial_types::config::options;
 use perennial_types::{Configuration, with_port};
 
@@ -9,20 +9,21 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::settings::rest_ports;
 
-pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
+pub(crate) async fn run(live: bool, config: &Configuration) -> Result<Exit, Failure> {
     let client = Client::new(&[local_rest(config)], config.get(&options::CLIENT_TIMEOUT))?;
     let (_, answer) = client.survey().await.pop().context("one endpoint has one answer")?;
-    let (exit, text) = verdict(answer)?;
+    let (exit, text) = verdict(&answer?, live);
     output::line(text)?;
     Ok(exit)
 }
 
-fn verdict(answer: Result<ClusterStatus, Unavailable>) -> Result<(Exit, String), Unavailable> {
-    let status = answer?;
-    Ok(match status.leader {
-        Some(leader) => (Exit::Done, format!("healthy: {} serves, {leader} leads", status.from)),
-        None => (Exit::Degraded, format!("degraded: {} knows no leader", status.from)),
-    })
+fn verdict(status: &ClusterStatus, live: bool) -> (Exit, String) {
+    let name = status.name_of(status.from);
+    match status.leader {
+        _ if live => (Exit::Done, format!("alive: {name} answers")),
+        Some(leader) => (Exit::Done, format!("healthy: {name} serves, {} leads", status.name_of(leader))),
+        None => (Exit::Degraded, format!("degraded: {name} knows no leader")),
+    }
 }
 
 /// The REST port as it is reached from here, whatever clients elsewhere are told.

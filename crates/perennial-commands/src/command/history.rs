@@ -2,23 +2,27 @@
 
 use perennial_client::rest::Leadership;
 use perennial_client::{Ask, LeadershipSummary, query};
-use perennial_types::{Configuration, TakeOver};
+use perennial_types::{Configuration, JobManagerId, TakeOver};
 
 use crate::args::{Format, Global};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
 pub(crate) async fn run(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let leaderships = settings::client(global, config)?.ask(query::Leaderships).await?;
+    let client = settings::client(global, config)?;
+    let (leaderships, cluster) = (client.ask(query::Leaderships).await?, client.ask(query::Cluster).await?);
     let answer: Vec<Leadership> = leaderships.iter().map(Leadership::from).collect();
-    output::show(format, leaderships.iter().map(|one| one.epoch), &answer, || table(&leaderships).join("\n"))?;
+    output::show(format, leaderships.iter().map(|one| one.epoch), &answer, || {
+        table(&leaderships, |id| cluster.name_of(id)).join("\n")
+    })?;
     Ok(Exit::Done)
 }
 
 /// One line a leadership. Phases are milliseconds since contact with the leader before was lost.
-fn table(leaderships: &[LeadershipSummary]) -> Vec<String> {
+fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> String) -> Vec<String> {
+    let width = leaderships.iter().map(|one| name_of(one.leader).len()).fold("LEADER".len(), usize::max);
     let mut lines = vec![format!(
-        "{:>7} {:<6} {:<19} {:<12} {:>10} {:>10} {:>10} {:>10} {:>10}  {}",
+        "{:>7} {:<width$} {:<19} {:<12} {:>10} {:>10} {:>10} {:>10} {:>10}  {}",
         "EPOCH", "LEADER", "SINCE", "CAUSE", "ELECTED", "COMMIT", "ATTACHED", "ADOPTED", "CHECKPOINT", "JOBS"
     )];
     for LeadershipSummary { epoch, leader, at_ms, take_over } in leaderships {
@@ -35,9 +39,9 @@ fn table(leaderships: &[LeadershipSummary]) -> Vec<String> {
             None => ("-", "-".to_owned()),
         };
         lines.push(format!(
-            "{:>7} {:<6} {:<19} {cause:<12} {elected:>10} {commit:>10} {attached:>10} {adopted:>10} {checkpoint:>10}  {jobs}",
+            "{:>7} {:<width$} {:<19} {cause:<12} {elected:>10} {commit:>10} {attached:>10} {adopted:>10} {checkpoint:>10}  {jobs}",
             epoch.0,
-            leader.to_string(),
+            name_of(*leader),
             output::date(*at_ms)
         ));
     }
@@ -46,7 +50,7 @@ fn table(leaderships: &[LeadershipSummary]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{ElectionCause, JobManagerId, LeaderEpoch};
+    use perennial_types::{ElectionCause, LeaderEpoch};
 
     use super::*;
 
@@ -70,9 +74,10 @@ mod tests {
             at_ms: 0,
             take_over,
         };
-        let lines = table(&[summary(7, Some(take_over)), summary(6, None)]);
+        let lines = table(&[summary(7, Some(take_over)), summary(6, None)], |_| "east".to_owned());
         let words = |line: usize| lines[line].split_whitespace().skip(1).collect::<Vec<_>>().join(" ");
         assert!(words(1).ends_with("process-gone 12.3 ms 20.0 ms 31.0 ms - - 1 adopted, 0 restarted"), "{}", lines[1]);
+        assert!(words(1).starts_with("east "), "{}", lines[1]);
         assert!(words(2).ends_with("- - - - - - -"), "{}", lines[2]);
     }
 }

@@ -33,8 +33,12 @@ pub(crate) async fn run(options: List, global: &Global, config: &Configuration) 
     if let Some(StateAge { applied, age_ms, .. }) = age {
         answer = json!({ "stale": true, "applied-index": applied, "age-ms": age_ms, "jobs": answer });
     }
+    let stale = match &age {
+        Some(age) if format.is_for_people() => Some(stale_line(age, &client.ask(query::Cluster).await?)),
+        _ => None,
+    };
     output::show(format, shown.iter().map(|job| job.job), &answer, || {
-        let mut text: Vec<String> = age.iter().map(stale_line).collect();
+        let mut text: Vec<String> = stale.iter().cloned().collect();
         match format {
             Format::Wide => text.push(wide(&shown)),
             _ => text.extend(lines(&jobs, wanted)),

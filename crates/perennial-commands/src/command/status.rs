@@ -1,16 +1,17 @@
-//! `perennial status`: is the cluster well?
+//! `perennial status`: the health of the cluster, and what it consists of.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use perennial_client::query::StoredFiles;
+use perennial_client::query::{ClusterHealth, StoredFiles, Verdict};
 use perennial_client::rest::Member;
 use perennial_client::{Ask, Client, ClusterStatus, JobSummary, StateAge, TaskManagerSummary, Unavailable, query};
-use perennial_types::{ByteSize, Configuration, JobStatus, format_duration};
+use perennial_types::{ByteSize, Configuration, JobManagerId, JobStatus, format_duration};
 use serde_json::json;
 
 use super::signals::StopSignals;
-use super::survey::{self, LAG_MAX, age_of};
+use super::survey::{self, age_of};
+use super::verdict;
 use crate::args::{Format, Global, Status};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -25,23 +26,24 @@ pub(crate) async fn run(options: Status, global: &Global, config: &Configuration
     let client = settings::client(global, config)?;
     let format = options.output.format;
     if options.watch {
-        return watch(&client, options.stale, format).await;
+        return watch(&client, options.stale, format, config).await;
     }
-    let seen = match options.wait_healthy {
-        Some(limit) => wait_healthy(&client, options.stale, limit).await?,
-        None => Seen::look(&client, options.stale).await?,
+    let accepted = if options.wait_available.is_some() { Verdict::Degraded } else { Verdict::Healthy };
+    let seen = match options.wait_healthy.or(options.wait_available) {
+        Some(limit) => wait(&client, options.stale, accepted, limit, config).await?,
+        None => Seen::look(&client, options.stale, config).await?,
     };
     seen.print(format)?;
-    Ok(if seen.verdict().0 { Exit::Done } else { Exit::Degraded })
+    Ok(if seen.health.verdict() <= accepted { Exit::Done } else { Exit::Degraded })
 }
 
 /// Shows the cluster until Ctrl-C: as a whole on a terminal, else a line each time.
-async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Failure> {
+async fn watch(client: &Client, stale: bool, format: Format, config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let is_terminal = std::io::stdout().is_terminal();
     let show = async {
         loop {
-            let seen = Seen::look(client, stale).await;
+            let seen = Seen::look(client, stale, config).await;
             match seen {
                 Ok(seen) if is_terminal || !format.is_for_people() => {
                     if is_terminal {
@@ -50,8 +52,8 @@ async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Fai
                     }
                     seen.print(format)?;
                 }
-                Ok(seen) => output::line(seen.verdict().1)?,
-                Err(error) => output::line(format_args!("degraded: {error}"))?,
+                Ok(seen) => output::line(seen.summary())?,
+                Err(error) => output::line(format_args!("unavailable: {error}"))?,
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
@@ -62,22 +64,27 @@ async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Fai
     }
 }
 
-/// Waits until the cluster is well.
-async fn wait_healthy(client: &Client, stale: bool, limit: Duration) -> Result<Seen, Failure> {
+/// Waits until the verdict is the accepted one or better.
+async fn wait(
+    client: &Client,
+    stale: bool,
+    accepted: Verdict,
+    limit: Duration,
+    config: &Configuration,
+) -> Result<Seen, Failure> {
     let deadline = tokio::time::Instant::now() + limit;
     let mut last = "nothing was heard yet".to_owned();
     loop {
-        match tokio::time::timeout_at(deadline, Seen::look(client, stale)).await {
-            Ok(Ok(seen)) => match seen.verdict() {
-                (true, _) => return Ok(seen),
-                (false, verdict) => last = verdict,
-            },
+        match tokio::time::timeout_at(deadline, Seen::look(client, stale, config)).await {
+            Ok(Ok(seen)) if seen.health.verdict() <= accepted => return Ok(seen),
+            Ok(Ok(seen)) => last = seen.summary() + &verdict::details(&seen.health),
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => {}
         }
         let next = tokio::time::Instant::now() + WAIT_INTERVAL;
         if next >= deadline {
-            let text = format!("the cluster did not become healthy within {}: {last}", format_duration(limit));
+            let wanted = if accepted == Verdict::Healthy { "healthy" } else { "available" };
+            let text = format!("the cluster did not become {wanted} within {}: {last}", format_duration(limit));
             return Err(Failure::new(Exit::TimedOut, anyhow::anyhow!(text)));
         }
         tokio::time::sleep_until(next).await;
@@ -89,8 +96,7 @@ struct Seen {
     cluster: ClusterStatus,
     /// Endpoints that were not reached, each with its reason.
     missing: Vec<String>,
-    /// Members whose certificate ends soon, each with the file and the time.
-    ending: Vec<String>,
+    health: ClusterHealth,
     taskmanagers: Vec<TaskManagerSummary>,
     jobs: Vec<JobSummary>,
     /// The files of checkpoints that the JobManagers keep.
@@ -100,7 +106,7 @@ struct Seen {
 }
 
 impl Seen {
-    async fn look(client: &Client, stale: bool) -> Result<Self, Unavailable> {
+    async fn look(client: &Client, stale: bool, config: &Configuration) -> Result<Self, Unavailable> {
         let answers = client.survey().await;
         let missing = answers.iter().filter_map(|(endpoint, answer)| {
             let error = answer.as_ref().err()?;
@@ -110,66 +116,37 @@ impl Seen {
         let Some(cluster) = survey::best(&answers).cloned() else {
             return Err(Unavailable::Unreachable { reason: missing.join("; ") });
         };
-        let ending = survey::ending(&cluster, &answers).await;
+        let health = match stale {
+            true => verdict::assess_now(client, &cluster, &answers, config).await?,
+            false => verdict::assess(client, &cluster, &answers, config).await?,
+        };
         let (taskmanagers, jobs) = (Vec::new(), Vec::new());
-        let mut seen = Self { cluster, missing, ending, taskmanagers, jobs, stored: None, age: None };
+        let mut seen = Self { cluster, missing, health, taskmanagers, jobs, stored: None, age: None };
         if stale {
             let jobs = client.ask(query::AppliedJobs).await?;
             (seen.jobs, seen.age) = (jobs.value, Some(jobs.age));
-        } else if seen.cluster.leader.is_some() {
+        } else if seen.health.leader.is_some() {
             // Without a leader these would only be waited for.
             let (taskmanagers, jobs, stored) =
                 tokio::join!(client.ask(query::TaskManagers), client.ask(query::Jobs), client.ask(query::Stored));
-            // An older leader does not know the question.
             (seen.taskmanagers, seen.jobs, seen.stored) = (taskmanagers?, jobs?, stored.ok().flatten());
         }
         Ok(seen)
     }
 
-    /// Whether the cluster can run jobs, and a sentence for it.
-    fn verdict(&self) -> (bool, String) {
-        let (well, mut text) = verdict(&self.cluster, &self.taskmanagers, self.age.is_some());
-        let behind = self.cluster.members.iter().filter_map(|member| {
-            let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
-            Some(format!("{} by {lag} entries", member.name))
-        });
-        for (what, which) in [
-            ("not reached", self.missing.clone()),
-            ("behind", behind.collect()),
-            ("certificates to renew", self.ending.clone()),
-            ("checkpoints", self.stored.iter().flat_map(StoredFiles::warnings).collect()),
-        ] {
-            if !which.is_empty() {
-                text.push_str(&format!("; {what}: {}", which.join(", ")));
-            }
-        }
-        (well, text)
+    /// The first line. An endpoint that only this client cannot reach does not change the verdict.
+    fn summary(&self) -> String {
+        let summary = verdict::summary(&self.health);
+        if self.missing.is_empty() { summary } else { format!("{summary}; not reached: {}", self.missing.join(", ")) }
     }
 
     fn print(&self, format: Format) -> Result<(), Failure> {
-        let (well, verdict) = self.verdict();
-        output::show(format, self.cluster.cluster, &answer(self, well, &verdict), || tables(self, &verdict))
+        output::show(format, self.cluster.cluster, &answer(self), || tables(self))
     }
 }
 
-fn verdict(cluster: &ClusterStatus, taskmanagers: &[TaskManagerSummary], stale: bool) -> (bool, String) {
-    let Some(leader) = cluster.leader else {
-        let members = cluster.members.iter().filter(|member| member.voter).count();
-        let quorum = members / 2 + 1;
-        return (false, format!("degraded: no leader; {quorum} of {members} JobManagers have to run"));
-    };
-    let leads = format!("{leader} leads in epoch {}", cluster.epoch);
-    if taskmanagers.is_empty() && !stale {
-        return (
-            false,
-            format!("degraded: {leads}, but no TaskManager is registered; start one: perennial taskmanager"),
-        );
-    }
-    (true, format!("healthy: {leads}"))
-}
-
-fn answer(seen: &Seen, well: bool, verdict: &str) -> serde_json::Value {
-    let Seen { cluster, missing, taskmanagers, jobs, age, .. } = seen;
+fn answer(seen: &Seen) -> serde_json::Value {
+    let Seen { cluster, missing, health, taskmanagers, jobs, age, .. } = seen;
     let taskmanagers = taskmanagers.iter().map(|taskmanager| {
         json!({
             "id": taskmanager.id,
@@ -182,12 +159,15 @@ fn answer(seen: &Seen, well: bool, verdict: &str) -> serde_json::Value {
         })
     });
     let mut answer = json!({
-        "healthy": well,
-        "verdict": verdict,
+        "healthy": health.verdict() == Verdict::Healthy,
+        "verdict": seen.summary(),
+        "health": health.verdict(),
+        "reasons": health.reasons,
         "cluster": cluster.cluster,
         "from": cluster.from,
         "epoch": cluster.epoch,
         "leader": cluster.leader,
+        "leader-name": cluster.leader.map(|leader| cluster.name_of(leader)),
         "applied": cluster.applied,
         "not-reached": missing,
         "members": Member::all(cluster),
@@ -205,7 +185,8 @@ fn answer(seen: &Seen, well: bool, verdict: &str) -> serde_json::Value {
 }
 
 /// The first line of a stale answer.
-pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge) -> String {
+pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster: &ClusterStatus) -> String {
+    let from = cluster.name_of(*from);
     match age_ms {
         Some(age_ms) => {
             format!(
@@ -217,21 +198,30 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge) -> Strin
     }
 }
 
-fn tables(seen: &Seen, verdict: &str) -> String {
-    let Seen { cluster, taskmanagers, jobs, age, .. } = seen;
-    let mut parts: Vec<String> = age.iter().map(stale_line).collect();
+fn tables(seen: &Seen) -> String {
+    let Seen { cluster, health, taskmanagers, jobs, age, .. } = seen;
+    let mut parts: Vec<String> = age.iter().map(|age| stale_line(age, cluster)).collect();
+    parts.push(seen.summary() + &verdict::details(health));
     let id = cluster.cluster.map_or_else(|| "not bootstrapped".to_owned(), |cluster| cluster.to_string());
-    parts.push(format!("{verdict}\ncluster {id}, as {} sees it at log index {}\n", cluster.from, cluster.applied));
-    let members = cluster.members.iter().map(|member| {
-        let role = match (cluster.leader == Some(member.id), member.voter) {
+    let from = cluster.name_of(cluster.from);
+    parts.push(format!("cluster {id}, as {from} sees it at log index {}\n", cluster.applied));
+    let members = health.members.iter().map(|member| {
+        let role = match (health.leader == Some(JobManagerId(member.id)), member.voter) {
             (true, _) => "leader",
             (false, true) => "follower",
             (false, false) => "learner",
         };
-        let lag = member.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
-        [member.id.to_string(), member.name.clone(), member.address.clone(), role.to_owned(), lag]
+        [
+            member.name.clone(),
+            member.id.to_string(),
+            member.address.clone(),
+            role.to_owned(),
+            member.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+            verdict::round_trip(member.round_trip_us),
+            if member.fault.is_none() { "yes" } else { "no" }.to_owned(),
+        ]
     });
-    parts.push(output::table(["JOBMANAGER", "NAME", "ADDRESS", "ROLE", "LAG"], members));
+    parts.push(output::table(["JOBMANAGER", "ID", "ADDRESS", "ROLE", "LAG", "ROUND-TRIP", "HEALTHY"], members));
     if !taskmanagers.is_empty() {
         let rows = taskmanagers.iter().map(|taskmanager| {
             [
@@ -251,10 +241,7 @@ fn tables(seen: &Seen, verdict: &str) -> String {
         parts.push(format!("\ncommands of deposed leaders refused: {}", refused.join(", ")));
     }
     if let Some(stored) = seen.stored.as_ref().filter(|stored| stored.needed > 0) {
-        let at = stored.members.iter().map(|at| {
-            let name = cluster.members.iter().find(|member| member.id == at.id).map(|member| member.name.clone());
-            format!("{} on {}", rounded(at.bytes), name.unwrap_or_else(|| at.id.to_string()))
-        });
+        let at = stored.members.iter().map(|at| format!("{} on {}", rounded(at.bytes), cluster.name_of(at.id)));
         parts.push(format!("\ncheckpoints: {} files, {}", stored.needed, at.collect::<Vec<_>>().join(", ")));
     }
     let counts: Vec<String> = counts(jobs).iter().map(|(status, count)| format!("{count} {status}")).collect();
@@ -277,65 +264,10 @@ fn counts(jobs: &[JobSummary]) -> Vec<(&'static str, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{JobManagerId, LeaderEpoch};
-
     use super::*;
 
     #[test]
     fn a_small_store_is_not_shown_as_empty() {
         assert_eq!([0, 151_144, (5 << 20) + 7].map(|bytes| rounded(bytes).0), [0, 148 << 10, 5 << 20]);
-    }
-
-    #[test]
-    fn a_cluster_without_leader_or_workers_is_degraded() {
-        let member = |id| perennial_client::MemberSummary {
-            id: JobManagerId(id),
-            name: format!("jm-{id}"),
-            address: String::new(),
-            voter: true,
-            lag: None,
-        };
-        let mut cluster = ClusterStatus {
-            cluster: None,
-            from: JobManagerId(1),
-            epoch: LeaderEpoch(4),
-            leader: None,
-            applied: 0,
-            members: (1..=3).map(member).collect(),
-            own: Default::default(),
-            age_ms: None,
-        };
-        assert_eq!(
-            verdict(&cluster, &[], false),
-            (false, "degraded: no leader; 2 of 3 JobManagers have to run".to_owned())
-        );
-        cluster.leader = Some(JobManagerId(2));
-        assert!(!verdict(&cluster, &[], false).0);
-        let taskmanager = TaskManagerSummary {
-            id: perennial_types::TaskManagerId("tm-1".to_owned()),
-            host: String::new(),
-            pid: 1,
-            slots: 1,
-            free_slots: 1,
-            heartbeat_age_ms: 0,
-            stale_commands: 0,
-            allocated: Vec::new(),
-            hardware: Default::default(),
-            process: Default::default(),
-            unfit: None,
-        };
-        assert_eq!(
-            verdict(&cluster, std::slice::from_ref(&taskmanager), false),
-            (true, "healthy: jm-2 leads in epoch 4".to_owned())
-        );
-        cluster.members.iter_mut().filter(|member| member.id.0 == 3).for_each(|member| member.lag = Some(5000));
-        let missing = vec!["h1:8081: connection refused".to_owned()];
-        let ending = vec!["jm-2: /tls.crt ends on 2026-12-24 at 10:00 UTC".to_owned()];
-        let stored = Some(StoredFiles { needed: 400, short: [(1, 312)].into(), members: Vec::new() });
-        let (taskmanagers, jobs) = (vec![taskmanager], Vec::new());
-        let seen = Seen { cluster, missing, ending, taskmanagers, jobs, stored, age: None };
-        let text = "healthy: jm-2 leads in epoch 4; not reached: h1:8081: connection refused; behind: jm-3 by 5000 entries; \
-                    certificates to renew: jm-2: /tls.crt ends on 2026-12-24 at 10:00 UTC; checkpoints: 312 files have one copy";
-        assert_eq!(seen.verdict(), (true, text.to_owned()));
     }
 }

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use perennial_base::unix_ms;
+use perennial_client::health::Replies;
 use perennial_client::{Client, ClusterStatus, Unavailable};
 use perennial_types::JobManagerId;
 
 use crate::failure::{Exit, Failure};
 use crate::output;
-
-/// Entries a member may be behind without being named: some are always under way.
-pub(crate) const LAG_MAX: u64 = 1000;
 
 /// An endpoint and its answer.
 pub(crate) type Answer = (String, Result<ClusterStatus, Unavailable>);
@@ -24,10 +21,20 @@ pub(crate) fn best(answers: &[Answer]) -> Option<&ClusterStatus> {
 /// The group as who knows most sees it, and what each member says itself, in the same order, or why it does not. Members whose REST port is
 /// no endpoint are asked at their RPC port.
 pub(crate) async fn members(client: &Client) -> Result<(ClusterStatus, Vec<Result<ClusterStatus, String>>), Failure> {
-    let mut answers = client.survey().await;
+    let answers = client.survey().await;
     let view = best(&answers).cloned().ok_or_else(|| nobody(&answers))?;
-    let others = ask_unheard(&view, &answers).await;
-    answers.extend(others);
+    let members = statuses(&view, &answers).await;
+    Ok((view, members))
+}
+
+/// The same by member, for the health verdict.
+pub(crate) async fn replies(view: &ClusterStatus, answers: &[Answer]) -> Replies {
+    let statuses = statuses(view, answers).await;
+    view.members.iter().zip(statuses).map(|(member, status)| (member.id, status.into())).collect()
+}
+
+async fn statuses(view: &ClusterStatus, answers: &[Answer]) -> Vec<Result<ClusterStatus, String>> {
+    let answers = [answers, &ask_unheard(view, answers).await].concat();
     let members = view.members.iter().map(|member| {
         let why = || {
             let refused = answers.iter().find(|(address, answer)| *address == member.address && answer.is_err());
@@ -36,8 +43,7 @@ pub(crate) async fn members(client: &Client) -> Result<(ClusterStatus, Vec<Resul
         };
         said(member.id, &answers).cloned().ok_or_else(why)
     });
-    let members = members.collect();
-    Ok((view, members))
+    members.collect()
 }
 
 /// What a member says itself.
@@ -50,20 +56,6 @@ async fn ask_unheard(view: &ClusterStatus, answers: &[Answer]) -> Vec<Answer> {
     let unheard = view.members.iter().filter(|member| said(member.id, answers).is_none());
     let unheard: Vec<String> = unheard.map(|member| member.address.clone()).collect();
     Client::survey_of(&unheard).await
-}
-
-/// Members whose certificate ends soon, each with the file and the time.
-pub(crate) async fn ending(view: &ClusterStatus, answers: &[Answer]) -> Vec<String> {
-    // Where all members are endpoints, those that are missing do not answer elsewhere either.
-    let asks = view.own.certificate.is_some() && answers.len() < view.members.len();
-    let others = if asks { ask_unheard(view, answers).await } else { Vec::new() };
-    let now_ms = unix_ms();
-    let ending = view.members.iter().filter_map(|member| {
-        let said = said(member.id, answers).or_else(|| said(member.id, &others))?;
-        let end = said.own.certificate.as_ref().filter(|end| end.is_soon(now_ms))?;
-        Some(format!("{}: {end}", member.name))
-    });
-    ending.collect()
 }
 
 /// Why nobody was reached.
@@ -88,13 +80,12 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
     let rows = answers.iter().map(|(endpoint, answer)| match answer {
         Err(error) => ["-".to_owned(), endpoint.clone(), error.reason_at(endpoint).to_owned()],
         Ok(status) => {
-            let name = status.members.iter().find(|member| member.id == status.from).map(|member| member.name.clone());
             let heard = status.age_ms.map_or_else(
                 || "never heard from a leader".to_owned(),
                 |age| format!("last heard from a leader {} ago", age_of(age)),
             );
             let state = format!("up, epoch {}, applied {}, {heard}", status.epoch, status.applied);
-            [name.unwrap_or_else(|| status.from.to_string()), endpoint.clone(), state]
+            [status.name_of(status.from), endpoint.clone(), state]
         }
     });
     let table = output::table(

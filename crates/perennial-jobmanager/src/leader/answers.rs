@@ -61,6 +61,11 @@ impl Leader {
     /// Running and ended jobs.
     async fn list(&self) -> Result<Vec<JobSummary>, Unavailable> {
         self.meta.read_barrier().await.map_err(unwritten)?;
+        self.summaries()
+    }
+
+    /// The same without asking a majority whether this is still the leader.
+    pub(crate) fn summaries(&self) -> Result<Vec<JobSummary>, Unavailable> {
         let heads = self.meta.state().job_heads().map_err(unreadable)?;
         Ok(heads.into_iter().map(|head| self.summary(head)).collect())
     }
@@ -115,10 +120,7 @@ impl Leader {
         let now_ms = perennial_base::unix_ms();
         if let Some(handle) = self.masters.get(job) {
             let view = Arc::clone(&handle.view.borrow());
-            let JobView { summary, graph, executions, checkpoints, exceptions, .. } = &*view;
-            let takes_checkpoints = !view.checkpoint_directory.is_empty();
-            let known = Symptoms { summary, graph, executions, checkpoints, takes_checkpoints, exceptions, now_ms };
-            return Ok(Some(known.explain()));
+            return Ok(Some(view.symptoms(&view.summary, now_ms).explain()));
         }
         let Some(JobDetails { summary, graph, executions, .. }) = self.job(job).await? else { return Ok(None) };
         let exceptions = &self.exceptions(job).await?.unwrap_or_default();
@@ -206,7 +208,7 @@ impl Leader {
     }
 
     /// Registered TaskManagers.
-    async fn taskmanagers(&self) -> Result<Vec<TaskManagerSummary>, Unavailable> {
+    pub(crate) async fn taskmanagers(&self) -> Result<Vec<TaskManagerSummary>, Unavailable> {
         let over = || Unavailable::NoLeader { reason: "the leader has just changed".to_owned() };
         self.resources.describe().await.ok_or_else(over)
     }

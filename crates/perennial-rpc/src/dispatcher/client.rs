@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, Parallelism, RequestId};
 use tokio_stream::StreamExt;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::convert::{exceptions_from_json, statistics_from_json};
 use super::{
@@ -160,7 +160,22 @@ impl DispatcherClient {
         use pb::get_answer_response::Result as Response;
         let (question, asked) = query.to_json().map_err(|error| self.unreachable(error))?;
         let request = pb::GetAnswerRequest { question: question.to_owned(), asked: asked.into() };
-        match self.answer(self.client.get_answer(request)).await?.result {
+        let call = async {
+            match self.client.get_answer(request).await {
+                // An older release does not know the query. As an error, it would be retried until the caller's timeout.
+                Err(status)
+                    if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented)
+                        && matches!(query, Query::Health(_) | Query::Stored(_)) =>
+                {
+                    Ok(tonic::Response::new(None))
+                }
+                response => response.map(|response| response.map(Some)),
+            }
+        };
+        let Some(response) = self.answer(call).await? else {
+            return Answer::from_json(question, b"null").map_err(|error| self.unreachable(error));
+        };
+        match response.result {
             Some(Response::Answer(json)) => Answer::from_json(question, &json).map_err(|error| self.unreachable(error)),
             Some(Response::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
             None => Err(self.unreachable(WireError::missing("get_answer.result"))),

@@ -5,6 +5,7 @@
 
 mod activity;
 mod explain;
+mod health;
 mod history;
 mod leaders;
 mod load;
@@ -27,6 +28,7 @@ use crate::taskmanager::{Finding, Inquiry};
 
 pub use activity::{JobActivity, RunningTask};
 pub use explain::{Cause, Explanation};
+pub use health::{ClusterHealth, MemberHealth, Reason, ReasonKind, Verdict};
 pub use history::CheckpointHistory;
 pub use leaders::LeaderChange;
 pub use load::{Load, StateSize};
@@ -195,6 +197,8 @@ questions! {
         Stored -> Option<StoredFiles>;
         /// Who has begun to lead while this job lived, the oldest first. Answered by the asked member from what it has applied.
         Leaders(JobId) -> Vec<LeaderChange>;
+        /// The health of the cluster; `None` if the asked member or the leader is of a release without this query.
+        Health -> Option<ClusterHealth>;
     }
 }
 

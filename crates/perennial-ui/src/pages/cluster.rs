@@ -9,24 +9,22 @@ mod members;
 mod noticed;
 mod reigns;
 mod statistics;
-mod summary;
 mod survey;
 mod take_over;
-mod verdict;
 
 use maud::html;
 use perennial_client::{Ask, query};
 
 use self::noticed::Noticed;
-use self::survey::Survey;
 use super::{Missing, View};
 use crate::context::Context;
 use crate::{Page, Section};
 
-pub(super) use self::summary::Summary;
+pub(super) use self::survey::Survey;
 
 pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Missing> {
     let survey = Survey::take(context.members, context.gateway.ask(query::Cluster).await?).await;
+    let health = survey.health(context).await;
     let leaderships = context.gateway.ask(query::Leaderships).await?;
     let chosen = take_over::chosen(view, &leaderships);
     let noticed = match chosen {
@@ -35,15 +33,14 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         _ => None,
     };
     let stored = match survey.best.leader {
-        // An older leader does not know the question.
         Some(_) => context.gateway.ask(query::Stored).await.ok().flatten(),
         None => None,
     };
     let card = |html| html! { div.card { (html) } };
     let noticed = chosen.map(|(_, how)| noticed::show(context, &how, noticed.as_ref()));
     let sections = vec![
-        Section::new("verdict", members::verdict(context, &survey)),
-        Section::new("members", members::cards(context, &survey)),
+        Section::new("verdict", members::verdict(context, &survey, &health)),
+        Section::new("members", members::cards(context, &survey, &health)),
         Section::new("take-over", card(take_over::to_scale(context, &survey, chosen))),
         Section::new("leadership", card(leaderships::strip(context, view, &survey, &leaderships))),
         Section::new(

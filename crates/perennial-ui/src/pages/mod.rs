@@ -4,6 +4,7 @@
 
 mod cluster;
 mod configuration;
+mod health;
 mod job;
 mod jobs;
 mod logs;

@@ -1,21 +1,15 @@
 //! The first page: is everything well, what has to be done, and what runs.
 
-mod problems;
-mod verdict;
-
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use perennial_client::query::{self, JobActivity};
+use perennial_client::query::{self, ClusterHealth, JobActivity};
 use perennial_client::{Ask, ClusterStatus, JobSummary, LeadershipSummary, TaskManagerSummary};
-use perennial_types::config::options;
 use perennial_types::{JobId, JobStatus};
 
-use self::problems::{Problem, Told};
-use self::verdict::Verdict;
-use super::cluster::Summary;
-use super::{Missing, jobs};
+use super::cluster::Survey;
+use super::{Missing, health, jobs};
 use crate::context::Context;
 use crate::parts::{self, Tone};
 use crate::{Page, Section, link, units};
@@ -23,30 +17,23 @@ use crate::{Page, Section, link, units};
 /// Running jobs that are shown.
 const JOBS_MAX: usize = 10;
 
-/// Problems that are shown.
-const PROBLEMS_MAX: usize = 20;
-
 /// Leaderships that are shown.
 const LEADERSHIPS_MAX: usize = 5;
 
 pub(super) async fn page(context: &Context<'_>) -> Result<Page, Missing> {
     let cluster = context.gateway.ask(query::Cluster).await?;
     let leaderships = context.gateway.ask(query::Leaderships).await?;
-    let (group, all, activity, taskmanagers) = tokio::join!(
-        Summary::take(context, cluster.clone()),
-        context.jobs(),
-        context.activity(),
-        context.taskmanagers()
-    );
+    let group = async {
+        let survey = Survey::take(context.members, cluster.clone()).await;
+        (survey.voters(), survey.health(context).await)
+    };
+    let ((voters, health), all, activity, taskmanagers) =
+        tokio::join!(group, context.jobs(), context.activity(), context.taskmanagers());
     let (all, taskmanagers) = (all?.value, taskmanagers.ok());
-    let problems = problems(context, &all, &activity, taskmanagers.as_deref());
-    let tones: Vec<Tone> =
-        problems.iter().map(|problem| problem.tone).chain(group.problems.iter().map(|_| Tone::Warn)).collect();
-    let verdict = Verdict::of(group.leader.is_some(), &tones);
     let sections = vec![
-        Section::new("verdict", html! { p.verdict { (parts::badge(verdict.tone(), verdict.text(context))) } }),
-        Section::new("problems", to_do(context, &group, &problems)),
-        Section::new("numbers", numbers(context, &group, &all, taskmanagers.as_deref())),
+        Section::new("verdict", health::badge(context, &health)),
+        Section::new("problems", to_do(context, &health)),
+        Section::new("numbers", numbers(context, voters, health.failure_tolerance(), &all, taskmanagers.as_deref())),
         Section::new("running", table(context, &running(&all), &activity)),
         Section::new("leaderships", newest(context, &cluster, &leaderships)),
     ];
@@ -61,56 +48,17 @@ fn running(all: &[JobSummary]) -> Vec<&JobSummary> {
     running
 }
 
-fn problems(
-    context: &Context<'_>,
-    all: &[JobSummary],
-    activity: &BTreeMap<JobId, JobActivity>,
-    taskmanagers: Option<&[TaskManagerSummary]>,
-) -> Vec<Told> {
-    let now_ms = perennial_base::unix_ms();
-    let timeout = context.config.get(&options::HEARTBEAT_TIMEOUT).as_millis();
-    let late_ms = u64::try_from(timeout / 2).unwrap_or(u64::MAX);
-    let of_job = |job: &JobSummary| {
-        let lacks_slots = taskmanagers.is_some_and(|all| problems::lacks_slots(job, all));
-        let checkpoints = || problems::of_checkpoints(job, activity.get(&job.job)?);
-        // A job that is restarted loses its checkpoints by that.
-        problems::of_job(job, lacks_slots, now_ms).or_else(checkpoints)
-    };
-    let of_taskmanagers = taskmanagers.into_iter().flatten().filter_map(|at| problems::of_taskmanager(at, late_ms));
-    let all: Vec<Problem> = all.iter().filter_map(of_job).chain(of_taskmanagers).collect();
-    let mut told: Vec<Told> = all.iter().map(|problem| problem.tell(context)).collect();
-    told.sort_by_key(|problem| problem.tone != Tone::Bad);
-    told
-}
-
-fn to_do(context: &Context<'_>, group: &Summary, problems: &[Told]) -> Markup {
-    let count = group.problems.len() + problems.len();
-    html! { @if count > 0 || group.leader.is_none() { div.card {
+fn to_do(context: &Context<'_>, health: &ClusterHealth) -> Markup {
+    html! { @if !health.reasons.is_empty() { div.card {
         h2 { (context.text("Needs attention", "需要留意")) }
-        ul.plain {
-            @if group.leader.is_none() { li {
-                (parts::badge(Tone::Bad, context.text("no leader", "沒有 leader"))) " "
-                (context.text("A majority of the JobManagers has to run and to reach each other.", "必須有過半數的 JobManager 正在執行且彼此連通。"))
-                " " a href="ui/cluster" { (context.text("Cluster", "叢集")) }
-            } }
-            @for problem in &group.problems { li {
-                (parts::badge(Tone::Warn, "JobManager")) " " (problem) " "
-                a href="ui/cluster" { (context.text("Cluster", "叢集")) }
-            } }
-            @for Told { tone, subject: (name, address), what, remedy } in problems.iter().take(PROBLEMS_MAX) { li {
-                (parts::badge(*tone, html! { a href=(address) { (name) } })) " " (what)
-                div.muted { (remedy) }
-            } }
-            @if problems.len() > PROBLEMS_MAX {
-                li.muted { "+" (problems.len() - PROBLEMS_MAX) }
-            }
-        }
+        (health::reasons(context, &health.reasons))
     } } }
 }
 
 fn numbers(
     context: &Context<'_>,
-    group: &Summary,
+    (reached, voters): (usize, usize),
+    tolerated: usize,
     all: &[JobSummary],
     taskmanagers: Option<&[TaskManagerSummary]>,
 ) -> Markup {
@@ -139,8 +87,8 @@ fn numbers(
         (card("/ui/taskmanagers", "TaskManagers", html! { @match taskmanagers { Some(all) => (all.len()), None => "–" } }, html! {
             @if taskmanagers.is_none() { (context.text("only a leader knows them", "只有 leader 知道")) }
         }))
-        (card("/ui/cluster", "JobManagers", html! { (group.reached) " / " (group.voters) }, html! {
-            (context.text("failures tolerated: ", "可容忍故障數：")) (group.tolerated)
+        (card("/ui/cluster", "JobManagers", html! { (reached) " / " (voters) }, html! {
+            (context.text("failures tolerated: ", "可容忍故障數：")) (tolerated)
         }))
     } }
 }
@@ -185,16 +133,12 @@ fn last_checkpoint(context: &Context<'_>, activity: Option<&JobActivity>) -> Mar
 }
 
 fn newest(context: &Context<'_>, cluster: &ClusterStatus, leaderships: &[LeadershipSummary]) -> Markup {
-    let name = |one: &LeadershipSummary| {
-        let member = cluster.members.iter().find(|member| member.id == one.leader);
-        member.map_or_else(|| one.leader.to_string(), |member| member.name.clone())
-    };
     html! { div.card {
         h2 { (context.text("Newest leaderships", "最近的 leader 變動")) }
         @if leaderships.is_empty() { p.empty { (context.text("None yet", "尚無紀錄")) } }
         ul.plain { @for one in leaderships.iter().take(LEADERSHIPS_MAX) { li {
             span.muted { (parts::time(one.at_ms)) } " "
-            strong { (name(one)) } " · epoch " (one.epoch)
+            strong { (cluster.name_of(one.leader)) } " · epoch " (one.epoch)
             @if let Some(how) = &one.take_over {
                 " · " (how.cause) " · "
                 (context.text("nobody led for ", "無 leader 時間 ")) (units::duration(how.first_commit_us / 1000))

@@ -53,3 +53,16 @@ async fn a_certificate_that_ends_soon_is_on_the_first_page() {
         assert_eq!(html.contains("needs a new certificate") && html.contains("/tls.crt ends on"), is_told, "{html}");
     }
 }
+
+#[tokio::test]
+async fn both_pages_show_the_verdict() {
+    let fake = Fake::new(1, 1);
+    let app = app(&fake);
+    for (has_leader, verdict) in [(true, "The cluster is healthy."), (false, "The cluster is unavailable")] {
+        fake.has_leader.store(has_leader, Relaxed);
+        for path in ["/", "/ui/cluster"] {
+            let (_, html) = get(&app, path).await;
+            assert!(html.contains(verdict), "{path}: {html}");
+        }
+    }
+}

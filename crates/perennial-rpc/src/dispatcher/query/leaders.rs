@@ -32,7 +32,7 @@ impl LeaderChange {
             .map(|one| Self {
                 epoch: one.epoch,
                 at_ms: one.at_ms,
-                leader: names.get(&one.leader).cloned().unwrap_or_else(|| one.leader.to_string()),
+                leader: names.get(&one.leader).cloned().unwrap_or_else(|| format!("#{}", one.leader.0)),
             })
             .collect();
         changes.sort_by_key(|one| one.epoch);

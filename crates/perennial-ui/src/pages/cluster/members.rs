@@ -1,34 +1,23 @@
 //! The verdict, a card for each member, and who takes whom for the leader.
 
 use maud::{Markup, html};
+use perennial_client::query::ClusterHealth;
 use perennial_client::{ClusterStatus, MemberRole};
 
 use super::survey::{Asked, Survey};
-use super::verdict::{Health, Problem, Verdict};
 use crate::context::Context;
+use crate::pages::health;
 use crate::parts::{self, Tone};
 use crate::units;
 
-pub(super) fn verdict(context: &Context<'_>, survey: &Survey) -> Markup {
-    let verdict = Verdict::of(survey);
-    let (tone, text) = match verdict.health {
-        Health::Well => (Tone::Good, context.text("Healthy", "正常")),
-        Health::Weak => {
-            (Tone::Warn, context.text("Degraded: not all members are healthy", "運作中，但並非每個成員都正常"))
-        }
-        Health::Electing => {
-            (Tone::Warn, context.text("No leader; an election is in progress", "沒有 leader，正在選舉"))
-        }
-        Health::NoQuorum => (
-            Tone::Bad,
-            context.text("No quorum: jobs keep running, changes are blocked", "未達法定多數：作業繼續執行，變更須等待"),
-        ),
-    };
-    let Verdict { voters, reached, quorum, tolerated, leader, quorum_ack_ms, problems, .. } = verdict;
-    let ending = ending(context, survey);
+pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHealth) -> Markup {
+    let ((reached, voters), leader, tolerated) = (survey.voters(), health.leader, health.failure_tolerance());
+    let quorum = voters / 2 + 1;
+    let leads = survey.members.iter().find(|asked| Some(asked.member.id) == leader);
+    let quorum_ack_ms = leads.and_then(|asked| asked.said.as_ref().ok()?.own.quorum_ack_ms);
     html! {
         div.card {
-            p.verdict { (parts::badge(tone, text)) }
+            (health::badge(context, health))
             div.figures {
                 (figure(context.text("Leader", "leader"), leader.map_or_else(|| "–".to_owned(), |leader| survey.name(leader))))
                 (figure(context.text("Epoch", "epoch"), survey.best.epoch.to_string()))
@@ -37,10 +26,7 @@ pub(super) fn verdict(context: &Context<'_>, survey: &Survey) -> Markup {
                 (figure(context.text("Failures tolerated", "可容忍故障數"), tolerated.to_string()))
                 (figure(context.text("Last quorum acknowledgement", "上次多數確認"), ago(context, quorum_ack_ms)))
             }
-            @if !problems.is_empty() || !ending.is_empty() { ul.plain {
-                @for problem in &problems { li { (told(context, survey, problem)) } }
-                @for certificate in &ending { li { (certificate) } }
-            } }
+            @if !health.reasons.is_empty() { (health::reasons(context, &health.reasons)) }
         }
     }
 }
@@ -58,32 +44,10 @@ fn ago(context: &Context<'_>, ms: Option<u64>) -> String {
     }
 }
 
-pub(super) fn told(context: &Context<'_>, survey: &Survey, problem: &Problem) -> Markup {
-    html! { @match problem {
-        Problem::Away(name, reason) => { strong { (name) } " " (context.text("is unreachable:", "無法連上：")) " " span.muted { (reason) } }
-        Problem::Behind(name, lag) => { strong { (name) } " " (context.text("is catching up; entries behind:", "追趕中，落後項目數：")) " " (units::count(*lag)) }
-        Problem::Maintenance(name) => { strong { (name) } " " (context.text("is in maintenance: it votes and does not lead", "維護中：仍會投票，但不擔任 leader")) }
-        Problem::OtherLeader(name, other) => {
-            strong { (name) } " " (context.text("is partitioned or lagging; its last known leader is:", "遭隔離或落後，仍認定的 leader 為")) " " (survey.name(*other))
-        }
-    } }
-}
-
-/// Certificates that end soon. Until then their members are of full use.
-pub(super) fn ending(context: &Context<'_>, survey: &Survey) -> Vec<Markup> {
-    let now_ms = perennial_base::unix_ms();
-    let ending = survey.members.iter().filter_map(|Asked { member, said }| {
-        let end = said.as_ref().ok()?.own.certificate.as_ref().filter(|end| end.is_soon(now_ms))?;
-        Some(html! {
-            strong { (member.name) } " " (context.text("needs a new certificate:", "需要更新憑證：")) " "
-            span.muted { (end) }
-        })
-    });
-    ending.collect()
-}
-
-pub(super) fn cards(context: &Context<'_>, survey: &Survey) -> Markup {
-    html! { div.cards { @for asked in &survey.members { (card(context, survey, asked)) } } }
+pub(super) fn cards(context: &Context<'_>, survey: &Survey, health: &ClusterHealth) -> Markup {
+    html! { div.cards { @for asked in &survey.members {
+        (card(context, survey, asked, health.member(asked.member.id).and_then(|member| member.round_trip_us)))
+    } } }
 }
 
 /// In steps, so that a card is not sent anew every second.
@@ -91,7 +55,7 @@ fn up(ms: u64) -> String {
     if ms < 10_000 { "< 10 s".to_owned() } else { units::duration(ms / 10_000 * 10_000) }
 }
 
-fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked) -> Markup {
+fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked, round_trip_us: Option<u64>) -> Markup {
     let facts = |said: &ClusterStatus| {
         let own = &said.own;
         // The answers were given at once, so what the best of them has applied is the mark for all.
@@ -100,6 +64,9 @@ fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked) 
             dt { (context.text("Applied", "已套用")) } dd { (units::count(said.applied)) }
             dt { (context.text("Behind", "落後")) } dd { (units::count(lag)) }
             dt { (context.text("Last leader contact", "上次收到 leader 訊息")) } dd { (ago(context, said.age_ms)) }
+            @if let Some(us) = round_trip_us {
+                dt { (context.text("Round trip", "往返時間")) } dd { (us.div_ceil(1000)) " ms" }
+            }
             dt { (context.text("Snapshot", "快照")) } dd { (units::count(own.snapshot)) }
             dt { (context.text("Version", "版本")) } dd { (own.version) }
             dt { (context.text("Up", "運作時間")) } dd { (up(own.uptime_ms)) }

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use perennial_client::{ClusterStatus, MemberSummary, Members};
+use perennial_client::query::ClusterHealth;
+use perennial_client::{ClusterStatus, MemberSummary, Members, health};
 use perennial_types::JobManagerId;
+use perennial_types::config::options;
+
+use crate::context::{Context, PATIENCE};
 
 /// Time a member has to answer: it does so from memory, and the reader waits for the slowest.
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// The group, seen from each of its members.
-pub(super) struct Survey {
+pub(in crate::pages) struct Survey {
     /// As the member sees it that knows most.
     pub(super) best: ClusterStatus,
     /// In the order of the group.
@@ -26,7 +30,7 @@ pub(super) struct Asked {
 
 impl Survey {
     /// Asks the members that this one knows of; `own` is what this one says.
-    pub(super) async fn take(members: &Members, own: ClusterStatus) -> Self {
+    pub(in crate::pages) async fn take(members: &Members, own: ClusterStatus) -> Self {
         let others: Vec<_> = own.members.iter().filter(|member| member.id != own.from).cloned().collect();
         let addresses: Vec<String> = others.iter().map(|member| member.address.clone()).collect();
         let mut answers: BTreeMap<String, _> = members.survey(&addresses, DEADLINE).await.into_iter().collect();
@@ -54,10 +58,26 @@ impl Survey {
         Self { best, members }
     }
 
+    /// The health of the cluster. A leader that does not answer in time counts as none, as on every page.
+    pub(in crate::pages) async fn health(&self, context: &Context<'_>) -> ClusterHealth {
+        let replies = || self.members.iter().map(|Asked { member, said }| (member.id, said.clone().into())).collect();
+        let timeout = context.config.get(&options::HEARTBEAT_TIMEOUT);
+        let asked = health::assess(context.gateway, &self.best, Box::pin(std::future::ready(replies())), timeout);
+        match tokio::time::timeout(PATIENCE, asked).await {
+            Ok(Ok(health)) => health,
+            Ok(Err(_)) | Err(_) => health::without_leader(&self.best, &replies()),
+        }
+    }
+
+    /// How many voters answer, and how many there are.
+    pub(in crate::pages) fn voters(&self) -> (usize, usize) {
+        let voters = self.members.iter().filter(|asked| asked.member.voter);
+        (voters.clone().filter(|asked| asked.said.is_ok()).count(), voters.count())
+    }
+
     /// The name of a member, also of one that has left the group.
     pub(super) fn name(&self, id: JobManagerId) -> String {
-        let member = self.best.members.iter().find(|member| member.id == id);
-        member.map_or_else(|| id.to_string(), |member| member.name.clone())
+        self.best.name_of(id)
     }
 }
 
@@ -110,6 +130,6 @@ mod tests {
         assert_eq!(split.best.from, JobManagerId(2), "the first one is a leader that was cut off");
         let views = split.members.iter().map(|asked| asked.said.as_ref().ok().and_then(|said| said.leader));
         assert_eq!(views.collect::<Vec<_>>(), [Some(JobManagerId(1)), Some(JobManagerId(2)), None]);
-        assert_eq!((split.name(JobManagerId(3)), split.name(JobManagerId(9))), ("jm-3".to_owned(), "jm-9".to_owned()));
+        assert_eq!((split.name(JobManagerId(3)), split.name(JobManagerId(9))), ("jm-3".to_owned(), "#9".to_owned()));
     }
 }

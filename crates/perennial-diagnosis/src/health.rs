@@ -1,0 +1,141 @@
+//! The health verdict of a cluster: one function behind `perennial status`, `raft autopilot state`, the web UI and the metrics.
+//!
+//! States that end by themselves within seconds, such as a deployment or a single restart, give no reason: scripts wait for the
+//! verdict and alerts fire on it.
+
+mod jobs;
+mod members;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use perennial_rpc::dispatcher::query::{ClusterHealth, Reason, ReasonKind, StoredFiles};
+use perennial_rpc::dispatcher::{ClusterStatus, JobSummary, TaskManagerSummary};
+use perennial_types::JobManagerId;
+
+use crate::{Symptoms, first_line, span};
+
+/// How a member replied when it was asked for its status.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Reply {
+    /// With its view of the group.
+    Status(Box<ClusterStatus>),
+    /// Only to another member, so nothing is known but that it runs.
+    Alive,
+    /// Not at all, for this reason.
+    Failed(String),
+}
+
+impl From<Result<ClusterStatus, String>> for Reply {
+    fn from(reply: Result<ClusterStatus, String>) -> Self {
+        reply.map_or_else(Self::Failed, |status| Self::Status(Box::new(status)))
+    }
+}
+
+/// What the verdict is derived from.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// The group, as the leader sees it or else the member that knows most.
+    pub cluster: &'a ClusterStatus,
+    /// The reply of each member. A member without one counts as unreachable.
+    pub replies: &'a BTreeMap<JobManagerId, Reply>,
+    /// `None` if no leader has answered.
+    pub leader: Option<LeaderFacts<'a>>,
+    /// Now, in milliseconds of the Unix epoch.
+    pub now_ms: u64,
+}
+
+/// What only the leader knows.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderFacts<'a> {
+    /// The round trip from the leader to each member, where it is measured.
+    pub round_trips: &'a BTreeMap<JobManagerId, Duration>,
+    /// A round trip of at least this is close to the longest that the group tolerates.
+    pub round_trip_warning: Duration,
+    /// Registered TaskManagers.
+    pub taskmanagers: &'a [TaskManagerSummary],
+    /// `heartbeat.timeout`.
+    pub heartbeat_timeout: Duration,
+    /// All jobs, ended ones included.
+    pub jobs: &'a [JobSummary],
+    /// The jobs that have not ended.
+    pub running: &'a [Symptoms<'a>],
+    /// The last count of the blob store; `None` before the first one.
+    pub stored: Option<&'a StoredFiles>,
+}
+
+/// Decides whether a cluster is healthy, degraded or unavailable, and why.
+pub fn health(facts: &Facts<'_>) -> ClusterHealth {
+    let (members, of_members) = members::judge(facts);
+    let mut reasons = Vec::new();
+    let no_leader = members::no_leader(facts);
+    let leader = facts.cluster.leader.filter(|_| no_leader.is_none());
+    reasons.extend(no_leader);
+    reasons.extend(of_members);
+    if let Some(known) = facts.leader.as_ref().filter(|_| leader.is_some()) {
+        reasons.extend(files(known.stored, facts));
+        reasons.extend(taskmanagers(known));
+        reasons.extend(known.running.iter().filter_map(jobs::stalled));
+        reasons.extend(known.jobs.iter().filter_map(|job| jobs::failed(job, facts.now_ms)));
+    }
+    ClusterHealth::new(leader, facts.cluster.epoch, members, reasons)
+}
+
+/// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
+fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
+    let not_counted = |detail: String| {
+        let next = "The leader counts them every few seconds. If this lasts, read its log: `perennial log tail NAME`.";
+        Reason::new(ReasonKind::FilesNotCounted, "", "checkpoint files are not counted yet")
+            .detail(detail)
+            .next_step(next)
+    };
+    let Some(stored) = stored else { return vec![not_counted(String::new())] };
+    let short = stored.short.keys().zip(stored.warnings()).map(|(copies, text)| {
+        let (kind, next) = match copies {
+            0 => (
+                ReasonKind::FilesLost,
+                "Start the JobManagers that are down, with their disks. If none is down, the files are lost: take a new \
+                 savepoint of each job, and delete the damaged ones with `perennial savepoint -d PATH`.",
+            ),
+            _ => (
+                ReasonKind::FilesUnderReplicated,
+                "Do not stop another JobManager. The leader replicates the files: wait with `perennial status \
+                 --wait-healthy 10min`.",
+            ),
+        };
+        Reason::new(kind, "", format!("checkpoints: {text}")).next_step(next)
+    });
+    let short: Vec<Reason> = short.collect();
+    if !short.is_empty() || stored.needed == 0 {
+        return short;
+    }
+    // A count from before a member was replaced includes the replicas on the lost disk.
+    let is_counted = |id| stored.members.iter().any(|counted| counted.id == id);
+    let answers = |id| !matches!(facts.replies.get(&id), None | Some(Reply::Failed(_)));
+    let missed = facts.cluster.members.iter().find(|member| answers(member.id) && !is_counted(member.id));
+    missed.map(|member| not_counted(format!("the last count did not include {}", member.name))).into_iter().collect()
+}
+
+fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
+    if known.taskmanagers.is_empty() {
+        let reason = Reason::new(ReasonKind::NoTaskmanager, "", "no TaskManager is registered");
+        return vec![reason.next_step("Start one: `perennial taskmanager`.")];
+    }
+    let reason = |taskmanager: &TaskManagerSummary| {
+        let TaskManagerSummary { id, unfit, heartbeat_age_ms, .. } = taskmanager;
+        if let Some(problem) = unfit {
+            let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors");
+            let next = format!("Fix the cause, and it offers its slots again: `perennial tm get {id}`.");
+            return Some(reason.detail(first_line(problem)).next_step(next));
+        }
+        let is_late = Duration::from_millis(*heartbeat_age_ms) > known.heartbeat_timeout / 2;
+        is_late.then(|| {
+            Reason::new(ReasonKind::TaskmanagerSilent, &id.0, "has missed heartbeats")
+                .detail(format!("none for {}", span(*heartbeat_age_ms)))
+                .next_step("Check its machine and network. After `heartbeat.timeout`, its tasks restart elsewhere.")
+        })
+    };
+    known.taskmanagers.iter().filter_map(reason).collect()
+}

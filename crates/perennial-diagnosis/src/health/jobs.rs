@@ -1,0 +1,115 @@
+//! Rules about jobs that make no progress.
+
+use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
+use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
+use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
+
+use crate::tasks::{self, Vertex};
+use crate::{CHECKPOINTS_FAILED, RECENT_MS, Symptoms, first_line, short_id, span};
+
+/// How long tasks may wait for slots, a restart or their checkpoint directory.
+const WAIT_MAX_MS: u64 = 10_000;
+
+/// How long tasks may take to start or to be cancelled. Restoring large state takes minutes.
+const START_MAX_MS: u64 = 300_000;
+
+/// Failures within [`RECENT_MS`] that make a restart loop.
+const LOOP_FAILURES: usize = 3;
+
+/// How long a job has to run after its last failure to end a restart loop.
+const STABLE_MS: u64 = 60_000;
+
+/// How long a call of the job's code may take, and checkpoints that usually are quick.
+const STUCK_MS: u64 = 60_000;
+
+/// How long a failed job is mentioned.
+const FAILED_MS: u64 = 3_600_000;
+
+fn reason(kind: ReasonKind, job: &JobSummary, problem: impl Into<String>, command: &str) -> Reason {
+    let mut reason = Reason::new(kind, &job.name, problem);
+    reason.job = Some(job.job);
+    reason.next_step(format!("Find the cause: `perennial {command} {}`.", short_id(job.job)))
+}
+
+/// A job that has ended needs nothing from the cluster, so its failure is only a warning.
+pub(super) fn failed(job: &JobSummary, now_ms: u64) -> Option<Reason> {
+    let is_recent = job.end_ms.is_some_and(|end| now_ms.saturating_sub(end) < FAILED_MS);
+    let has_failed = job.status == JobStatus::Failing || (job.status == JobStatus::Failed && is_recent);
+    has_failed.then(|| reason(ReasonKind::JobFailed, job, "has failed", "exceptions").detail(first_line(&job.failure)))
+}
+
+/// Why a job makes no progress. Only the first reason counts: a job that is down completes no checkpoints either.
+pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
+    let status = job.summary.status;
+    if status.is_globally_terminal() || matches!(status, JobStatus::Failing | JobStatus::Cancelling) {
+        return None;
+    }
+    restart_loop(job).or_else(|| down(job)).or_else(|| hung(job)).or_else(|| checkpoints(job))
+}
+
+/// Since when a task of the job has not run. A new leader gives up the tasks that it reconciles after `heartbeat.timeout`.
+fn down_since(job: &Symptoms<'_>) -> Option<u64> {
+    use ExecutionState::{Finished, Reconciling, Running};
+    let since = |task: &ExecutionSummary| task.times.at(task.state).unwrap_or(job.summary.modified_ms);
+    job.executions.iter().filter(|task| !matches!(task.state, Running | Finished | Reconciling)).map(since).min()
+}
+
+fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {
+    let progress_ms = job.checkpoints.latest_completed.as_ref().map_or(0, |completed| completed.trigger_ms);
+    let counts = |failure: &&JobException| match failure.kind {
+        ExceptionKind::TaskManagerDrained | ExceptionKind::RescaleGivenUp => false,
+        // A job that fails on a record may well complete a checkpoint before it reaches the record again.
+        ExceptionKind::TaskFailed | ExceptionKind::ExecutorFailed => true,
+        // A rolling restart of TaskManagers causes these, with checkpoints in between.
+        _ => failure.at_ms > progress_ms,
+    };
+    let age_ms = |failure: &JobException| job.now_ms.saturating_sub(failure.at_ms);
+    let recent = job.exceptions.iter().map(|entry| &entry.root).filter(|failure| age_ms(failure) < RECENT_MS);
+    let failures: Vec<&JobException> = recent.filter(counts).collect();
+    let newest = failures.iter().max_by_key(|failure| failure.at_ms)?;
+    let is_loop = failures.len() >= LOOP_FAILURES && (age_ms(newest) < STABLE_MS || down_since(job).is_some());
+    is_loop.then(|| {
+        let detail = format!("{} restarts, the last after: {}", job.summary.restarts, first_line(&newest.text));
+        reason(ReasonKind::JobRestarting, job.summary, "keeps restarting", "exceptions").detail(detail)
+    })
+}
+
+fn down(job: &Symptoms<'_>) -> Option<Reason> {
+    let down_ms = job.now_ms.saturating_sub(down_since(job)?);
+    let (limit_ms, detail) = match job.summary.waiting_for.lines().next() {
+        None => (START_MAX_MS, "its tasks are still starting or stopping".to_owned()),
+        Some(needs) if needs.starts_with("needs") => (WAIT_MAX_MS, format!("it {}", first_line(needs))),
+        Some(waits) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),
+    };
+    (down_ms >= limit_ms).then(|| {
+        let problem = format!("has been down for {}", span(down_ms));
+        reason(ReasonKind::JobDown, job.summary, problem, "job explain").detail(detail)
+    })
+}
+
+fn hung(job: &Symptoms<'_>) -> Option<Reason> {
+    let hung = tasks::hung(&Vertex::all(job.graph, job.executions), STUCK_MS)?;
+    Some(reason(ReasonKind::JobHung, job.summary, "hangs", "job explain").detail(hung.cause))
+}
+
+fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
+    let history = job.checkpoints.history.iter();
+    let since_completed = history.take_while(|one| one.progress != CheckpointProgress::Completed);
+    // A savepoint may fail for its target directory, which says nothing about the job.
+    let attempts: Vec<&CheckpointStats> = since_completed.filter(|one| !one.savepoint).collect();
+    let failed: Vec<_> = attempts.iter().filter(|one| one.progress == CheckpointProgress::Failed).collect();
+    let duration_ms = |one: &CheckpointStats| one.end_ms.unwrap_or(job.now_ms).saturating_sub(one.trigger_ms);
+    // The sum, so that the job does not look healthy each time a checkpoint expires and the next one starts.
+    let spent_ms = attempts.iter().map(|one| duration_ms(one)).fold(0, u64::saturating_add);
+    let usual_ms = job.checkpoints.latest_completed.as_ref().filter(|one| one.end_ms.is_some()).map_or(0, duration_ms);
+    let detail = match failed.first() {
+        _ if !job.takes_checkpoints => return None,
+        Some(newest) if failed.len() >= CHECKPOINTS_FAILED as usize => {
+            let why = first_line(newest.failure.as_deref().unwrap_or_default());
+            format!("the last {} have failed: {why}", failed.len())
+        }
+        _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => format!("it has tried for {}", span(spent_ms)),
+        _ => return None,
+    };
+    Some(reason(ReasonKind::Checkpoints, job.summary, "completes no checkpoints", "job explain").detail(detail))
+}

@@ -1,0 +1,125 @@
+//! Rules about the JobManagers.
+
+use std::time::Duration;
+
+use perennial_rpc::dispatcher::query::{MemberHealth, Reason, ReasonKind};
+use perennial_rpc::dispatcher::{ClusterStatus, MemberSummary};
+
+use super::{Facts, Reply};
+use crate::span;
+
+/// Log entries that a member may lack: some are always in flight.
+const LAG_MAX: u64 = 1000;
+
+/// Time without a message from a leader after which a member is unhealthy: many heartbeat intervals.
+const LAST_CONTACT_MAX_MS: u64 = 2000;
+
+/// The member's own status, if it has given one. The error says why it is unreachable.
+fn status<'a>(member: &MemberSummary, facts: &Facts<'a>) -> Result<Option<&'a ClusterStatus>, &'a str> {
+    match facts.replies.get(&member.id) {
+        Some(Reply::Status(status)) if status.from == member.id => Ok(Some(status)),
+        Some(Reply::Status(_)) => Err("another member answers at its address"),
+        Some(Reply::Alive) => Ok(None),
+        Some(Reply::Failed(reason)) => Err(reason),
+        None => Err("it has not answered yet"),
+    }
+}
+
+/// Members still name a leader for a moment after its quorum is gone, so the voters are counted too.
+pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
+    let voters = facts.cluster.members.iter().filter(|member| member.voter);
+    let (all, reached) = (voters.clone().count(), voters.filter(|member| status(member, facts).is_ok()).count());
+    let quorum = all / 2 + 1;
+    if facts.cluster.leader.is_some() && facts.leader.is_some() && reached >= quorum {
+        return None;
+    }
+    let reason = Reason::new(ReasonKind::NoLeader, "", "no leader");
+    Some(match all {
+        0 => reason.detail("the cluster is not founded yet").next_step("Start a majority of `jobmanager.raft.peers`."),
+        _ if reached < quorum => reason
+            .detail(format!("{reached} of {all} JobManagers are reachable, quorum is {quorum}"))
+            .next_step("Start the others. If their disks are lost: `perennial recover quorum --help`."),
+        _ => reason
+            .detail(format!("{reached} of {all} JobManagers are reachable"))
+            .next_step("Wait for the election. If it lasts, check the network: `perennial endpoint status --cluster`."),
+    })
+}
+
+/// The health of each member, and the reasons and warnings about them.
+pub(super) fn judge(facts: &Facts<'_>) -> (Vec<MemberHealth>, Vec<Reason>) {
+    let (mut members, mut reasons) = (Vec::new(), Vec::new());
+    for member in &facts.cluster.members {
+        let own = status(member, facts).ok().flatten();
+        let fault = fault(member, facts);
+        let mut health = MemberHealth::default();
+        (health.id, health.voter, health.lag) = (member.id.0, member.voter, member.lag);
+        (health.name, health.address) = (member.name.clone(), member.address.clone());
+        health.last_contact_ms = own.and_then(|own| own.age_ms);
+        health.fault = fault.as_ref().map(|fault| fault.detail.clone());
+        // Without a leader, every member is out of contact with it.
+        reasons.extend(fault.filter(|fault| fault.kind != ReasonKind::MemberBehind || facts.cluster.leader.is_some()));
+        reasons.extend(own.into_iter().flat_map(|own| warnings(&member.name, own, facts.now_ms)));
+        if let Some((known, round_trip)) =
+            facts.leader.and_then(|known| Some((known, *known.round_trips.get(&member.id)?)))
+        {
+            health.round_trip_us = round_trip.as_micros().try_into().ok();
+            reasons.extend(long_round_trip(&member.name, round_trip, known.round_trip_warning));
+        }
+        members.push(health);
+    }
+    (members, reasons)
+}
+
+fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
+    let name = &member.name;
+    Some(match status(member, facts) {
+        Err(error) => {
+            let next =
+                format!("Start {name}, or check its network. If its disk is lost: `perennial member replace {name}`.");
+            Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
+        }
+        Ok(own) => {
+            let next = format!("Wait until it has caught up. If it does not: `perennial log tail {name}`.");
+            let detail = behind(member, own, facts.cluster)?;
+            Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
+        }
+    })
+}
+
+/// How a member that runs fails to keep up with the leader.
+fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterStatus) -> Option<String> {
+    // Only the leader knows the lag of others.
+    let is_known = view.leader == Some(view.from) && member.id != view.from;
+    Some(match (own, member.lag) {
+        (Some(own), _) if own.epoch < view.epoch => format!("it is in epoch {}, not {}", own.epoch, view.epoch),
+        (Some(ClusterStatus { age_ms: None, .. }), _) => "it has not heard from a leader yet".to_owned(),
+        (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {
+            format!("it last heard from a leader {} ago", span(*ms))
+        }
+        (_, Some(lag)) if lag > LAG_MAX => format!("it lacks {lag} entries of the log"),
+        (_, None) if is_known => "it has not acknowledged a log entry of this leader".to_owned(),
+        _ => return None,
+    })
+}
+
+fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<Reason> {
+    (round_trip >= limit).then(|| {
+        Reason::new(ReasonKind::LongRoundTrip, name, "is far from the leader")
+            .detail(format!("a round trip takes {} ms, which should stay below {} ms", round_trip.as_millis(), limit.as_millis()))
+            .next_step("Check the network, or raise the `jobmanager.raft.election-timeout` options. `perennial raft history` shows elections.")
+    })
+}
+
+fn warnings(name: &str, own: &ClusterStatus, now_ms: u64) -> impl Iterator<Item = Reason> {
+    let maintenance = own.own.maintenance.then(|| {
+        Reason::new(ReasonKind::Maintenance, name, "is in maintenance")
+            .detail("it votes and does not lead")
+            .next_step(format!("When the work is done: `perennial maintenance disable {name}`."))
+    });
+    let certificate = own.own.certificate.as_ref().filter(|end| end.is_soon(now_ms)).map(|end| {
+        Reason::new(ReasonKind::Certificate, name, "needs a new certificate")
+            .detail(end.to_string())
+            .next_step("Run `perennial tls renew`, and distribute the certificate.")
+    });
+    [maintenance, certificate].into_iter().flatten()
+}

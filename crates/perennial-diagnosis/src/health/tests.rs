@@ -1,0 +1,283 @@
+//! Clusters that differ from a healthy one in one respect, each with its verdict and reasons.
+
+use perennial_rpc::dispatcher::MemberSummary;
+use perennial_rpc::dispatcher::query::{StoredAt, Verdict};
+use perennial_types::metrics::CURRENT_CALL_TIME;
+use perennial_types::{
+    CertificateEnd, CheckpointId, CheckpointProgress, CheckpointStats, ExceptionEntry, ExceptionKind, ExecutionState,
+    JobException, JobStatus, LeaderEpoch, TaskManagerId,
+};
+
+use super::*;
+use crate::tests::{Job, NOW_MS};
+
+/// Three JobManagers whose names are not their numbers, a TaskManager, and a job that runs.
+struct Cluster {
+    view: ClusterStatus,
+    replies: BTreeMap<JobManagerId, Reply>,
+    leader_answers: bool,
+    round_trip_ms: u64,
+    taskmanagers: Vec<TaskManagerSummary>,
+    job: Job,
+    stored: Option<StoredFiles>,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let ids = [1, 2, 3].map(JobManagerId);
+        let member = |id: JobManagerId| MemberSummary {
+            id,
+            name: format!("jm-{}", id.0 - 1),
+            address: String::new(),
+            voter: true,
+            lag: Some(0),
+        };
+        let status = |from| ClusterStatus {
+            cluster: None,
+            from,
+            epoch: LeaderEpoch(7),
+            leader: Some(JobManagerId(1)),
+            applied: 33,
+            members: ids.map(member).into(),
+            own: Default::default(),
+            age_ms: Some(20),
+        };
+        let taskmanager = TaskManagerSummary {
+            id: TaskManagerId("tm-1".to_owned()),
+            host: String::new(),
+            pid: 1,
+            slots: 2,
+            free_slots: 0,
+            heartbeat_age_ms: 900,
+            stale_commands: 0,
+            allocated: Vec::new(),
+            hardware: Default::default(),
+            process: Default::default(),
+            unfit: None,
+        };
+        let members = ids.map(|id| StoredAt { id, files: 3, bytes: 9 }).into();
+        Self {
+            view: status(JobManagerId(1)),
+            replies: ids.map(|id| (id, Ok(status(id)).into())).into(),
+            leader_answers: true,
+            round_trip_ms: 150,
+            taskmanagers: vec![taskmanager],
+            job: Job::new(),
+            stored: Some(StoredFiles { needed: 4, short: BTreeMap::new(), members }),
+        }
+    }
+
+    fn health(&self) -> ClusterHealth {
+        let leader = LeaderFacts {
+            round_trips: &[(JobManagerId(3), Duration::from_millis(self.round_trip_ms))].into(),
+            round_trip_warning: Duration::from_millis(200),
+            taskmanagers: &self.taskmanagers,
+            heartbeat_timeout: Duration::from_secs(5),
+            jobs: std::slice::from_ref(&self.job.summary),
+            running: &[self.job.symptoms()],
+            stored: self.stored.as_ref(),
+        };
+        let leader = self.leader_answers.then_some(leader);
+        health(&Facts { cluster: &self.view, replies: &self.replies, leader, now_ms: NOW_MS })
+    }
+
+    fn kill(&mut self, id: u64) {
+        self.replies.insert(JobManagerId(id), Reply::Failed("connection refused".to_owned()));
+    }
+
+    fn member(&mut self, id: u64) -> &mut ClusterStatus {
+        let Some(Reply::Status(status)) = self.replies.get_mut(&JobManagerId(id)) else { panic!("{id} is down") };
+        status
+    }
+
+    fn stored(&mut self) -> &mut StoredFiles {
+        self.stored.as_mut().unwrap()
+    }
+
+    /// One task entered this state so many seconds ago.
+    fn task(&mut self, state: ExecutionState, seconds: u64, waiting_for: &str) {
+        self.job.executions[0].state = state;
+        self.job.executions[0].times.enter(state, NOW_MS - seconds * 1000);
+        self.job.summary.waiting_for = waiting_for.to_owned();
+    }
+
+    /// The job failed so many seconds ago, each time.
+    fn failures(&mut self, kind: ExceptionKind, seconds: &[u64]) {
+        let failure =
+            |ago: &u64| JobException { at_ms: NOW_MS - ago * 1000, kind, text: "boom".to_owned(), task: None };
+        self.job.exceptions =
+            (0..).zip(seconds).map(|(number, ago)| ExceptionEntry::new(number, failure(ago))).collect();
+    }
+
+    /// Adds the newest checkpoint, which started so many seconds ago and took so many.
+    fn checkpoint(&mut self, progress: CheckpointProgress, ago: u64, took: u64) -> &mut CheckpointStats {
+        let trigger_ms = NOW_MS - ago * 1000;
+        let checkpoint = CheckpointStats {
+            checkpoint: CheckpointId(1),
+            savepoint: false,
+            progress,
+            trigger_ms,
+            end_ms: (progress != CheckpointProgress::InProgress).then_some(trigger_ms + took * 1000),
+            location: None,
+            discarded: false,
+            failure: None,
+            vertices: Vec::new(),
+        };
+        if progress == CheckpointProgress::Completed {
+            self.job.checkpoints.latest_completed = Some(checkpoint.clone());
+        }
+        self.job.checkpoints.history.insert(0, checkpoint);
+        &mut self.job.checkpoints.history[0]
+    }
+
+    /// The history of checkpoints, oldest first.
+    fn checkpoints(&mut self, all: &[(CheckpointProgress, u64, u64)]) {
+        all.iter().for_each(|(progress, ago, took)| _ = self.checkpoint(*progress, *ago, *took));
+    }
+}
+
+type Row = (fn(&mut Cluster), &'static str);
+
+/// Each row changes a healthy cluster, and has the verdict with its reasons.
+fn check(rows: &[Row]) {
+    for (row, (change, expected)) in rows.iter().enumerate() {
+        let mut cluster = Cluster::new();
+        change(&mut cluster);
+        let health = cluster.health();
+        let reasons = health.reasons.iter().map(|reason| format!("; {reason}"));
+        assert_eq!(format!("{}{}", health.verdict().as_str(), reasons.collect::<String>()), *expected, "row {row}");
+        assert!(health.reasons.iter().all(|reason| !reason.next_step.is_empty()), "row {row}");
+    }
+}
+
+#[test]
+fn members_that_are_dead_or_behind_degrade_the_cluster() {
+    check(&[
+        (|_| {}, "healthy"),
+        (|it| it.kill(3), "degraded; jm-2 is unreachable"),
+        (|it| _ = it.replies.remove(&JobManagerId(2)), "degraded; jm-1 is unreachable"),
+        (|it| it.member(3).from = JobManagerId(9), "degraded; jm-2 is unreachable"),
+        (|it| _ = it.replies.insert(JobManagerId(3), Reply::Alive), "healthy"),
+        (|it| it.view.members[2].lag = Some(1000), "healthy"),
+        (|it| it.view.members[2].lag = Some(1001), "degraded; jm-2 is behind"),
+        (|it| it.view.members[2].lag = None, "degraded; jm-2 is behind"),
+        (|it| (it.view.from, it.view.members[2].lag) = (JobManagerId(2), None), "healthy"),
+        (|it| it.member(2).epoch = LeaderEpoch(6), "degraded; jm-1 is behind"),
+        (|it| it.member(2).age_ms = Some(2001), "degraded; jm-1 is behind"),
+        (|it| it.member(2).age_ms = None, "degraded; jm-1 is behind"),
+    ]);
+}
+
+#[test]
+fn a_cluster_that_cannot_start_a_job_is_unavailable() {
+    check(&[
+        (|it| (it.view.leader, it.member(2).age_ms) = (None, Some(9000)), "unavailable; no leader"),
+        (|it| it.leader_answers = false, "unavailable; no leader"),
+        (
+            |it| [2, 3].into_iter().for_each(|id| it.kill(id)),
+            "unavailable; no leader; jm-1 is unreachable; jm-2 is unreachable",
+        ),
+        (|it| it.taskmanagers.clear(), "unavailable; no TaskManager is registered"),
+        (|it| it.taskmanagers[0].unfit = Some("disk full".to_owned()), "degraded; tm-1 cannot start executors"),
+    ]);
+}
+
+#[test]
+fn warnings_leave_the_cluster_healthy() {
+    fn expires(cluster: &mut Cluster, days: u64) {
+        let end = CertificateEnd { file: "/tls.crt".to_owned(), at_ms: NOW_MS + days * 86_400_000 };
+        cluster.member(1).own.certificate = Some(end);
+    }
+    fn failed(cluster: &mut Cluster, minutes: u64) {
+        (cluster.job.summary.status, cluster.job.summary.end_ms) = (JobStatus::Failed, Some(NOW_MS - minutes * 60_000));
+    }
+    check(&[
+        (|it| it.member(2).own.maintenance = true, "healthy; jm-1 is in maintenance"),
+        (|it| it.round_trip_ms = 200, "healthy; jm-2 is far from the leader"),
+        (|it| expires(it, 1), "healthy; jm-0 needs a new certificate"),
+        (|it| expires(it, 90), "healthy"),
+        (|it| it.taskmanagers[0].heartbeat_age_ms = 3000, "healthy; tm-1 has missed heartbeats"),
+        (|it| failed(it, 59), "healthy; job orders has failed"),
+        (|it| failed(it, 60), "healthy"),
+    ]);
+}
+
+#[test]
+fn files_count_until_all_their_replicas_are_known() {
+    check(&[
+        (|it| it.stored().short = [(1, 4)].into(), "degraded; checkpoints: 4 files have one copy"),
+        (|it| it.stored().short = [(0, 1)].into(), "degraded; checkpoints: 1 file has no copy"),
+        (|it| it.stored = None, "degraded; checkpoint files are not counted yet"),
+        // The count is from before the member was replaced.
+        (|it| it.stored().members[2].id = JobManagerId(9), "degraded; checkpoint files are not counted yet"),
+        (|it| it.stored = Some(StoredFiles::default()), "healthy"),
+    ]);
+}
+
+#[test]
+fn a_job_degrades_the_cluster_when_it_stays_down() {
+    use ExecutionState::{Failed, Finished, Initializing, Reconciling, Scheduled};
+    const SLOTS: &str = "needs 2 slots, 0 are free";
+    check(&[
+        (|it| it.task(Scheduled, 9, SLOTS), "healthy"),
+        (|it| it.task(Scheduled, 10, SLOTS), "degraded; job orders has been down for 10 s"),
+        (|it| it.task(Failed, 30, "its restart, 1 h after: boom"), "degraded; job orders has been down for 30 s"),
+        (|it| it.task(Initializing, 299, ""), "healthy"),
+        (|it| it.task(Initializing, 300, ""), "degraded; job orders has been down for 5 min"),
+        (|it| it.task(Finished, 900, ""), "healthy"),
+        (|it| it.task(Reconciling, 900, "the TaskManagers"), "healthy"),
+        // It runs on while it waits for the slots of a rescale.
+        (|it| it.job.summary.waiting_for = format!("another parallelism {SLOTS}"), "healthy"),
+        (|it| it.job.own(0, CURRENT_CALL_TIME, 59_000.0), "healthy"),
+        (|it| it.job.own(0, CURRENT_CALL_TIME, 60_000.0), "degraded; job orders hangs"),
+    ]);
+}
+
+#[test]
+fn a_restart_loop_degrades_the_cluster_and_a_rolling_restart_does_not() {
+    use ExceptionKind::{ConnectionLost, TaskFailed, TaskManagerDrained, TaskManagerLost};
+    const LOOP: &str = "degraded; job orders keeps restarting";
+    fn with_checkpoint(cluster: &mut Cluster, kind: ExceptionKind) {
+        cluster.failures(kind, &[30, 20, 1]);
+        cluster.checkpoint(CheckpointProgress::Completed, 10, 1);
+    }
+    check(&[
+        (|it| it.failures(TaskFailed, &[2, 1]), "healthy"),
+        (|it| it.failures(TaskFailed, &[3, 2, 1]), LOOP),
+        (|it| it.failures(TaskFailed, &[400, 2, 1]), "healthy"),
+        (|it| it.failures(TaskFailed, &[90, 80, 60]), "healthy"),
+        (|it| it.failures(ConnectionLost, &[30, 20, 1]), LOOP),
+        (|it| it.failures(TaskManagerDrained, &[30, 20, 1]), "healthy"),
+        (|it| with_checkpoint(it, TaskManagerLost), "healthy"),
+        (|it| with_checkpoint(it, TaskFailed), LOOP),
+    ]);
+}
+
+#[test]
+fn checkpoints_that_fail_or_are_stuck_degrade_the_cluster() {
+    use CheckpointProgress::{Completed, Failed, InProgress};
+    const STUCK: &str = "degraded; job orders completes no checkpoints";
+    check(&[
+        (|it| it.checkpoints(&[(Failed, 600, 1), (InProgress, 2, 0)]), "healthy"),
+        (|it| it.checkpoints(&[(Failed, 9, 1), (Failed, 5, 1)]), STUCK),
+        (|it| it.checkpoints(&[(Failed, 9, 1), (Failed, 5, 1), (Completed, 2, 1)]), "healthy"),
+        (|it| it.checkpoints(&[(InProgress, 59, 0)]), "healthy"),
+        (|it| it.checkpoints(&[(InProgress, 60, 0)]), STUCK),
+        (|it| it.checkpoints(&[(Completed, 900, 50), (InProgress, 120, 0)]), "healthy"),
+        (|it| it.checkpoints(&[(Failed, 601, 600), (InProgress, 1, 0)]), STUCK),
+        (|it| (0..2).for_each(|_| it.checkpoint(Failed, 5, 1).savepoint = true), "healthy"),
+    ]);
+}
+
+#[test]
+fn jobs_and_taskmanagers_do_not_block_a_rolling_restart_of_jobmanagers() {
+    let mut cluster = Cluster::new();
+    cluster.taskmanagers.clear();
+    cluster.task(ExecutionState::Scheduled, 60, "needs 2 slots, 0 are free");
+    let health = cluster.health();
+    assert_eq!((health.group_verdict(), health.failure_tolerance()), (Verdict::Healthy, 1));
+    cluster.stored().short = [(1, 4)].into();
+    assert_eq!(cluster.health().group_verdict(), Verdict::Degraded);
+    cluster.kill(2);
+    assert_eq!(cluster.health().failure_tolerance(), 0);
+}

@@ -1,0 +1,154 @@
+//! Collects what the health verdict is derived from. The rules are in `perennial_diagnosis::health`.
+//!
+//! The leader polls the other members for their status, so that a scrape of the metrics waits for nobody. A query asks them again:
+//! a script that has just stopped a member must not see the verdict from before.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
+use perennial_diagnosis::{Facts, LeaderFacts, Reply, health};
+use perennial_meta::MetaStore;
+use perennial_rpc::dispatcher::query::{self, ClusterHealth};
+use perennial_rpc::dispatcher::{Ask, DispatcherClient, Unavailable};
+use perennial_rpc::transport;
+use perennial_types::JobManagerId;
+use tokio::task::JoinSet;
+
+use crate::dispatcher::Local;
+use crate::leader::Leader;
+use crate::role::{Role, RoleWatch};
+
+/// Pause between two polls.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A member that does not answer a poll within this time is unreachable.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a query waits for a member before it uses the last poll. Well below the time that the web UI waits for the leader.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
+
+type Replies = BTreeMap<JobManagerId, Reply>;
+
+/// The status of the other members, as the leader has polled it. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    meta: MetaStore,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By RPC address.
+    clients: HashMap<String, DispatcherClient>,
+    polled: Replies,
+}
+
+impl Peers {
+    /// Polls while this member leads, until the group of tasks stops.
+    pub(crate) fn spawn(tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) -> Self {
+        let peers = Self { meta, state: Arc::default() };
+        let (this, token) = (peers.clone(), tasks.token().clone());
+        let poll = async move {
+            loop {
+                let leader = match &*role.borrow_and_update() {
+                    Role::Leader(leader) => Some(leader.token().clone()),
+                    Role::Standby(_) => None,
+                };
+                if let Some(leadership) = leader {
+                    leadership.run_until_cancelled(this.poll()).await;
+                    *this.lock() = State::default();
+                }
+                if role.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tasks.spawn("poll-members", OnError::Report, async move {
+            token.run_until_cancelled(boxed(poll)).await;
+            Ok::<(), Infallible>(())
+        });
+        peers
+    }
+
+    async fn poll(&self) {
+        let silent = || Reply::Failed(format!("no answer within {} s", POLL_TIMEOUT.as_secs()));
+        loop {
+            let replies = self.ask(POLL_TIMEOUT).await.into_iter();
+            self.lock().polled = replies.map(|(id, reply)| (id, reply.unwrap_or_else(silent))).collect();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The replies to the last poll.
+    pub(crate) fn polled(&self) -> Replies {
+        self.lock().polled.clone()
+    }
+
+    /// The same, updated for the members that answer or refuse the connection right now.
+    pub(crate) async fn current(&self) -> Replies {
+        let current = self.ask(QUERY_TIMEOUT).await;
+        let mut replies = self.polled();
+        replies.extend(current.into_iter().filter_map(|(id, reply)| Some((id, reply?))));
+        replies
+    }
+
+    /// Asks all other members at once. `None` stands for a timeout.
+    async fn ask(&self, timeout: Duration) -> Vec<(JobManagerId, Option<Reply>)> {
+        let members = self.meta.members();
+        self.lock().clients.retain(|address, _| members.iter().any(|member| member.address == *address));
+        let mut asked = JoinSet::new();
+        for member in members.into_iter().filter(|member| member.id != self.meta.this()) {
+            let client = self.client(&member.address);
+            asked.spawn(boxed(async move {
+                let status = async {
+                    client?.ask(query::Cluster).await.map_err(|error| error.reason_at(&member.address).to_owned())
+                };
+                (member.id, tokio::time::timeout(timeout, status).await.ok().map(Reply::from))
+            }));
+        }
+        let mut replies = Vec::new();
+        while let Some(reply) = asked.join_next().await {
+            replies.extend(reply);
+        }
+        replies
+    }
+
+    fn client(&self, address: &str) -> Result<DispatcherClient, String> {
+        let clients = &mut self.lock().clients;
+        if let Some(client) = clients.get(address) {
+            return Ok(client.clone());
+        }
+        let client = DispatcherClient::new(transport::member(address).map_err(|error| error.to_string())?, address);
+        clients.insert(address.to_owned(), client.clone());
+        Ok(client)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The verdict of this member as the leader, given the replies of the others.
+pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies) -> Result<ClusterHealth, Unavailable> {
+    let (taskmanagers, jobs) = (leader.taskmanagers().await?, leader.summaries()?);
+    let cluster = local.cluster_status()?;
+    replies.insert(cluster.from, Reply::from(Ok(cluster.clone())));
+    let (stored, now_ms) = (local.repair.copies(), unix_ms());
+    let views = jobs.iter().filter_map(|job| Some((job, Arc::clone(&leader.masters.get(job.job)?.view.borrow()))));
+    let views: Vec<_> = views.collect();
+    let running = views.iter().map(|(summary, view)| view.symptoms(summary, now_ms));
+    let round_trips = cluster.members.iter().filter_map(|member| Some((member.id, local.meta.round_trip(member.id)?)));
+    let known = LeaderFacts {
+        round_trips: &round_trips.collect(),
+        round_trip_warning: local.meta.round_trip_warning(),
+        taskmanagers: &taskmanagers,
+        heartbeat_timeout: leader.settings.heartbeat_timeout,
+        jobs: &jobs,
+        running: &running.collect::<Vec<_>>(),
+        stored: stored.as_ref(),
+    };
+    Ok(health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms }))
+}

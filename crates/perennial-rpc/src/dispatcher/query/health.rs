@@ -1,0 +1,271 @@
+//! The health of a cluster. The rules that decide it are in the crate `perennial-diagnosis`.
+
+use std::fmt;
+
+use perennial_types::{JobId, JobManagerId, LeaderEpoch};
+use serde::{Deserialize, Serialize};
+
+/// The health of a cluster, with the reasons.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct ClusterHealth {
+    /// The leader, if there is one.
+    pub leader: Option<JobManagerId>,
+    /// The newest epoch.
+    pub epoch: LeaderEpoch,
+    /// Every member of the JobManager group.
+    pub members: Vec<MemberHealth>,
+    /// The most severe first.
+    pub reasons: Vec<Reason>,
+}
+
+/// Whether a cluster does its work. Ordered from good to bad.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Nothing is wrong. There may be warnings.
+    Healthy,
+    /// It can run jobs, but it tolerates fewer failures than it should, or a job makes no progress.
+    Degraded,
+    /// It cannot start or recover a job: there is no leader, or no TaskManager.
+    Unavailable,
+}
+
+/// The health of one JobManager.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct MemberHealth {
+    /// Its number.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// Its RPC address.
+    pub address: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Milliseconds since it last heard from a leader.
+    pub last_contact_ms: Option<u64>,
+    /// Log entries that it lacks.
+    pub lag: Option<u64>,
+    /// The round trip between the leader and this member, in microseconds.
+    pub round_trip_us: Option<u64>,
+    /// What is wrong with it; `None` if it is healthy.
+    pub fault: Option<String>,
+}
+
+/// One problem or warning. `subject` and `problem` together are a sentence.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Reason {
+    /// The rule that found it.
+    pub kind: ReasonKind,
+    /// The verdict that this reason alone gives: `Healthy` for a warning.
+    pub verdict: Verdict,
+    /// The name of the JobManager, TaskManager or job; empty if the reason is about the whole cluster.
+    pub subject: String,
+    /// The job, if the subject is one.
+    pub job: Option<JobId>,
+    /// What is wrong, in a few words.
+    pub problem: String,
+    /// The error or the measurement; may be empty.
+    pub detail: String,
+    /// What to do next.
+    pub next_step: String,
+}
+
+/// The rules of the verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ReasonKind {
+    /// No member leads with a quorum.
+    NoLeader,
+    /// No TaskManager is registered.
+    NoTaskmanager,
+    /// A JobManager does not answer.
+    MemberUnreachable,
+    /// A JobManager answers, but does not keep up with the leader.
+    MemberBehind,
+    /// No JobManager that answers has these files.
+    FilesLost,
+    /// Files have too few replicas.
+    FilesUnderReplicated,
+    /// The replicas have not been counted on all current members.
+    FilesNotCounted,
+    /// A TaskManager cannot start executors.
+    TaskmanagerUnfit,
+    /// Tasks of a job have not run for a while.
+    JobDown,
+    /// A job fails again and again.
+    JobRestarting,
+    /// A task does not return from the job's code.
+    JobHung,
+    /// The checkpoints of a job fail or do not complete.
+    Checkpoints,
+    /// The round trip to a JobManager is too long for the election timeout.
+    LongRoundTrip,
+    /// A JobManager is in maintenance.
+    Maintenance,
+    /// The certificate of a JobManager expires soon.
+    Certificate,
+    /// A TaskManager has missed heartbeats.
+    TaskmanagerSilent,
+    /// A job has failed recently.
+    JobFailed,
+    /// A rule of a later release.
+    #[serde(other)]
+    Other,
+}
+
+impl ReasonKind {
+    /// Every rule of this release, with its name and the verdict that it gives.
+    pub const ALL: [(Self, &'static str, Verdict); 17] = [
+        (Self::NoLeader, "no-leader", Verdict::Unavailable),
+        (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
+        (Self::MemberUnreachable, "member-unreachable", Verdict::Degraded),
+        (Self::MemberBehind, "member-behind", Verdict::Degraded),
+        (Self::FilesLost, "files-lost", Verdict::Degraded),
+        (Self::FilesUnderReplicated, "files-under-replicated", Verdict::Degraded),
+        (Self::FilesNotCounted, "files-not-counted", Verdict::Degraded),
+        (Self::TaskmanagerUnfit, "taskmanager-unfit", Verdict::Degraded),
+        (Self::JobDown, "job-down", Verdict::Degraded),
+        (Self::JobRestarting, "job-restarting", Verdict::Degraded),
+        (Self::JobHung, "job-hung", Verdict::Degraded),
+        (Self::Checkpoints, "checkpoints", Verdict::Degraded),
+        (Self::LongRoundTrip, "long-round-trip", Verdict::Healthy),
+        (Self::Maintenance, "maintenance", Verdict::Healthy),
+        (Self::Certificate, "certificate", Verdict::Healthy),
+        (Self::TaskmanagerSilent, "taskmanager-silent", Verdict::Healthy),
+        (Self::JobFailed, "job-failed", Verdict::Healthy),
+    ];
+
+    /// Whether it is about the files that the JobManagers store.
+    pub fn is_about_files(self) -> bool {
+        matches!(self, Self::FilesLost | Self::FilesUnderReplicated | Self::FilesNotCounted)
+    }
+
+    /// Whether it is about the JobManagers or their files, and so decides whether one of them may be stopped.
+    pub fn is_about_group(self) -> bool {
+        use ReasonKind::{Certificate, LongRoundTrip, Maintenance, MemberBehind, MemberUnreachable, NoLeader};
+        let is_about_members =
+            matches!(self, NoLeader | MemberUnreachable | MemberBehind | LongRoundTrip | Maintenance | Certificate);
+        is_about_members || self.is_about_files()
+    }
+}
+
+impl Verdict {
+    /// From good to bad.
+    pub const ALL: [Self; 3] = [Self::Healthy, Self::Degraded, Self::Unavailable];
+
+    /// Its name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+impl Reason {
+    /// A reason without a detail, a job or a next step.
+    pub fn new(kind: ReasonKind, subject: &str, problem: impl Into<String>) -> Self {
+        let rule = ReasonKind::ALL.into_iter().find(|(known, ..)| *known == kind);
+        Self {
+            kind,
+            verdict: rule.map_or(Verdict::Degraded, |(.., verdict)| verdict),
+            subject: subject.to_owned(),
+            job: None,
+            problem: problem.into(),
+            detail: String::new(),
+            next_step: String::new(),
+        }
+    }
+
+    /// Adds the error or the measurement.
+    pub fn detail(self, detail: impl Into<String>) -> Self {
+        Self { detail: detail.into(), ..self }
+    }
+
+    /// Adds what to do next.
+    pub fn next_step(self, next_step: impl Into<String>) -> Self {
+        Self { next_step: next_step.into(), ..self }
+    }
+}
+
+/// The subject and the problem, such as `jm-3 is unreachable`.
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.subject.as_str(), self.job) {
+            ("", _) => f.write_str(&self.problem),
+            (name, Some(_)) => write!(f, "job {name} {}", self.problem),
+            (name, None) => write!(f, "{name} {}", self.problem),
+        }
+    }
+}
+
+impl ClusterHealth {
+    /// Sorts the reasons, the most severe first.
+    pub fn new(
+        leader: Option<JobManagerId>,
+        epoch: LeaderEpoch,
+        members: Vec<MemberHealth>,
+        mut reasons: Vec<Reason>,
+    ) -> Self {
+        reasons.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));
+        Self { leader, epoch, members, reasons }
+    }
+
+    /// The verdict of the most severe reason.
+    pub fn verdict(&self) -> Verdict {
+        worst(self.reasons.iter())
+    }
+
+    /// The verdict without TaskManagers and jobs. A rolling restart of JobManagers waits for this one, because a broken job must
+    /// not block it.
+    pub fn group_verdict(&self) -> Verdict {
+        worst(self.reasons.iter().filter(|reason| reason.kind.is_about_group()))
+    }
+
+    /// How many more voters may fail before the group loses its quorum.
+    pub fn failure_tolerance(&self) -> usize {
+        let voters = self.members.iter().filter(|member| member.voter);
+        let (all, healthy) = (voters.clone().count(), voters.filter(|member| member.fault.is_none()).count());
+        healthy.saturating_sub(all / 2 + 1)
+    }
+
+    /// The member with this number.
+    pub fn member(&self, id: JobManagerId) -> Option<&MemberHealth> {
+        self.members.iter().find(|member| member.id == id.0)
+    }
+}
+
+fn worst<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Verdict {
+    reasons.map(|reason| reason.verdict).max().unwrap_or(Verdict::Healthy)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn metrics_and_json_have_the_same_names() {
+        for (kind, name, verdict) in ReasonKind::ALL {
+            assert_eq!(json!([kind, verdict]), json!([name, verdict.as_str()]));
+        }
+    }
+
+    #[test]
+    fn a_reason_of_a_later_release_keeps_its_verdict() {
+        let mut reason = json!(Reason::new(ReasonKind::NoLeader, "", "new"));
+        reason["kind"] = json!("added-later");
+        let reason: Reason = serde_json::from_value(reason).unwrap();
+        assert_eq!((reason.kind, reason.verdict), (ReasonKind::Other, Verdict::Unavailable));
+    }
+}
