@@ -119,7 +119,15 @@ impl Run {
             let mut bytes = Vec::new();
             file.read(range, &mut bytes).map(|()| bytes)
         };
-        let Tail { ranks, offsets, filter, entries } = Tail::read(&named.name, named.bytes, &read)?;
+        let tail = Tail::read(&named.name, named.bytes, &read).or_else(|error| {
+            if matches!(error, StateFileError::Read(_)) {
+                return Err(error);
+            }
+            // The checksum of the whole file tells a bad format from a damaged copy, which the next attempt may bypass.
+            file.wait_until_here().map_err(StateFileError::Read)?;
+            Tail::read(&named.name, named.bytes, &read)
+        });
+        let Tail { ranks, offsets, filter, entries } = tail?;
         Ok(Self { file, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
     }
 

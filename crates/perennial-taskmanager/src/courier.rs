@@ -12,7 +12,7 @@ mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -25,6 +25,7 @@ use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, FileDigest, Home, JobId, SHARED_DIRECTORY, StateFile, TaskSnapshot,
 };
+use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -68,13 +69,20 @@ struct Job {
     named: BTreeMap<CheckpointId, BTreeSet<String>>,
     /// Bytes that are not sent yet, of each file on its way.
     unsent: Vec<(CheckpointId, Weak<AtomicU64>)>,
+    /// Describes a file that was found to differ from what its task wrote, until the owner takes note.
+    damage: Option<String>,
 }
 
 impl Job {
     /// A job of which this process knows nothing yet.
     fn new(dir: &Path) -> Self {
         let below = names(dir).into_iter().flat_map(|name| names(&dir.join(name)));
-        Self { sent: below.map(|name| (name, None)).collect(), named: BTreeMap::new(), unsent: Vec::new() }
+        Self {
+            sent: below.map(|name| (name, None)).collect(),
+            named: BTreeMap::new(),
+            unsent: Vec::new(),
+            damage: None,
+        }
     }
 }
 
@@ -130,13 +138,15 @@ impl Courier {
         // The operators of a subtask share their files.
         let parcels = named.iter().map(|file| {
             let (path, name) = (self.path(job, checkpoint, file), file.name.clone());
-            (name.clone(), Parcel { path, name, bytes: file.bytes, checkpoint, unsent: Arc::default() })
+            (name.clone(), Parcel { path, name, bytes: file.bytes, crc: file.crc, checkpoint, unsent: Arc::default() })
         });
         let mut parcels: BTreeMap<String, Parcel> = parcels.collect();
         self.job(job, |known| known.named.entry(checkpoint).or_default().extend(parcels.keys().cloned()));
         let mut contents = HashMap::new();
         for of in small(&named).into_iter().filter_map(|name| parcels.remove(&name)).collect::<Vec<_>>() {
-            contents.insert(of.name.clone(), of.content().await?);
+            let content = tokio::fs::read(&of.path).await.map_err(|error| of.declined(&error))?;
+            self.verify(job, &of, content.len() as u64, crc32fast::hash(&content))?;
+            contents.insert(of.name, content);
         }
         let store = || self.store(job, parcels.values().cloned().collect(), jobmanagers.clone());
         let digests = persist(|declined| matches!(declined, Declined::Failed(_)), store).await?;
@@ -165,7 +175,7 @@ impl Courier {
                 None => {
                     let (this, jobmanagers) = (self.clone(), Arc::clone(&jobmanagers));
                     sending.spawn(boxed(async move {
-                        let digest = of.digest().await?;
+                        let digest = this.verified_digest(job, &of).await?;
                         this.put(&of, digest, &jobmanagers).await?;
                         Ok(vec![(of.name, digest)])
                     }));
@@ -174,7 +184,7 @@ impl Courier {
         }
         if !sent.is_empty() {
             let (this, jobmanagers) = (self.clone(), Arc::clone(&jobmanagers));
-            sending.spawn(boxed(async move { this.claim(sent, &jobmanagers).await }));
+            sending.spawn(boxed(async move { this.claim(job, sent, &jobmanagers).await }));
         }
         let mut digests = HashMap::new();
         while let Some(done) = sending.join_next().await {
@@ -185,9 +195,42 @@ impl Courier {
         Ok(digests)
     }
 
+    /// The digest of a file whose bytes are those that its task wrote. JobManagers verify the digest, so the checks have no gap.
+    async fn verified_digest(&self, job: JobId, of: &Parcel) -> Result<FileDigest, Declined> {
+        let path = of.path.clone();
+        let hashed = spawn_blocking(move || hash_file(&path)).await.map_err(io::Error::other).flatten();
+        let (blob, crc) = hashed.map_err(|error| of.declined(&error))?;
+        self.verify(job, of, blob.bytes, crc).map(|()| blob.digest)
+    }
+
+    /// Refuses a file whose length or CRC-32 is not what its task reported.
+    fn verify(&self, job: JobId, of: &Parcel, bytes: u64, crc: u32) -> Result<(), Declined> {
+        if (bytes, crc) == (of.bytes, of.crc) {
+            return Ok(());
+        }
+        let problem = if bytes == of.bytes { "checksum" } else { "length" };
+        Err(self.damaged(job, of, &format!("its {problem} is wrong")))
+    }
+
+    fn damaged(&self, job: JobId, of: &Parcel, problem: &str) -> Declined {
+        let damage = format!("state file {} is damaged: {problem}", of.path.display());
+        self.job(job, |job| {
+            // Files of earlier checkpoints may be hard links to this one, so a restore trusts none of them.
+            job.sent.values_mut().for_each(|digest| *digest = None);
+            job.damage = Some(damage.clone());
+        });
+        Declined::Failed(damage)
+    }
+
+    /// Describes a damaged file that an upload of this job has found, once.
+    pub(crate) fn take_damage(&self, job: JobId) -> Option<String> {
+        lock(&self.jobs).get_mut(&job)?.damage.take()
+    }
+
     /// Has the store keep files that it may have, and sends it the others.
     async fn claim(
         &self,
+        job: JobId,
         files: Vec<(Parcel, Option<FileDigest>)>,
         jobmanagers: &[String],
     ) -> Result<Vec<(String, FileDigest)>, Declined> {
@@ -195,7 +238,7 @@ impl Courier {
         for (of, digest) in &files {
             let digest = match digest {
                 Some(digest) => *digest,
-                None => of.digest().await?,
+                None => self.verified_digest(job, of).await?,
             };
             blobs.push(Blob { digest, bytes: of.bytes });
         }
@@ -468,23 +511,13 @@ struct Parcel {
     path: PathBuf,
     name: String,
     bytes: u64,
+    /// As the task computed it while writing.
+    crc: u32,
     checkpoint: CheckpointId,
     unsent: Arc<AtomicU64>,
 }
 
 impl Parcel {
-    async fn digest(&self) -> Result<FileDigest, Declined> {
-        digest(&self.path).await.map_err(|error| self.declined(&error))
-    }
-
-    async fn content(&self) -> Result<Vec<u8>, Declined> {
-        let content = tokio::fs::read(&self.path).await.map_err(|error| self.declined(&error))?;
-        match content.len() as u64 == self.bytes {
-            true => Ok(content),
-            false => Err(self.declined(&io::Error::other(format!("it has {} of {} bytes", content.len(), self.bytes)))),
-        }
-    }
-
     async fn read(&self) -> Result<ArtifactBytes, Declined> {
         let file = tokio::fs::File::open(&self.path).await.map_err(|error| self.declined(&error))?;
         let (mut left, unsent) = (self.bytes, Arc::clone(&self.unsent));
@@ -537,6 +570,20 @@ fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::write(&partial, content)?;
     fs::rename(partial, path)
+}
+
+/// Reads a file once for its digest, length and CRC-32. Blocks.
+fn hash_file(path: &Path) -> io::Result<(Blob, u32)> {
+    let mut file = BufReader::with_capacity(CHUNK_BYTES_MAX, File::open(path)?);
+    let (mut digest, mut crc, mut bytes) = (Sha256::new(), crc32fast::Hasher::new(), 0);
+    while let chunk @ [_, ..] = file.fill_buf()? {
+        digest.update(chunk);
+        crc.update(chunk);
+        let read = chunk.len();
+        bytes += read as u64;
+        file.consume(read);
+    }
+    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize().into()), bytes }, crc.finalize()))
 }
 
 async fn digest(path: &Path) -> io::Result<FileDigest> {

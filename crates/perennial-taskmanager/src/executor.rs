@@ -69,6 +69,11 @@ pub(crate) enum Order {
         /// Time it has; none for what a cancelled task of its job has.
         grace: Option<Duration>,
     },
+    /// Kill it, and report it as lost.
+    Kill {
+        /// Why, for the job's exception history.
+        cause: String,
+    },
 }
 
 /// What an executor's task tells the owner. After one of the last three there is nothing more to come.
@@ -375,7 +380,7 @@ async fn stopped(orders: &mut mpsc::Receiver<Order>, leave: &CancellationToken) 
             order = orders.recv() => match order {
                 Some(Order::Stop { .. }) => return StartEnd::Stopped,
                 // The owner forwards nothing before it has heard that the executor is ready.
-                Some(Order::Do { .. }) => {}
+                Some(Order::Do { .. } | Order::Kill { .. }) => {}
                 None => return StartEnd::Left,
             },
         }

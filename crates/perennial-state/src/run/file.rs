@@ -59,7 +59,7 @@ impl RunFile {
         self.sync_failure.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
     }
 
-    fn wait_until_here(&self) -> io::Result<()> {
+    pub(super) fn wait_until_here(&self) -> io::Result<()> {
         self.arrival.as_ref().map_or(Ok(()), Arrival::wait)
     }
 

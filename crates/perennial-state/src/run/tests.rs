@@ -200,3 +200,16 @@ fn a_damaged_run_of_this_disk_gets_into_no_checkpoint() {
     let stored = run.and_then(|run| run.store(&file, &LocalDirectory::new(next.path())).map_err(StateFileError::Write));
     assert!(perennial_types::error_chain(&stored.unwrap_err()).contains("its checksum is wrong"));
 }
+
+/// Any other error of a restore fails the job for good.
+#[test]
+fn a_copy_with_a_damaged_index_is_a_read_error() {
+    let home = StateHome::alone(0);
+    let written = write(&home, &sample(5000));
+    let (mut bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    bytes[file.bytes as usize - 100] ^= 1;
+    let places = Places::default().with_cluster(Slow(bytes, Arc::new(OnceLock::from(true)), Arc::default()));
+    let address = format!("cluster:/{}", FileDigest::from_bytes([1; 32]));
+    let error = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap_err();
+    assert!(matches!(error, StateFileError::Read(_)), "{error:?}");
+}

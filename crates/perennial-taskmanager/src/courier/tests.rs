@@ -9,7 +9,6 @@ use perennial_types::{
     AllocationId, ExecutionAttemptId, KeyGroupRange, OperatorId, OperatorRestore, OperatorSnapshot, SlotIndex,
     TaskRestore, VertexId,
 };
-use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -105,7 +104,8 @@ fn digest_of_bytes(bytes: &[u8]) -> FileDigest {
 fn file(checkpoint: u64) -> StateFile {
     let name = format!("{}-0-0-{checkpoint}.state", ATTEMPT.vertex);
     let bytes = content(checkpoint).len() as u64;
-    StateFile { name, shared: true, bytes, crc: 0, key_groups: None, digest: None, inline: None }
+    let crc = crc32fast::hash(&content(checkpoint));
+    StateFile { name, shared: true, bytes, crc, key_groups: None, digest: None, inline: None }
 }
 
 fn content(checkpoint: u64) -> Vec<u8> {
@@ -295,7 +295,10 @@ async fn a_small_file_reaches_another_machine_without_the_store() {
     let mut report = take(&courier, 2, &[]);
     fs::write(courier.path(JOB, CheckpointId(2), &file(2)), b"\x00small\xff").unwrap();
     let operators = &mut report.result.as_mut().unwrap().operators;
-    operators.iter_mut().flat_map(|operator| &mut operator.keyed).for_each(|file| file.bytes = 7);
+    operators
+        .iter_mut()
+        .flat_map(|operator| &mut operator.keyed)
+        .for_each(|file| (file.bytes, file.crc) = (7, crc32fast::hash(b"\x00small\xff")));
     let report = courier.bring_out(report, Vec::new()).await;
     let logged = serde_json::to_string(&files(&report)).unwrap();
     assert!(logged.contains(r#""inline":"00736d616c6cff""#) && !logged.contains("digest"), "{logged}");
@@ -354,4 +357,27 @@ async fn a_jobmanager_that_did_not_answer_is_asked_last() {
     courier.peers.mark_silent(&jobmanagers[0]);
     courier.bring_out(take(&courier, 1, &[]), jobmanagers).await.result.unwrap();
     assert_eq!((first.asked().0, second.asked().0), (0, 1));
+}
+
+#[tokio::test]
+async fn a_file_that_differs_from_what_its_task_wrote_enters_no_checkpoint() {
+    let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+    let (courier, jobmanagers) = (Courier::new(directory.path().to_owned()), vec![store.serve().await]);
+    let first = courier.bring_out(take(&courier, 1, &[]), jobmanagers.clone()).await;
+    assert_eq!((store.asked().0, courier.take_damage(JOB)), (1, None));
+    // Uploaded, and inline.
+    for (checkpoint, bytes) in [(2, content(2).len()), (3, 7)] {
+        let mut report = take(&courier, checkpoint, &[]);
+        let mut written = content(checkpoint)[..bytes].to_vec();
+        let operators = &mut report.result.as_mut().unwrap().operators;
+        let named = operators.iter_mut().flat_map(|operator| &mut operator.keyed);
+        named.for_each(|file| (file.bytes, file.crc) = (bytes as u64, crc32fast::hash(&written)));
+        written[5] ^= 1;
+        fs::write(courier.path(JOB, CheckpointId(checkpoint), &file(checkpoint)), written).unwrap();
+        let declined = courier.bring_out(report, jobmanagers.clone()).await.result.unwrap_err().to_string();
+        assert!(declined.ends_with("is damaged: its checksum is wrong"), "{declined}");
+        assert_eq!((store.asked().0, courier.take_damage(JOB)), (0, Some(declined)));
+    }
+    let earlier = &files(&first)[0];
+    assert!(!courier.trusts(JOB, &courier.path(JOB, CheckpointId(1), earlier), earlier));
 }

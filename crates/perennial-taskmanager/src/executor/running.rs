@@ -171,6 +171,7 @@ impl Running {
                     self.stop_by = self.stop_by.into_iter().chain(by).min();
                     self.send(fence.unwrap_or(self.fence), 0, ExecutorAction::Stop).await;
                 }
+                Wake::Ordered(Order::Kill { cause }) => return self.kill(supervisor, cause).await,
                 Wake::Deadline => {
                     let late = self.cancelling.iter().min_by_key(|(_, by)| **by).map(|(attempt, _)| *attempt);
                     let cause = match (self.is_stopping, late) {

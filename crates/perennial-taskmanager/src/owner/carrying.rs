@@ -17,6 +17,7 @@ use super::commands::ReplyTo;
 use super::executors::{Executor, Stage};
 use super::{Event, Owner};
 use crate::courier::{Courier, Relay};
+use crate::executor::Order;
 
 /// Commands that wait for one deployment. A leader sends a handful.
 const WAITING_MAX: usize = 256;
@@ -140,9 +141,20 @@ impl Owner {
     pub(super) fn brought_out(&mut self, report: CheckpointReport) {
         // Settled meanwhile.
         if self.carrying.out.remove(&(report.job, report.attempt, report.checkpoint)).is_some() {
-            self.pass_on(report);
+            if !self.kill_if_damaged(report.job) {
+                self.pass_on(report);
+            }
             self.tell_finished();
         }
+    }
+
+    /// Kills an executor whose state on disk is damaged, so that its tasks restart from the last checkpoint. Declining would not do:
+    /// a job that tolerates failed checkpoints would keep running without any.
+    fn kill_if_damaged(&mut self, job: JobId) -> bool {
+        let (Some(damage), Some(executor)) = (self.courier.take_damage(job), self.executors.get(&job)) else {
+            return false;
+        };
+        executor.handle.order(Order::Kill { cause: format!("killed, because {damage}") }).is_ok()
     }
 
     /// Whether an execution has finished whose last report is on its way. Then its end is told behind that.
