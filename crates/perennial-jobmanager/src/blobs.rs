@@ -7,8 +7,10 @@
 //! Nobody's log says who has which file: what members list is the truth. Each member deletes by itself what the log, as far as it has
 //! applied it, does not need ([`wanted`]).
 
+mod checksums;
 mod files;
 mod repair;
+mod scrub;
 mod spread;
 mod store;
 mod wanted;
@@ -32,7 +34,8 @@ use tracing::{debug, warn};
 
 pub(crate) use files::{Draft, Files, UNFINISHED, read};
 pub(crate) use repair::{Repair, spawn_repair};
-pub(crate) use store::BlobStore;
+pub(crate) use scrub::spawn_scrub;
+pub(crate) use store::{BlobStore, StoreCounts};
 
 /// Time another member has to say what it has.
 const MEMBER_DEADLINE: Duration = Duration::from_secs(5);
@@ -105,9 +108,9 @@ impl BlobHandle {
         self.peers.clone()
     }
 
-    /// Number and bytes of the files that this member has.
-    pub(crate) fn size(&self) -> (u64, u64) {
-        self.store.size()
+    /// What this member keeps, and the damage that it has found.
+    pub(crate) fn counts(&self) -> StoreCounts {
+        self.store.counts()
     }
 
     /// Stores a file at one member.
@@ -288,7 +291,7 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, handle: BlobHandle
                 _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
                 let began = Instant::now();
                 // The log may have entries that this member does not know, and that name its files.
-                let Some(staleness) = meta.staleness().filter(|_| handle.size().0 > 0) else { continue };
+                let Some(staleness) = meta.staleness().filter(|_| handle.counts().files > 0) else { continue };
                 let Some(heard) = Instant::now().checked_sub(staleness + LATENCY_MAX) else { continue };
                 let state = meta.state();
                 let applied = state.applied();

@@ -163,6 +163,7 @@ impl JobManager {
             artifacts::spawn_sweep(&tasks, meta.clone(), store);
             artifacts::spawn_completion(&tasks, artifacts.clone());
             blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone());
+            blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), watched.clone());
             attendance::spawn_watch(&tasks, attendance, settings.heartbeat_timeout, watched.clone(), meta.clone());
             let ended = EndedJobs::default();

@@ -11,7 +11,7 @@ use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::blobs::BlobHandle;
+use crate::blobs::{BlobHandle, StoreCounts};
 use crate::dispatcher::Local;
 use crate::health;
 use crate::role::{Role, RoleWatch};
@@ -75,11 +75,19 @@ impl JobManagerMetrics {
 
     /// The files of checkpoints that this JobManager keeps, and what lacks copies while it leads.
     fn show_files(&self, all: &mut Exposition) {
-        let (none, (files, bytes)) = (Labels::default(), self.blobs.size());
+        let none = Labels::default();
+        let StoreCounts { files, bytes, quarantined, damaged } = self.blobs.counts();
+        let help = "Replicas of checkpoint files that this JobManager has found damaged or missing.";
+        all.add_own("stored_files_damaged_total", help, Kind::Counter, &none, MetricValue::count(damaged));
         let stored = self.local.repair.copies().map(|stored| stored.short.values().sum());
         let gauges = [
             ("stored_files", "Files of checkpoints that this JobManager keeps.", Some(files)),
             ("stored_bytes", "Bytes of the files of checkpoints that this JobManager keeps.", Some(bytes)),
+            (
+                "stored_files_quarantined",
+                "Damaged replicas that this JobManager keeps in quarantine.",
+                Some(quarantined),
+            ),
             ("stored_files_short", "Files of checkpoints with too few copies, as the leader counts them.", stored),
         ];
         for (name, help, value) in gauges {

@@ -1,25 +1,33 @@
 //! The files of this member, by digest, and how long each of them is wanted.
+//!
+//! ```text
+//! DIR/ab/ab12…                   a replica
+//! DIR/checksums/ab12….crc        the checksums of its blocks
+//! DIR/quarantine/ab12….damaged   a replica that is not used any more
+//! ```
+
+mod integrity;
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
 use perennial_base::DiskGate;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, sync_directory};
-use sha2::{Digest, Sha256};
-use tokio_stream::{Stream, StreamExt};
+use tokio_stream::StreamExt;
 use tracing::warn;
 
+use self::integrity::{CHECKSUMS, Checked, QUARANTINE, VERIFY_FIRST_BYTES_MAX};
+pub(super) use self::integrity::{Condition, Replica};
+use super::checksums::Hasher;
 use super::files::{Files, read};
 use super::wanted::Wanted;
 
@@ -40,12 +48,26 @@ pub(crate) struct BlobStore {
     /// Whether there was room for the last file that came.
     has_room: AtomicBool,
     held: Mutex<HashMap<FileDigest, Held>>,
+    /// Held while a whole replica is verified for a reader.
+    verifying: tokio::sync::Mutex<()>,
+    damaged_count: AtomicU64,
+}
+
+/// What a member keeps, and what it has found since it started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoreCounts {
+    /// Replicas, quarantined ones included.
+    pub(crate) files: u64,
+    pub(crate) bytes: u64,
+    pub(crate) quarantined: u64,
+    /// Replicas that were found damaged or missing.
+    pub(crate) damaged: u64,
 }
 
 /// A file that is here.
 #[derive(Debug, Clone, Copy)]
 struct Held {
-    bytes: u64,
+    replica: Replica,
     /// When it was claimed last, and until when it stays for that alone, unless a checkpoint names it before.
     claimed: Instant,
     until: Instant,
@@ -55,9 +77,21 @@ struct Held {
 }
 
 impl Held {
-    fn new(bytes: u64, keep: Duration) -> Self {
+    fn new(Blob { digest, bytes }: Blob, condition: Condition, keep: Duration) -> Self {
         let now = Instant::now();
-        Self { bytes, claimed: now, until: now + keep, wanted_by: None }
+        Self {
+            replica: Replica { digest, bytes, condition, generation: 0 },
+            claimed: now,
+            until: now + keep,
+            wanted_by: None,
+        }
+    }
+
+    /// A file that an earlier process has left.
+    fn found(digest: FileDigest, path: &Path, condition: Condition) -> io::Result<Self> {
+        let found = std::fs::metadata(path)?;
+        let keep = found.modified()?.duration_since(SystemTime::now()).unwrap_or_default();
+        Ok(Self::new(Blob { digest, bytes: found.len() }, condition, keep.min(KEEP_FOUND_MAX)))
     }
 
     fn claim(&mut self, keep: Duration) {
@@ -73,22 +107,55 @@ impl BlobStore {
         let mut held = HashMap::new();
         for shelf in std::fs::read_dir(&files.dir)? {
             let shelf = shelf?.path();
-            if !shelf.is_dir() {
+            if !shelf.is_dir() || shelf.file_name().is_none_or(|name| name.len() != 2) {
                 continue;
             }
-            for entry in std::fs::read_dir(&shelf)? {
-                let entry = entry?;
-                let digest = entry.file_name().to_str().and_then(|name| name.parse::<FileDigest>().ok());
-                if let Some(digest) = digest {
-                    let found = entry.metadata()?;
-                    let keep = found.modified()?.duration_since(SystemTime::now()).unwrap_or_default();
-                    held.insert(digest, Held::new(found.len(), keep.min(KEEP_FOUND_MAX)));
-                }
+            for (digest, path) in digests_in(&shelf)? {
+                held.insert(digest, Held::found(digest, &path, Condition::Intact)?);
             }
             // Like the directory above it: what a killed process has renamed may not be durable.
             sync_directory(&shelf)?;
         }
-        Ok(Self { files, name, min_free, has_room: AtomicBool::new(true), held: Mutex::new(held) })
+        for (digest, path) in digests_in(&files.dir.join(QUARANTINE.0))? {
+            match held.entry(digest) {
+                Entry::Vacant(entry) => _ = entry.insert(Held::found(digest, &path, Condition::Suspect)?),
+                // A good replica was written since.
+                Entry::Occupied(_) => _ = std::fs::remove_file(path),
+            }
+        }
+        for (_, path) in digests_in(&files.dir.join(CHECKSUMS.0))?.iter().filter(|(of, _)| !held.contains_key(of)) {
+            _ = std::fs::remove_file(path);
+        }
+        Ok(Self {
+            files,
+            name,
+            min_free,
+            has_room: AtomicBool::new(true),
+            held: Mutex::new(held),
+            verifying: tokio::sync::Mutex::default(),
+            damaged_count: AtomicU64::new(0),
+        })
+    }
+
+    fn replica(&self, digest: FileDigest) -> Option<Replica> {
+        self.held().get(&digest).map(|held| held.replica)
+    }
+
+    /// All replicas, quarantined ones included.
+    pub(super) fn replicas(&self) -> Vec<Replica> {
+        self.held().values().map(|held| held.replica).collect()
+    }
+
+    /// Whether a replica is in use and still has its length. Quarantines it otherwise.
+    fn is_usable(&self, replica: Replica) -> bool {
+        if replica.condition != Condition::Intact {
+            return false;
+        }
+        let is_whole = has_length(&self.path(replica.digest), replica.bytes);
+        if !is_whole {
+            self.quarantine(replica, Condition::Suspect, "its length is wrong");
+        }
+        is_whole
     }
 
     fn held(&self) -> MutexGuard<'_, HashMap<FileDigest, Held>> {
@@ -106,15 +173,14 @@ impl BlobStore {
             let mut held = self.held();
             let Some(known) = held.get_mut(&file.digest) else { return false };
             known.claim(keep);
-            let bytes = known.bytes;
+            let replica = known.replica;
             drop(held);
-            if !has_length(&self.path(file.digest), bytes) {
-                self.discard(file.digest, "its length is wrong");
+            if !self.is_usable(replica) {
                 return false;
             }
             self.note_claim(file.digest, keep);
             // One that was cut short while this process did not run is replaced.
-            bytes == file.bytes
+            replica.bytes == file.bytes
         };
         files.iter().map(is_here).collect()
     }
@@ -136,7 +202,7 @@ impl BlobStore {
             Unavailable::Store { reason: format!("{}: a file cannot be written to {dir}: {error}", self.name) }
         };
         self.check_room(file.bytes)?;
-        let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Sha256::new(), 0);
+        let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);
         while let Some(chunk) = bytes.next().await {
             let ended = |error: io::Error| Unavailable::Unreachable { reason: format!("the upload ended: {error}") };
             let chunk = chunk.map_err(ended)?;
@@ -150,17 +216,36 @@ impl BlobStore {
             hash.update(&chunk);
             draft.write(chunk).await.map_err(failed)?;
         }
-        let actual = FileDigest::from_bytes(hash.finalize().into());
-        if actual != file.digest {
-            return Err(PutBlobError::DigestMismatch { actual });
+        let hashed = hash.finish();
+        let digest = hashed.digest;
+        if digest != file.digest {
+            return Err(PutBlobError::DigestMismatch { actual: digest });
         }
-        draft.keep(self.path(actual)).await.map_err(failed)?;
-        self.note_claim(actual, keep);
-        let mut held = self.held();
-        let known = held.entry(actual).or_insert(Held::new(length, keep));
-        known.bytes = length;
-        known.claim(keep);
+        draft.keep(self.path(digest)).await.map_err(failed)?;
+        self.note_claim(digest, keep);
+        let replaced = self.admit(Blob { digest, bytes: length }, keep).map_err(failed)?;
+        if let Some(replaced) = replaced {
+            // It goes at the next start at the latest.
+            _ = std::fs::remove_file(replaced);
+        }
+        self.save_checksums(hashed).await;
         Ok(())
+    }
+
+    /// Takes a file into use that was just written. Returns the quarantined replica that it replaces, for removal.
+    fn admit(&self, file: Blob, keep: Duration) -> io::Result<Option<PathBuf>> {
+        let mut held = self.held();
+        // It may have been moved in place of its predecessor.
+        if !has_length(&self.path(file.digest), file.bytes) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let known = held.entry(file.digest).or_insert(Held::new(file, Condition::Intact, keep));
+        let was_quarantined = known.replica.condition != Condition::Intact;
+        if was_quarantined || known.replica.bytes != file.bytes {
+            known.replica.change(file.bytes, Condition::Intact);
+        }
+        known.claim(keep);
+        Ok(was_quarantined.then(|| self.put_aside(&self.path_in(QUARANTINE, file.digest)).ok()).flatten())
     }
 
     /// Refuses what leaves too little room. A disk that cannot be asked is taken to have room: the first write finds out what is wrong with
@@ -181,45 +266,40 @@ impl BlobStore {
         }
     }
 
-    /// The bytes of a file or of a range of it; `None` if it is not here. Reading a whole file finds whether it is damaged, and removes it
-    /// then.
+    /// The bytes of a file or of a range of it; `None` if it is not here, or damaged. A large file that is read whole is verified on
+    /// the way, and ends with an error if it is damaged.
     pub(crate) async fn read(self: &Arc<Self>, digest: FileDigest, range: Option<Range<u64>>) -> Option<BlobContent> {
-        let size = self.held().get(&digest)?.bytes;
-        let path = self.path(digest);
-        if !has_length(&path, size) {
-            self.discard(digest, "its length is wrong");
-            return None;
-        }
+        let replica = self.replica(digest).filter(|replica| self.is_usable(*replica))?;
+        let size = replica.bytes;
         let Range { start, end } = range.clone().unwrap_or(0..size);
         let (start, end) = (start.min(size), end.min(size));
-        let bytes = match read(&path, start, end.saturating_sub(start)).await {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                if is_gone(&error) {
-                    self.discard(digest, &error.to_string());
-                }
-                return None;
-            }
-        };
+        if (range.is_some() || size <= VERIFY_FIRST_BYTES_MAX) && !self.check(replica, start..end).await {
+            return None;
+        }
+        let bytes = read(&self.path(digest), start, end.saturating_sub(start)).await;
+        let bytes = bytes.inspect_err(|error| self.read_failed(replica, error)).ok()?;
         let bytes = match range {
             Some(_) => bytes,
-            None => Box::pin(Checked { bytes, hash: Some(Sha256::new()), digest, store: Arc::clone(self) }),
+            None => Box::pin(Checked::new(bytes, replica, Arc::clone(self))),
         };
         Some(BlobContent { size, bytes })
     }
 
-    /// Number and bytes of the files that are here.
-    pub(crate) fn size(&self) -> (u64, u64) {
+    pub(crate) fn counts(&self) -> StoreCounts {
         let held = self.held();
-        (held.len() as u64, held.values().map(|held| held.bytes).sum())
+        let here = || held.values().map(|held| held.replica).filter(|replica| replica.condition != Condition::Missing);
+        StoreCounts {
+            files: here().count() as u64,
+            bytes: here().map(|replica| replica.bytes).sum(),
+            quarantined: here().filter(|replica| replica.condition != Condition::Intact).count() as u64,
+            damaged: self.damaged_count.load(Ordering::Relaxed),
+        }
     }
 
-    /// What is here. Blocks.
+    /// The replicas that are in use. Blocks.
     pub(crate) fn list(&self) -> Vec<Blob> {
-        let mut all: Vec<Blob> =
-            self.held().iter().map(|(digest, held)| Blob { digest: *digest, bytes: held.bytes }).collect();
-        all.retain(|file| has_length(&self.path(file.digest), file.bytes));
-        all
+        let usable = self.replicas().into_iter().filter(|replica| self.is_usable(*replica));
+        usable.map(|Replica { digest, bytes, .. }| Blob { digest, bytes }).collect()
     }
 
     /// Removes what nobody needs. All claims that were made before `heard` are for checkpoints that `wanted` knows. Blocks.
@@ -240,11 +320,13 @@ impl BlobStore {
                 return true;
             }
             // From here on it is not there for anybody, and whoever brings it again finds the place free.
-            match self.put_aside(*digest) {
+            self.remove_checksums(*digest);
+            match self.put_aside(&self.location(held.replica)) {
                 Ok(aside) => over.push(aside),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     warn!(%digest, %error, "a file that no checkpoint needs was not removed");
-                    return error.kind() != io::ErrorKind::NotFound;
+                    return true;
                 }
             }
             false
@@ -255,9 +337,9 @@ impl BlobStore {
         }
     }
 
-    fn put_aside(&self, digest: FileDigest) -> io::Result<PathBuf> {
+    fn put_aside(&self, path: &Path) -> io::Result<PathBuf> {
         let aside = self.files.unused_name();
-        std::fs::rename(self.path(digest), &aside)?;
+        std::fs::rename(path, &aside)?;
         Ok(aside)
     }
 
@@ -268,67 +350,22 @@ impl BlobStore {
         let length = std::fs::metadata(&path).unwrap().len();
         std::fs::write(path, vec![0; length as usize]).unwrap();
     }
+}
 
-    /// Removes a file that is damaged.
-    fn discard(&self, digest: FileDigest, reason: &str) {
-        let mut held = self.held();
-        if held.remove(&digest).is_none() {
-            return;
-        }
-        let aside = self.put_aside(digest);
-        drop(held);
-        warn!(%digest, reason, "a file of the store is damaged; another JobManager has it");
-        if let Ok(aside) = aside {
-            _ = std::fs::remove_file(aside);
-        }
-    }
+/// The files in a directory that are named after a digest. None if the directory does not exist.
+fn digests_in(directory: &Path) -> io::Result<Vec<(FileDigest, PathBuf)>> {
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let is_shelf = directory.file_name().is_some_and(|name| name.len() == 2);
+    let digest = |path: &Path| if is_shelf { path.file_name() } else { path.file_stem() }?.to_str()?.parse().ok();
+    Ok(paths.into_iter().filter_map(|path| Some((digest(&path)?, path))).collect())
 }
 
 fn has_length(path: &Path, bytes: u64) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.len() == bytes)
-}
-
-/// Whether a file cannot be read for itself, and not because this process has too much to do.
-fn is_gone(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
-}
-
-/// The bytes of a whole file. They end with an error if they are not those that were stored.
-struct Checked {
-    bytes: ArtifactBytes,
-    hash: Option<Sha256>,
-    digest: FileDigest,
-    store: Arc<BlobStore>,
-}
-
-impl Stream for Checked {
-    type Item = io::Result<Bytes>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let chunk = ready!(self.bytes.as_mut().poll_next(context));
-        match &chunk {
-            Some(Ok(chunk)) => {
-                if let Some(hash) = &mut self.hash {
-                    hash.update(chunk);
-                }
-            }
-            Some(Err(error)) => {
-                self.hash = None;
-                if is_gone(error) {
-                    self.store.discard(self.digest, &error.to_string());
-                }
-            }
-            None => {
-                let found = self.hash.take().map(Sha256::finalize);
-                if found.is_some_and(|found| found.as_slice() != self.digest.as_bytes()) {
-                    self.store.discard(self.digest, "its bytes have changed");
-                    let text = "the file was damaged on the disk of this JobManager; another one has it";
-                    return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
-                }
-            }
-        }
-        Poll::Ready(chunk)
-    }
 }
 
 #[cfg(test)]

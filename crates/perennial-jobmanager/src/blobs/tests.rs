@@ -182,13 +182,15 @@ async fn a_member_that_fails_on_the_way_is_replaced_by_the_next() {
 
 #[tokio::test]
 async fn a_damaged_file_is_read_from_another_member() {
-    let group = Group::start(3, &[]).await;
-    let file = group.put(1, CONTENT).await.unwrap();
-    group.handles[1].store.damage(file.digest);
-    let client = group.client(2);
-    read(&client, file).await.unwrap_err();
-    assert_eq!(group.holders(file), [3]);
-    assert_eq!(read(&client, file).await.unwrap(), CONTENT);
+    // The member that is asked has the damaged replica, or asks its holder first.
+    for (asked, range) in [(2, None), (2, Some(1000..2000)), (1, None), (1, Some(1000..2000))] {
+        let group = Group::start(3, &[]).await;
+        let file = group.put(1, CONTENT).await.unwrap();
+        group.handles[1].store.damage(file.digest);
+        let read = perennial_rpc::blob_bytes::read(&group.client(asked), file.digest, range.clone()).await.unwrap();
+        assert!(read == range.map_or(CONTENT, |_| &CONTENT[1000..2000]));
+        assert_eq!(group.holders(file), [3]);
+    }
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ async fn a_damaged_file_is_copied_again() {
     let group = Group::start(3, &[]).await;
     let file = group.put(1, b"state").await.unwrap();
     group.handles[1].store.damage(file.digest);
-    group.handles[1].read_whole(file.digest).await.unwrap_err();
+    super::super::scrub::pass(&group.handles[1].store, |_| true).await;
     let (named, mut lists) = (Named::from([(file.digest, Some(5))]), look(&group).await);
     let short = find_short(&named, &lists, &roster(&group));
     assert_eq!(make_copies(&group.handles[0], &roster(&group), short, &mut lists).await, Vec::<String>::new());

@@ -1,6 +1,10 @@
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use super::super::scrub;
 use super::*;
 
 fn blob(content: &[u8]) -> Blob {
@@ -53,7 +57,9 @@ async fn a_file_is_read_whole_and_in_ranges_also_after_a_restart() {
     for (range, expected) in [(5..9, &content[5..9]), (2_999_998..u64::MAX, &content[2_999_998..]), (9..9, &[][..])] {
         assert_eq!(get(&store, file, Some(range)).await.unwrap().unwrap(), expected);
     }
-    let [path] = &names(dir.path())[..] else { panic!("one file") };
+    let mut names = names(dir.path());
+    names.retain(|path| *path != store.path_in(CHECKSUMS, file.digest));
+    let [path] = &names[..] else { panic!("one file") };
     assert!(path.ends_with(format!("blobs/{}/{}", &file.digest.to_string()[..2], file.digest)), "{path:?}");
     assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600, "nobody else reads it");
 }
@@ -75,26 +81,127 @@ async fn what_is_not_as_announced_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn damaged_files_are_found_removed_and_stored_again() {
+async fn damaged_files_are_found_quarantined_and_stored_again() {
+    type Damage = fn(&Path);
+    let damages: [(&str, Damage); 3] = [
+        ("changed", |path| flip(path, 1500)),
+        ("cut short", |path| File::options().write(true).open(path).unwrap().set_len(1999).unwrap()),
+        ("gone", |path| std::fs::remove_file(path).unwrap()),
+    ];
+    // Verified by digest, and by block checksums.
+    for content in [vec![7; 2000], vec![7; 400_000]] {
+        for (what, damage) in damages {
+            for finder in ["whole read", "range read", "range read after a restart", "scrub"] {
+                let dir = tempfile::tempdir().unwrap();
+                let mut store = open(dir.path(), None);
+                let file = put(&store, &content).await;
+                damage(&store.path(file.digest));
+                if finder == "range read after a restart" {
+                    store = open(dir.path(), None);
+                }
+                match finder {
+                    "scrub" => scrub::pass(&store, |_| true).await,
+                    "whole read" => assert!(store.read(file.digest, None).await.is_none(), "{what}"),
+                    _ => assert!(store.read(file.digest, Some(1000..1501)).await.is_none(), "{what}, {finder}"),
+                }
+                let is_kept = what != "gone";
+                let counts = store.counts();
+                assert_eq!(counts.quarantined, u64::from(is_kept), "{what}, {finder}");
+                assert_eq!(counts.damaged, u64::from(is_kept || !finder.ends_with("restart")), "{what}, {finder}");
+                let quarantined = store.path_in(QUARANTINE, file.digest);
+                for store in [&store, &open(dir.path(), None)] {
+                    assert_eq!((store.claim(&[file], Duration::ZERO), store.list()), (vec![false], Vec::new()));
+                    assert_eq!(quarantined.exists(), is_kept, "{what}, {finder}");
+                }
+                put(&store, &content).await;
+                assert_eq!(get(&store, file, None).await.unwrap().unwrap(), content, "{what}, {finder}");
+                assert!(!quarantined.exists() && store.counts().quarantined == 0, "{what}, {finder}");
+            }
+        }
+    }
+}
+
+fn flip(path: &Path, at: usize) {
+    let mut content = std::fs::read(path).unwrap();
+    content[at] ^= 1;
+    std::fs::write(path, content).unwrap();
+}
+
+#[tokio::test]
+async fn a_large_file_is_verified_while_it_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    let file = put(&store, &vec![7; VERIFY_FIRST_BYTES_MAX as usize + 1]).await;
+    flip(&store.path(file.digest), 5);
+    get(&store, file, None).await.unwrap().unwrap_err();
+    assert_eq!((store.list(), store.counts().quarantined), (Vec::new(), 1));
+}
+
+#[tokio::test]
+async fn a_read_error_does_not_lose_the_only_copy() {
+    let (dir, content) = (tempfile::tempdir().unwrap(), vec![7; 100_000]);
+    let mut store = open(dir.path(), None);
+    let file = put(&store, &content).await;
+    for restarts in [false, true] {
+        let replica = store.replica(file.digest).unwrap();
+        store.read_failed(replica, &rustix::io::Errno::MFILE.into());
+        assert_eq!(store.list(), [file], "this error says nothing about the file");
+        store.read_failed(replica, &rustix::io::Errno::IO.into());
+        assert_eq!(store.list(), []);
+        if restarts {
+            store = open(dir.path(), None);
+        }
+        store.sweep(&Wanted { named: [(file.digest, None)].into(), ..Wanted::default() }, Instant::now());
+        scrub::pass(&store, |replica| replica.condition == Condition::Suspect).await;
+        assert_eq!(get(&store, file, None).await.unwrap().unwrap(), content);
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_was_away_is_used_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    let file = put(&store, b"state").await;
+    std::fs::rename(dir.path().join("blobs"), dir.path().join("away")).unwrap();
+    assert_eq!((store.list(), store.counts().files), (Vec::new(), 0));
+    std::fs::rename(dir.path().join("away"), dir.path().join("blobs")).unwrap();
+    scrub::pass(&store, |_| true).await;
+    assert_eq!(store.list(), [file]);
+}
+
+#[tokio::test]
+async fn a_late_finding_leaves_the_repaired_replica_alone_and_an_unneeded_one_leaves_nothing() {
+    let (dir, content) = (tempfile::tempdir().unwrap(), vec![7; 100_000]);
+    let store = open(dir.path(), None);
+    let file = put(&store, &content).await;
+    let damaged = store.replica(file.digest).unwrap();
+    store.quarantine(damaged, Condition::Corrupt, "first reader");
+    put(&store, &content).await;
+    store.quarantine(damaged, Condition::Corrupt, "second reader");
+    assert_eq!(store.list(), [file]);
+    store.quarantine(store.replica(file.digest).unwrap(), Condition::Corrupt, "again");
+    store.sweep(&Wanted::default(), Instant::now());
+    assert_eq!(names(dir.path()), Vec::<PathBuf>::new());
+}
+
+/// Released versions have written no checksums, and a loss of power may leave any.
+#[tokio::test]
+async fn missing_or_wrong_block_checksums_are_computed_again() {
     let (dir, content) = (tempfile::tempdir().unwrap(), vec![7; 400_000]);
     let store = open(dir.path(), None);
-    for (what, damage) in [
-        ("changed", &(|path: &Path| std::fs::write(path, vec![8; 400_000]).unwrap()) as &dyn Fn(&Path)),
-        ("cut short", &|path| File::options().write(true).open(path).unwrap().set_len(399_999).unwrap()),
-        ("gone", &|path| std::fs::remove_file(path).unwrap()),
-    ] {
-        let file = put(&store, &content).await;
-        damage(&store.path(file.digest));
-        assert!(!matches!(get(&store, file, None).await, Some(Ok(_))), "{what}");
-        assert_eq!((store.claim(&[file], Duration::ZERO), names(dir.path())), (vec![false], Vec::new()), "{what}");
-        put(&store, &content).await;
-        assert_eq!(get(&store, file, None).await.unwrap().unwrap(), content, "{what}");
-        damage(&store.path(file.digest));
-        let changed = what == "changed";
-        assert_eq!(store.claim(&[file], Duration::ZERO), [changed], "{what}: only reading finds other bytes");
-        if changed {
-            get(&store, file, None).await.unwrap().unwrap_err();
-        }
+    let file = put(&store, &content).await;
+    let path = store.path_in(CHECKSUMS, file.digest);
+    let saved = std::fs::read(&path).unwrap();
+    let damages: [fn(&Path); 3] = [
+        |path| std::fs::remove_dir_all(path.parent().unwrap()).unwrap(),
+        |path| std::fs::write(path, b"").unwrap(),
+        |path| flip(path, 12),
+    ];
+    for damage in damages {
+        damage(&path);
+        let store = open(dir.path(), None);
+        assert_eq!(get(&store, file, Some(5..9)).await.unwrap().unwrap(), content[5..9]);
+        assert_eq!((std::fs::read(&path).unwrap(), store.counts().damaged), (saved.clone(), 0));
     }
 }
 

@@ -1,0 +1,59 @@
+//! Verifies all replicas in the background, so that damage is repaired before a restore needs the file.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use perennial_base::{OnError, TaskGroup};
+
+use super::BlobHandle;
+use super::store::{BlobStore, Condition, Replica};
+
+/// How fast a pass reads. The disk may also hold the log.
+const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
+
+/// The pause after a pass is so many times as long as the pass, within the bounds below. Small stores are thus verified often.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MIN: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The shortest pause between passes over suspect and missing replicas, which may be the last copies. Also the time before any first pass.
+const SUSPECT_PAUSE_MIN: Duration = Duration::from_secs(5);
+
+/// Scrubs this member's store until the group of tasks stops.
+pub(crate) fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
+    let all: fn(&Replica) -> bool = |_| true;
+    let suspect: fn(&Replica) -> bool = |replica| matches!(replica.condition, Condition::Suspect | Condition::Missing);
+    for (name, is_due, pause_min) in [("blob-scrub", all, PAUSE_MIN), ("blob-recheck", suspect, SUSPECT_PAUSE_MIN)] {
+        let (store, token) = (Arc::clone(&handle.store), tasks.token().clone());
+        tasks.spawn(name, OnError::Report, async move {
+            let passes = async {
+                tokio::time::sleep(SUSPECT_PAUSE_MIN).await;
+                loop {
+                    let began = Instant::now();
+                    pass(&store, is_due).await;
+                    tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(pause_min, PAUSE_MAX)).await;
+                }
+            };
+            token.run_until_cancelled(passes).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+}
+
+/// Verifies replicas once. Those without block checksums come first, because their ranges cannot be verified until then.
+pub(super) async fn pass(store: &Arc<BlobStore>, is_due: fn(&Replica) -> bool) {
+    let mut due = store.replicas();
+    due.retain(is_due);
+    if due.is_empty() {
+        return;
+    }
+    let sorting = Arc::clone(store);
+    let sorted = perennial_base::spawn_blocking(move || {
+        due.sort_by_cached_key(|replica| sorting.has_checksums(*replica));
+        due
+    });
+    for replica in sorted.await.unwrap_or_default() {
+        store.verify(replica, |bytes| Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).await;
+    }
+}
