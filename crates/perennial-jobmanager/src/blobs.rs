@@ -298,10 +298,11 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, handle: BlobHandle
                 let wanted = match known.take().filter(|(at, _)| *at == applied) {
                     Some((_, wanted)) => wanted,
                     None => match reader.look(&state, &handle).await {
-                        Ok(wanted) => Arc::new(wanted),
-                        Err(error) => {
+                        Ok(wanted) if wanted.unreadable.is_empty() => Arc::new(wanted),
+                        unknown => {
+                            let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
                             if !std::mem::replace(&mut is_unknown, true) {
-                                warn!(%error, "no file of a checkpoint is removed until it is known which are needed");
+                                warn!(error, "no file of a checkpoint is removed until it is known which are needed");
                             }
                             continue;
                         }

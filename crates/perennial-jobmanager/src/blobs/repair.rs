@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{Member, MetaStore};
+use perennial_meta::{Member, MetaStore, ReadError};
 use perennial_rpc::blob::Blob;
 use perennial_rpc::dispatcher::query::{StoredAt, StoredFiles};
 use perennial_types::{ByteSize, FileDigest, JobManagerId};
@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use super::wanted::{Named, Reader, Unknown};
+use super::wanted::{Named, Reader, Unreadable, Wanted};
 use super::{BlobHandle, Roster};
 use crate::role::{Role, RoleWatch};
 
@@ -126,6 +126,8 @@ struct Repaired {
     all_answered: bool,
     /// Why copies were not made.
     reasons: Vec<String>,
+    /// Checkpoints whose files were not looked at, although a member has their metadata.
+    unreadable: Vec<Unreadable>,
 }
 
 impl Repair {
@@ -145,7 +147,10 @@ impl Repair {
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, self.repair(&roster, Begin::Now)).await else {
             return Err("files of checkpoints are still being copied; try again".to_owned());
         };
-        let Repaired { short, reasons, .. } = repaired.map_err(|error| error.to_string())?;
+        let Repaired { short, reasons, unreadable, .. } = repaired.map_err(|error| error.to_string())?;
+        if let Some(unreadable) = unreadable.first() {
+            return Err(format!("{unreadable}; try again"));
+        }
         // Nothing brings back what nobody has.
         let left = short.iter().filter(|short| !short.from.is_empty()).count();
         match left {
@@ -155,11 +160,12 @@ impl Repair {
     }
 
     /// Makes copies until nothing is short, as far as that goes.
-    async fn repair(&self, roster: &Roster, begin: Begin) -> Result<Repaired, Unknown> {
-        let before = self.known.lock().await.reader.look(&self.meta.state(), &self.handle).await?.named;
+    async fn repair(&self, roster: &Roster, begin: Begin) -> Result<Repaired, ReadError> {
+        let Wanted { named: before, mut unreadable, .. } =
+            self.known.lock().await.reader.look(&self.meta.state(), &self.handle).await?;
         if begin == Begin::Now && before.is_empty() {
             // Nobody has to wait for members that do not answer.
-            return Ok(Repaired { short: Vec::new(), all_answered: true, reasons: Vec::new() });
+            return Ok(Repaired { short: Vec::new(), all_answered: true, reasons: Vec::new(), unreadable: Vec::new() });
         }
         let answers = self.handle.lists(&roster.members).await;
         let mut known = self.known.lock().await;
@@ -176,7 +182,10 @@ impl Repair {
             short = find_short(&named, lists, roster);
             self.tell(&named, lists, &short);
         }
-        Ok(Repaired { short, all_answered: lists.silent.is_empty(), reasons })
+        // Metadata that no member has stays unreadable, and must not hold up other checkpoints.
+        let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
+        unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
+        Ok(Repaired { short, all_answered: lists.silent.is_empty(), reasons, unreadable })
     }
 
     fn tell(&self, named: &Named, lists: &Lists, short: &[Short]) {
@@ -266,7 +275,7 @@ pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatc
                     continue;
                 }
                 let again = match repair.repair(&Roster::of(&repair.meta), Begin::WhenSettled).await {
-                    Ok(Repaired { short, all_answered, reasons }) => {
+                    Ok(Repaired { short, all_answered, reasons, .. }) => {
                         let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
                         if said != short.len() && !short.is_empty() {
                             warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");

@@ -304,6 +304,9 @@ impl BlobStore {
 
     /// Removes what nobody needs. All claims that were made before `heard` are for checkpoints that `wanted` knows. Blocks.
     pub(super) fn sweep(&self, wanted: &Wanted, heard: Instant) {
+        if !wanted.unreadable.is_empty() {
+            return;
+        }
         let (now, mut over) = (Instant::now(), Vec::new());
         self.held().retain(|digest, held| {
             let is_named = wanted.named.contains_key(digest);

@@ -23,40 +23,45 @@ pub(super) struct Wanted {
     /// Numbers of the oldest checkpoint in flight, if there is any, and of the newest that was ever seen.
     pub(super) oldest: Option<u64>,
     pub(super) newest: u64,
+    /// Checkpoints whose files are not known. Any file may be one of theirs, so nothing is deleted while there is one.
+    pub(super) unreadable: Vec<Unreadable>,
 }
 
-/// Why nothing is known of what is needed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Unknown {
-    /// The state cannot be read.
-    #[error(transparent)]
-    State(#[from] ReadError),
-    /// The metadata of a checkpoint cannot.
-    #[error("the metadata of checkpoint {checkpoint} of job {job} cannot be read: {reason}")]
-    Metadata {
-        /// Whose.
-        job: JobId,
-        /// Which.
-        checkpoint: CheckpointId,
-        /// Why.
-        reason: String,
-    },
+impl Wanted {
+    /// What keeps files from being deleted, as a message.
+    pub(super) fn obstacles(&self) -> String {
+        let reasons: Vec<String> = self.unreadable.iter().map(ToString::to_string).collect();
+        format!("{}; if it is lost, dispose of that savepoint or checkpoint", reasons.join("; "))
+    }
 }
+
+/// A checkpoint whose metadata cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("the metadata of checkpoint {checkpoint} of job {job} cannot be read: {reason}")]
+pub(super) struct Unreadable {
+    pub(super) job: JobId,
+    pub(super) checkpoint: CheckpointId,
+    /// The file with the metadata, if it is too large for the log.
+    pub(super) file: Option<FileDigest>,
+    pub(super) reason: String,
+}
+
+/// By checkpoint the files it names, and the checksum of the metadata that says so.
+type Read = BTreeMap<(JobId, CheckpointId), (u32, Arc<Named>)>;
 
 /// Reads what is needed, and remembers what it has read.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// By checkpoint the files it names, and the checksum of the metadata that says so.
-    read: BTreeMap<(JobId, CheckpointId), (u32, Arc<Named>)>,
+    read: Read,
     /// Checkpoints in flight, with numbers in the order in which they were seen.
     in_flight: BTreeMap<(JobId, CheckpointId), u64>,
     newest: u64,
 }
 
 impl Reader {
-    /// What is needed now. Fails if any of it is not known.
-    pub(super) async fn look(&mut self, state: &StateReader, store: &BlobHandle) -> Result<Wanted, Unknown> {
-        let (mut named, mut read, mut in_flight) = (Named::new(), BTreeMap::new(), BTreeMap::new());
+    /// What is needed now, as far as that is known.
+    pub(super) async fn look(&mut self, state: &StateReader, store: &BlobHandle) -> Result<Wanted, ReadError> {
+        let (mut wanted, mut read, mut in_flight) = (Wanted::default(), BTreeMap::new(), BTreeMap::new());
         for job in state.job_heads()? {
             // In this order: a checkpoint that is completed between both is found twice, and not at all in the other order.
             let head = state.checkpoint_head(job.job)?;
@@ -69,26 +74,47 @@ impl Reader {
                 in_flight.insert(key, number);
             }
             for completed in state.checkpoints(job.job)? {
-                let (key, crc) = ((job.job, completed.id), completed.metadata_crc);
-                let files = match self.read.get(&key).filter(|(known, _)| *known == crc) {
-                    Some((_, files)) => Arc::clone(files),
-                    None => Arc::new(files(job.job, completed, store).await?),
-                };
-                named.extend(files.iter());
-                read.insert(key, (crc, files));
+                self.add(&mut wanted, &mut read, job.job, completed, store).await;
             }
         }
         (self.read, self.in_flight) = (read, in_flight);
-        Ok(Wanted { named, oldest: self.in_flight.values().min().copied(), newest: self.newest })
+        Ok(Wanted { oldest: self.in_flight.values().min().copied(), newest: self.newest, ..wanted })
+    }
+
+    /// Adds what one checkpoint needs.
+    async fn add(
+        &self,
+        wanted: &mut Wanted,
+        read: &mut Read,
+        job: JobId,
+        completed: CompletedCheckpoint,
+        store: &BlobHandle,
+    ) {
+        let (key, crc) = ((job, completed.id), completed.metadata_crc);
+        let files = match self.read.get(&key).filter(|(known, _)| *known == crc) {
+            Some((_, files)) => Ok(Arc::clone(files)),
+            None => files(job, completed, store).await.map(Arc::new),
+        };
+        match files {
+            Ok(files) => {
+                wanted.named.extend(files.iter());
+                read.insert(key, (crc, files));
+            }
+            Err(unreadable) => {
+                // So that the leader counts it as lost.
+                wanted.named.extend(unreadable.file.map(|file| (file, None)));
+                wanted.unreadable.push(unreadable);
+            }
+        }
     }
 }
 
 /// The files of the store that a checkpoint names, its metadata included if that is one.
-async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -> Result<Named, Unknown> {
+async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -> Result<Named, Unreadable> {
     // Metadata that is too large for the log is a file: `cluster:/{job}/chk-42@{digest}`.
     let in_cluster = completed.location.strip_prefix(CLUSTER);
     let file = in_cluster.and_then(|place| place.rsplit_once('@')?.1.parse::<FileDigest>().ok());
-    let unreadable = |reason: String| Unknown::Metadata { job, checkpoint: completed.id, reason };
+    let unreadable = |reason: String| Unreadable { job, checkpoint: completed.id, file, reason };
     let encoded = match (completed.inline, file) {
         (Some(inline), _) => inline,
         (None, Some(file)) => store.read_whole(file).await.map_err(unreadable)?,
@@ -164,7 +190,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_checkpoint_in_a_directory_needs_nothing_and_one_of_which_nothing_is_known_stops_all() {
+    async fn lost_metadata_hides_no_other_checkpoint_and_lets_nothing_be_deleted() {
+        let group = Group::start(1, &[]).await;
+        let (state, unknown) = (group.put(1, b"state").await.unwrap(), group.put(1, b"whose?").await.unwrap());
+        let lost = blob(b"metadata").digest;
+        let checkpoints = [
+            completed(format!("cluster:/{JOB}/chk-42@{lost}"), None),
+            completed(format!("cluster:/{JOB}/chk-42"), Some(metadata(Some(state.digest)))),
+        ];
+        let mut wanted = Wanted::default();
+        for completed in checkpoints {
+            Reader::default().add(&mut wanted, &mut Read::new(), JOB, completed, &group.handles[0]).await;
+        }
+        assert_eq!(wanted.named, Named::from([(lost, None), (state.digest, Some(5))]));
+        group.handles[0].store.sweep(&wanted, std::time::Instant::now());
+        assert_eq!(group.holders(unknown), [1]);
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_in_a_directory_needs_nothing_and_one_without_metadata_is_unreadable() {
         let group = Group::start(1, &[]).await;
         let directory = |inline| completed("file:///checkpoints/chk-42".to_owned(), inline);
         for found in [directory(None), directory(Some(metadata(None)))] {
