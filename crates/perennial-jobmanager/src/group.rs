@@ -116,7 +116,15 @@ impl GroupHandle {
                 self.bring_files(&who, false).await?;
                 self.meta.remove_member(&who).await
             }
-            MemberChange::Replace(who) => self.meta.replace_member(&who).await,
+            MemberChange::Replace(who) => {
+                let replaced = self.meta.replace_member(&who).await?;
+                // A script replaces the next member as soon as this call returns. The replacement stands if copying fails, because
+                // the empty member may be the only one with free space; the leader then keeps repairing.
+                if let Err(error) = self.bring_files(&replaced.member.name, false).await {
+                    tracing::warn!(jobmanager = who, %error, "files of a replaced member are still under-replicated");
+                }
+                Ok(replaced)
+            }
         }
     }
 

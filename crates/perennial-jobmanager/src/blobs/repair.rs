@@ -123,11 +123,34 @@ enum Begin {
 /// What has come of a repair.
 struct Repaired {
     short: Vec<Short>,
-    all_answered: bool,
+    /// Members that did not list their files.
+    silent: Vec<JobManagerId>,
     /// Why copies were not made.
     reasons: Vec<String>,
     /// Checkpoints whose files were not looked at, although a member has their metadata.
     unreadable: Vec<Unreadable>,
+}
+
+impl Repaired {
+    /// Whether the voters may become those of this roster. The error says what is in the way.
+    fn allows_change(&self, roster: &Roster) -> Result<(), String> {
+        if let Some(unreadable) = self.unreadable.first() {
+            return Err(format!("{unreadable}; try again"));
+        }
+        let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();
+        if let left @ 1.. = self.short.len() - unseen {
+            let reasons = self.reasons.join("; ");
+            return Err(format!("{left} files of checkpoints have too few copies: {reasons}; try again"));
+        }
+        // A file is lost, and no reason to refuse, only if every remaining voter says that it lacks the file.
+        match roster.voters().find(|voter| unseen > 0 && self.silent.contains(&voter.id)) {
+            Some(Member { name, .. }) => Err(format!(
+                "{unseen} files of checkpoints are on no JobManager that answers, and {name} may have them; start or replace \
+                 {name}, and try again"
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Repair {
@@ -147,16 +170,7 @@ impl Repair {
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, self.repair(&roster, Begin::Now)).await else {
             return Err("files of checkpoints are still being copied; try again".to_owned());
         };
-        let Repaired { short, reasons, unreadable, .. } = repaired.map_err(|error| error.to_string())?;
-        if let Some(unreadable) = unreadable.first() {
-            return Err(format!("{unreadable}; try again"));
-        }
-        // Nothing brings back what nobody has.
-        let left = short.iter().filter(|short| !short.from.is_empty()).count();
-        match left {
-            0 => Ok(()),
-            _ => Err(format!("{left} files of checkpoints have too few copies: {}; try again", reasons.join("; "))),
-        }
+        repaired.map_err(|error| error.to_string())?.allows_change(&roster)
     }
 
     /// Makes copies until nothing is short, as far as that goes.
@@ -165,7 +179,7 @@ impl Repair {
             self.known.lock().await.reader.look(&self.meta.state(), &self.handle).await?;
         if begin == Begin::Now && before.is_empty() {
             // Nobody has to wait for members that do not answer.
-            return Ok(Repaired { short: Vec::new(), all_answered: true, reasons: Vec::new(), unreadable: Vec::new() });
+            return Ok(Repaired { short: Vec::new(), silent: Vec::new(), reasons: Vec::new(), unreadable: Vec::new() });
         }
         let answers = self.handle.lists(&roster.members).await;
         let mut known = self.known.lock().await;
@@ -185,7 +199,7 @@ impl Repair {
         // Metadata that no member has stays unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
-        Ok(Repaired { short, all_answered: lists.silent.is_empty(), reasons, unreadable })
+        Ok(Repaired { short, silent: lists.silent.keys().copied().collect(), reasons, unreadable })
     }
 
     fn tell(&self, named: &Named, lists: &Lists, short: &[Short]) {
@@ -275,14 +289,14 @@ pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatc
                     continue;
                 }
                 let again = match repair.repair(&Roster::of(&repair.meta), Begin::WhenSettled).await {
-                    Ok(Repaired { short, all_answered, reasons, .. }) => {
+                    Ok(Repaired { short, silent, reasons, .. }) => {
                         let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
                         if said != short.len() && !short.is_empty() {
                             warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");
                         }
                         said = short.len();
                         let files = repair.copies().map_or(0, |copies| copies.needed);
-                        if short.is_empty() && all_answered { pause(files) } else { PERIOD_SHORT }
+                        if short.is_empty() && silent.is_empty() { pause(files) } else { PERIOD_SHORT }
                     }
                     // Each member says so itself.
                     Err(_) => PERIOD_SHORT,

@@ -99,3 +99,35 @@ async fn a_file_whose_holders_are_both_lost_has_no_copy_and_says_who_is_missing(
 fn few_files_are_counted_often() {
     assert_eq!([0, 20_000, 1_000_000].map(|files| pause(files).as_secs()), [5, 20, 60]);
 }
+
+#[test]
+fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
+    // The third member is being removed.
+    let member = |id| Member {
+        id: JobManagerId(id),
+        name: format!("jm-{id}"),
+        address: String::new(),
+        voter: id != 3,
+        lag: None,
+    };
+    let roster = Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: [1, 2, 3].map(member).into() };
+    // (who has a file that is short, who is silent, what the refusal says)
+    for (holders, silent, refusal) in [
+        (None, &[2][..], None),
+        (Some(&[][..]), &[2, 3], Some("jm-2 may have them")),
+        (Some(&[]), &[2], Some("jm-2 may have them")),
+        (Some(&[]), &[3], None),
+        (Some(&[]), &[], None),
+        (Some(&[3]), &[], Some("too few copies")),
+    ] {
+        let ids = |ids: &[u64]| ids.iter().copied().map(JobManagerId).collect();
+        let short = holders.map(|from| Short { file: blob(b"state"), copies: 0, from: ids(from), to: Vec::new() });
+        let repaired =
+            Repaired { short: Vec::from_iter(short), silent: ids(silent), reasons: Vec::new(), unreadable: Vec::new() };
+        match (repaired.allows_change(&roster), refusal) {
+            (Ok(()), None) => {}
+            (Err(said), Some(refusal)) if said.contains(refusal) => {}
+            (verdict, _) => panic!("{holders:?}, {silent:?}: {verdict:?}"),
+        }
+    }
+}
