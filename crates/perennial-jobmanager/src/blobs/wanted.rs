@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use perennial_meta::{CompletedCheckpoint, ReadError, StateReader};
-use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, JobId};
+use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, Home, JobId, JobStatus};
 
 use super::BlobHandle;
 use crate::checkpoints::stored_files;
@@ -65,6 +65,7 @@ impl Reader {
         for job in state.job_heads()? {
             // In this order: a checkpoint that is completed between both is found twice, and not at all in the other order.
             let head = state.checkpoint_head(job.job)?;
+            let restored = head.as_ref().and_then(|head| Some(head.restored.as_ref()?.checkpoint));
             for reserved in head.into_iter().flat_map(|head| head.in_flight) {
                 let key = (job.job, reserved.id);
                 let number = self.in_flight.get(&key).copied().unwrap_or_else(|| {
@@ -73,7 +74,9 @@ impl Reader {
                 });
                 in_flight.insert(key, number);
             }
-            for completed in state.checkpoints(job.job)? {
+            let mut checkpoints = state.checkpoints(job.job)?;
+            drop_outgrown(job.job, job.status, restored, &mut checkpoints);
+            for completed in checkpoints {
                 self.add(&mut wanted, &mut read, job.job, completed, store).await;
             }
         }
@@ -107,6 +110,26 @@ impl Reader {
             }
         }
     }
+}
+
+/// Takes out the savepoint that a job was started from, once the job cannot go back to it. The job that took the savepoint keeps
+/// its files until it is disposed of.
+fn drop_outgrown(
+    job: JobId,
+    status: JobStatus,
+    restored: Option<CheckpointId>,
+    checkpoints: &mut Vec<CompletedCheckpoint>,
+) {
+    let Some(restored) = restored else { return };
+    let has_own = checkpoints.iter().any(|own| own.id > restored && !own.kind.is_savepoint());
+    if !has_own && !status.is_globally_terminal() {
+        return;
+    }
+    // A location with a digest can be restored without the entry of another job, as that of an imported savepoint is.
+    let is_of_another_job = |location: &str| {
+        Home::job_at(location).is_some_and(|owner| owner != job) && Home::metadata_at(location).is_none()
+    };
+    checkpoints.retain(|it| !(it.id == restored && it.kind.is_savepoint() && is_of_another_job(&it.location)));
 }
 
 /// The files of the store that a checkpoint names, its metadata included if that is one.
@@ -187,6 +210,33 @@ mod tests {
         assert!(unknown.to_string().contains("checkpoint 42"), "{unknown}");
         let kept = group.put(1, encoded).await.unwrap().digest;
         assert_eq!(files(JOB, large, store).await.unwrap(), Named::from([(state, Some(5)), (kept, None)]));
+    }
+
+    #[test]
+    fn a_job_needs_the_savepoint_it_started_from_until_it_has_a_checkpoint_or_has_ended() {
+        use JobStatus::{Canceled, Restarting, Running};
+        use SnapshotKind::{Checkpoint, Savepoint};
+        let of_another = format!("cluster:/{}/savepoint-1", JobId::from_bytes([8; 16]));
+        let imported = format!("{of_another}@{}", blob(b"metadata").digest);
+        // (where it started from, as what, its own snapshot, status, whether the start is needed)
+        for (location, kind, own, status, is_needed) in [
+            (&of_another, Savepoint, None, Running, true),
+            (&of_another, Savepoint, None, Restarting, true),
+            (&of_another, Savepoint, Some(Savepoint), Running, true),
+            (&of_another, Savepoint, Some(Checkpoint), Running, false),
+            (&of_another, Savepoint, None, Canceled, false),
+            (&of_another, Checkpoint, Some(Checkpoint), Running, true),
+            (&imported, Savepoint, Some(Checkpoint), Canceled, true),
+        ] {
+            let start = CompletedCheckpoint { kind, ..completed(location.clone(), None) };
+            let own_location = format!("cluster:/{JOB}/chk-43");
+            let own =
+                own.map(|kind| CompletedCheckpoint { id: CheckpointId(43), kind, ..completed(own_location, None) });
+            let mut checkpoints: Vec<_> = [start.clone()].into_iter().chain(own.clone()).collect();
+            drop_outgrown(JOB, status, Some(start.id), &mut checkpoints);
+            let expected: Vec<_> = is_needed.then_some(start).into_iter().chain(own).collect();
+            assert_eq!(checkpoints, expected, "{status:?}");
+        }
     }
 
     #[tokio::test]
