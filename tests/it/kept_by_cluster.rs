@@ -179,3 +179,34 @@ fn savepoints_are_kept_copied_and_brought_to_another_cluster() -> Result<()> {
     more(&mut second, 2)?;
     judge_keys(&mut second, &job, &out, KEYS)
 }
+
+/// A JobManager starts without its data directory, while the disk of its checkpoint files is there. It refuses, as often as it is
+/// started. With its data directory it has the savepoint again.
+#[test]
+fn a_jobmanager_without_its_data_directory_deletes_no_savepoint() -> Result<()> {
+    let disk = tempfile::tempdir()?;
+    let blobs = disk.path().display().to_string();
+    let mut cluster = cluster().taskmanagers(1, 2).config("jobmanager.blobs.dir", &blobs).start()?;
+    let job = submit_with(&cluster, &cluster.dir().join("out"), &INTERVAL, KEYS)?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    wait_for("state that needs a file", LIMIT, || {
+        ensure!(files(disk.path()).iter().any(|path| path.file_name().is_some_and(|name| name.len() == 64)));
+        Ok(())
+    })?;
+    let savepoint = place(&cluster.run_cli(&["stop", &job.job])?)?;
+    drop(cluster.take_jobmanager(0)?);
+
+    let (home, away) = (cluster.dir().join("jm-1"), cluster.dir().join("unmounted"));
+    fs::rename(&home, &away)?;
+    for _ in 0..2 {
+        cluster.start_jobmanager(0)?;
+        let mut refused = cluster.take_jobmanager(0)?;
+        ensure!(!refused.wait(LIMIT)?.success());
+        ensure!(refused.log().contains("has checkpoint files of"), "{}", refused.log());
+    }
+    _ = fs::remove_dir_all(&home);
+    fs::rename(&away, &home)?;
+    cluster.start_jobmanager(0)?;
+    cluster.wait_ready()?;
+    cluster.run_cli(&["savepoint", "get", &savepoint, &cluster.dir().join("copy").display().to_string()]).map(drop)
+}

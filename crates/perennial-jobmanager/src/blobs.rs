@@ -9,6 +9,7 @@
 
 mod checksums;
 mod files;
+pub(crate) mod owner;
 mod repair;
 mod scrub;
 mod spread;

@@ -27,6 +27,7 @@ use tracing::{error, info, warn};
 
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
 use crate::attendance::{self, Answering, Attendance};
+use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, BlobHandle, BlobStore, Repair};
 use crate::conversation::Attachments;
 use crate::dispatcher::{DispatcherHandle, LeaderOnly, Local};
@@ -62,6 +63,9 @@ pub enum StartError {
     /// The metadata store did not open.
     #[error(transparent)]
     Meta(#[from] OpenError),
+    /// The directory of the files of checkpoints is not this member's.
+    #[error(transparent)]
+    Owner(#[from] OwnerError),
     /// The directory of artifacts, or of the files of checkpoints, cannot be used.
     #[error("cannot use the directory {}", path.display())]
     Files {
@@ -104,13 +108,15 @@ impl JobManager {
             }
             let started = Instant::now();
             let (name, data_dir) = (meta_config.name.clone(), meta_config.data_dir.clone());
-            let meta = MetaStore::open(meta_config).await?;
-            let (this, address) = (meta.this(), meta.address());
             let blob_dir = config.get(&options::JOBMANAGER_BLOBS_DIR);
             let blob_dir = blob_dir.map_or_else(|| data_dir.join("blobs"), PathBuf::from);
+            owner::check_founder(&blob_dir, &meta_config)?;
+            let meta = MetaStore::open(meta_config).await?;
+            let (this, address) = (meta.this(), meta.address());
+            let blobs_lock = owner::acquire(&blob_dir, &Owner::of(&meta, &name))?;
             let min_free = config.get(&options::JOBMANAGER_BLOBS_MIN_FREE_SPACE);
             let blobs = BlobStore::open(blob_dir.clone(), name.clone(), min_free, meta.gate())
-                .map_err(|source| StartError::Files { path: blob_dir, source })?;
+                .map_err(|source| StartError::Files { path: blob_dir.clone(), source })?;
             let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs));
             let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone()));
             let artifact_dir = data_dir.join("artifacts");
@@ -162,6 +168,7 @@ impl JobManager {
             tasks.spawn("rpc-server", OnError::StopProcess, server);
             artifacts::spawn_sweep(&tasks, meta.clone(), store);
             artifacts::spawn_completion(&tasks, artifacts.clone());
+            owner::spawn_marking(&tasks, blob_dir, meta.clone(), name.clone());
             blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone());
             blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), watched.clone());
@@ -187,6 +194,7 @@ impl JobManager {
                 rpc_address,
                 address,
                 _held: perennial_base::hold(&data_dir),
+                _blobs_lock: blobs_lock,
                 data_dir,
                 meta,
                 dispatcher,
@@ -264,6 +272,8 @@ pub struct JobManagerHandle {
     data_dir: PathBuf,
     /// Nobody removes old files in there.
     _held: Option<File>,
+    /// No other JobManager uses the directory of checkpoint files.
+    _blobs_lock: File,
     meta: MetaStore,
     dispatcher: DispatcherHandle,
     group: GroupHandle,

@@ -46,6 +46,7 @@ mod settings;
 
 pub use artifacts::ArtifactHandle;
 pub use blobs::BlobHandle;
+pub use blobs::owner::OwnerError;
 pub use dispatcher::DispatcherHandle;
 pub use group::GroupHandle;
 pub use job_manager::{JobManager, JobManagerHandle, StartError};

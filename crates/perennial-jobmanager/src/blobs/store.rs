@@ -105,11 +105,7 @@ impl BlobStore {
     pub(crate) fn open(dir: PathBuf, name: String, min_free: Option<ByteSize>, gate: DiskGate) -> io::Result<Self> {
         let files = Files::open(dir, gate)?;
         let mut held = HashMap::new();
-        for shelf in std::fs::read_dir(&files.dir)? {
-            let shelf = shelf?.path();
-            if !shelf.is_dir() || shelf.file_name().is_none_or(|name| name.len() != 2) {
-                continue;
-            }
+        for shelf in shelves(&files.dir)? {
             for (digest, path) in digests_in(&shelf)? {
                 held.insert(digest, Held::found(digest, &path, Condition::Intact)?);
             }
@@ -355,16 +351,40 @@ impl BlobStore {
     }
 }
 
-/// The files in a directory that are named after a digest. None if the directory does not exist.
+/// Whether a directory has any replica of a store, intact or not.
+pub(super) fn has_replicas(dir: &Path) -> io::Result<bool> {
+    for directory in shelves(dir)?.into_iter().chain([dir.join(QUARANTINE.0)]) {
+        if !digests_in(&directory)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The directories with the replicas of a store.
+fn shelves(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(entries(dir)?.into_iter().filter(|path| is_shelf(path) && path.is_dir()).collect())
+}
+
+fn is_shelf(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.len() == 2)
+}
+
+/// The files in a directory that are named after a digest.
 fn digests_in(directory: &Path) -> io::Result<Vec<(FileDigest, PathBuf)>> {
-    let entries = match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
+    let digest = |path: &Path| {
+        let name = if is_shelf(directory) { path.file_name() } else { path.file_stem() };
+        name?.to_str()?.parse().ok()
     };
-    let paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    let is_shelf = directory.file_name().is_some_and(|name| name.len() == 2);
-    let digest = |path: &Path| if is_shelf { path.file_name() } else { path.file_stem() }?.to_str()?.parse().ok();
-    Ok(paths.into_iter().filter_map(|path| Some((digest(&path)?, path))).collect())
+    Ok(entries(directory)?.into_iter().filter_map(|path| Some((digest(&path)?, path))).collect())
+}
+
+/// Nothing if the directory does not exist.
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
 }
 
 fn has_length(path: &Path, bytes: u64) -> bool {
