@@ -144,6 +144,11 @@ impl PartNames {
         written.strip_suffix(&self.prefix)?.strip_suffix('-')?.parse().ok()
     }
 
+    /// The marker that says that a job owns the parts of a subtask with this checkpoint in their names.
+    pub(super) fn owner(&self, job: &str, subtask: u32, checkpoint: u64) -> String {
+        format!("{MARK}{job}-{subtask}-{checkpoint}-{}{}.owner", self.prefix, self.suffix)
+    }
+
     /// The first counter under which a subtask writes over none of these parts.
     pub(super) fn counter_after<'a>(&self, there: impl IntoIterator<Item = &'a PathBuf>, subtask: u32) -> u32 {
         let names = there.into_iter().filter_map(|path| path.file_name()?.to_str());

@@ -355,6 +355,9 @@ impl Parts {
                 named.counter += 1;
                 path = of.finished(&named);
             }
+            if part.checkpoint == END.0 {
+                self.mark_as_owned(END.0)?;
+            }
             self.say_written(Path::new(&of.directory), &of.names, part)?;
             finish(Path::new(&of.directory), &of.pending(part), &path, &part.bucket)?;
         }

@@ -71,7 +71,7 @@ fn unreadable_input_fails_with_file_and_place() {
 
 fn parts(dir: &Path) -> Vec<String> {
     let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    sorted(names.collect())
+    sorted(names.filter(|name| !name.starts_with(".perennial-sink-")).collect())
 }
 
 #[test]

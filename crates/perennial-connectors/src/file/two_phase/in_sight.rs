@@ -50,12 +50,13 @@ impl PartInSight {
 
     fn begin(&mut self, parts: &Parts) -> Result<(), FileError> {
         let path = self.path(parts);
-        let file = if parts.attempt == 0 {
-            self.refuse_foreign_parts(parts)?;
-            File::create_new(&path)
-        } else {
+        let file = if parts.owns(parts.subtask, self.part.checkpoint)? {
             // An earlier attempt of this subtask wrote it, and starts over.
             File::create(&path)
+        } else {
+            self.refuse_foreign_parts(parts)?;
+            parts.mark_as_owned(self.part.checkpoint)?;
+            File::create_new(&path)
         };
         let file = file.map_err(|source| match source.kind() {
             io::ErrorKind::AlreadyExists => FileError::Exists { path },
@@ -65,12 +66,13 @@ impl PartInSight {
         Ok(())
     }
 
-    /// Parts of an earlier job that began at the same place with more subtasks would look like this job's result.
+    /// Refuses this subtask's part if it exists. Parts of an earlier job with more subtasks would look like this job's result, too.
     fn refuse_foreign_parts(&self, parts: &Parts) -> Result<(), FileError> {
         for entry in fs::read_dir(parts.directory()).map_err(FileError::io("list", parts.directory()))? {
             let entry = entry.map_err(FileError::io("list", parts.directory()))?;
             let found = entry.file_name().to_str().and_then(|name| parts.names().parse_in_sight(name));
-            if found.is_some_and(|(subtask, from)| subtask >= self.subtasks && from == self.part.checkpoint) {
+            let Some((subtask, from)) = found.filter(|(_, from)| *from == self.part.checkpoint) else { continue };
+            if subtask == parts.subtask || (subtask >= self.subtasks && !parts.owns(subtask, from)?) {
                 return Err(FileError::Exists { path: entry.path() });
             }
         }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use perennial::{PreparedOutput, Reopened, UserError};
 
 use super::in_sight::cut;
-use super::{END, FileTransaction, Parts, finish, home};
+use super::{END, FileTransaction, Parts, finish, home, is_there};
 use crate::file::FileError;
 use crate::file::part::{Part, PartName, came_before, is_of};
 use crate::turn::Written;
@@ -37,6 +37,23 @@ impl Parts {
         Ok(())
     }
 
+    /// Whether an earlier attempt of this job has written parts of a subtask outside of checkpoints. The attempt's number does not
+    /// tell: the first attempt may have died before it could refuse the parts of another job.
+    pub(super) fn owns(&self, subtask: u32, checkpoint: u64) -> Result<bool, FileError> {
+        Ok(self.attempt > 0 && is_there(&self.owner_marker(subtask, checkpoint))?)
+    }
+
+    /// Lets later attempts replace the parts that this subtask is about to make visible.
+    pub(super) fn mark_as_owned(&self, checkpoint: u64) -> Result<(), FileError> {
+        let path = self.owner_marker(self.subtask, checkpoint);
+        let marker = File::options().write(true).create(true).truncate(false).open(&path);
+        marker.map(drop).map_err(FileError::io("make", &path))
+    }
+
+    fn owner_marker(&self, subtask: u32, checkpoint: u64) -> PathBuf {
+        self.directory().join(self.names().owner(self.start.history().turn.name(), subtask, checkpoint))
+    }
+
     /// The first attempt of a job that restores nothing refuses parts of this subtask that are there. A later one may find those that
     /// an attempt without checkpoints has finished at its end, and starts over.
     pub(super) fn refuse_finished(&self, directory: &Path) -> Result<(), FileError> {
@@ -48,7 +65,7 @@ impl Parts {
                 _ if name.starts_with('.') => {}
                 _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => self.refuse_finished(&path)?,
                 Some(PartName::Finished { subtask, checkpoint, .. }) if subtask == self.subtask => {
-                    if self.attempt == 0 {
+                    if self.attempt == 0 || (checkpoint == END.0 && !self.owns(subtask, checkpoint)?) {
                         return Err(FileError::Exists { path });
                     } else if checkpoint == END.0 {
                         fs::remove_file(&path).map_err(FileError::io("remove", &path))?;

@@ -401,6 +401,32 @@ fn a_fresh_job_refuses_parts_that_are_there() {
     }
 }
 
+/// The first attempt of the second job is lost before it opens its sink.
+#[test]
+fn a_later_attempt_replaces_the_output_of_its_own_job_and_of_no_other() {
+    for is_in_sight in [false, true] {
+        let parts = Parts::new();
+        let run = |job: u8, attempt: u32, record: u64| -> Result<(), UserError> {
+            let any = RuntimeContext::for_tests();
+            let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
+            let mut sink = parts.attempt(0, attempt);
+            sink.in_sight = is_in_sight.then(|| PartInSight::new(0, 1));
+            sink.set_runtime_context(&RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker()));
+            sink.open(None)?;
+            sink.write(&mut vec![record])?;
+            sink.prepare(END, true)?.iter().try_for_each(|all| sink.commit(&all.transaction))
+        };
+        run(1, 0, 10).unwrap();
+        run(1, 1, 11).unwrap();
+        let output = parts.files();
+        assert!(matches!(&output[..], [part] if part.ends_with(": 11")), "{output:?}");
+        for attempt in [1, 2] {
+            run(2, attempt, 20).unwrap_err();
+            assert_eq!(parts.files(), output);
+        }
+    }
+}
+
 /// Without checkpoints the end of the stream finishes all; an attempt that starts over writes over what the one before finished.
 #[test]
 fn the_end_of_a_stream_without_checkpoints_finishes_its_parts() {
