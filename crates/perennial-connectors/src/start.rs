@@ -1,6 +1,7 @@
 //! What a sink does when the output is not as its job needs it, which goes on from a savepoint or checkpoint of another one.
 
-use perennial::{JobOrigin, PreparedOutput, RuntimeContext, SuppressRestarts, UserError};
+use perennial::{JobOrigin, PreparedOutput, Record, RuntimeContext, SuppressRestarts, UserError};
+use perennial_types::layout::decoded;
 
 use crate::turn::{History, Turn, Written};
 
@@ -17,12 +18,33 @@ pub(crate) struct Start {
     has_part: bool,
     /// What the output was last told.
     said: Written,
+    /// Why a note of the restored snapshot could not be decoded.
+    unreadable_note: Option<String>,
 }
 
 impl Start {
     pub(crate) fn new(context: &RuntimeContext) -> Self {
         let (restored, history) = (History::default(), History::of(Turn::first(context.task())));
         Self { context: Some(context.clone()), restored, history, ..Self::default() }
+    }
+
+    /// Decodes the notes that the sink's subtasks have left in the restored snapshot. [`Self::check_notes`] reports a failure.
+    ///
+    /// Notes of version 1 have no header, and fixtures freeze their layouts. A changed layout needs a header that version 1 cannot
+    /// decode, and the old type for reading.
+    pub(crate) fn decode_notes<T: Record>(&mut self, notes: &[Vec<u8>]) -> Vec<T> {
+        let decode =
+            |note: &Vec<u8>| decoded(note).map_err(|error| self.unreadable_note = Some(error.to_string())).ok();
+        notes.iter().filter_map(decode).collect()
+    }
+
+    /// Ends the job if a note could not be decoded: without it, the sink cannot tell whether it would duplicate or lose output.
+    pub(crate) fn check_notes(&self) -> Result<(), UserError> {
+        let Some(error) = &self.unreadable_note else { return Ok(()) };
+        self.refuse(&format!(
+            "the restored snapshot describes the sink's output in a format that this job cannot read ({error}), so records may be \
+             duplicated or lost. It was taken with a newer version of Perennial, or with another kind of sink"
+        ))
     }
 
     /// Takes what the restored snapshot has, if its version has any.

@@ -155,6 +155,11 @@ impl History {
     }
 }
 
+/// A [`History`] as version 1 of the sinks' notes has it: turn 2 of job `b`, started from checkpoint 5 of turn 1 of job `a`.
+#[cfg(test)]
+pub(crate) const HISTORY_V1: &[u8] =
+    b"\x02\0\0\0\0\0\0\0\x01\0\0\0b\x01\0\0\0\x01\0\0\0\0\0\0\0\x01\0\0\0a\x05\0\0\0\0\0\0\0\0";
+
 #[cfg(test)]
 mod tests {
     use perennial::RuntimeContext;
@@ -220,5 +225,12 @@ mod tests {
         for text in ["", "1-2", "1-2-", "1-2-job", &format!("1-a-{id}"), &format!("2-{id}"), &format!("1-2-{id}-x")] {
             assert_eq!(text.parse::<Written>(), Err(()), "{text}");
         }
+    }
+
+    #[test]
+    fn version_1_of_a_history_is_read() {
+        let first = History::of(Turn { number: 1, job: "a".to_owned() });
+        let second = History::of(Turn { number: 1, job: "b".to_owned() }).going_back_to(&first, 5);
+        assert_eq!(perennial_types::layout::decoded::<History>(HISTORY_V1).unwrap(), second);
     }
 }

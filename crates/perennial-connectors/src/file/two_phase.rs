@@ -33,7 +33,7 @@ use perennial::{
     CheckpointId, Durable, Prepared, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError,
 };
 
-use perennial_types::layout::{decoded, encoded};
+use perennial_types::layout::encoded;
 
 use self::in_sight::PartInSight;
 use super::bucket::{self, Buckets};
@@ -494,10 +494,12 @@ impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
     }
 
     fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        self.parts.start.recall(notes.iter().find_map(|note| decoded(note).ok()));
+        let history = self.parts.start.decode_notes(&notes).into_iter().next();
+        self.parts.start.recall(history);
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, FileTransaction>>) -> Result<(), UserError> {
+        self.parts.start.check_notes()?;
         match &mut self.in_sight {
             Some(part) => part.open(&mut self.parts, restored),
             None => self.parts.open(restored),

@@ -12,7 +12,7 @@ use perennial_kafka::producer::{
     EndError, PreparedTransaction, await_commits, committed_transactions, fence, open_transactions,
 };
 use perennial_types::error_chain;
-use perennial_types::layout::{decoded, encoded};
+use perennial_types::layout::encoded;
 
 use super::ages::Ages;
 use super::hidden::Hidden;
@@ -353,7 +353,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> TwoPhaseSink<T> for ExactlyOnceSin
     }
 
     fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let memos: Vec<Memo> = notes.iter().filter_map(|note| decoded(note).ok()).collect();
+        let memos: Vec<Memo> = self.start.decode_notes(&notes);
         self.names.former = memos.iter().map(|memo| memo.names.clone()).collect();
         match memos.first() {
             Some(memo) => {
@@ -374,6 +374,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> TwoPhaseSink<T> for ExactlyOnceSin
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, KafkaTransaction>>) -> Result<(), UserError> {
+        self.start.check_notes()?;
         let mut kept = Vec::new();
         // The job may live whose savepoint this is.
         let may_be_alive = restored.as_ref().is_none_or(|restored| restored.job_went_on);

@@ -341,4 +341,28 @@ mod tests {
         let memos = run.checkpoint(&[1, 0], true);
         assert_eq!(Progress::new(memos[..1].to_vec(), 0, 2).written_since(&run.notes), Some(0));
     }
+
+    #[test]
+    fn version_1_of_a_memo_is_read() {
+        use perennial_types::layout::decoded;
+
+        use crate::turn::HISTORY_V1;
+
+        let board = b"\x01\0\0\0g\x01\0\0\0t\x03\0\0\0";
+        let subtask = b"\x01\x04\0\0\0\x06\0\0\0";
+        let written = b"\x01\0\0\0\x04\0\0\0\x09\0\0\0\0\0\0\0";
+        let prepared = b"\x01\0\0\0\x01\0\0\0x\x04\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x01";
+        let bytes = [&b"\x01\0\0\0n"[..], HISTORY_V1, board, subtask, written, prepared].concat();
+        let expected = Memo {
+            names: "n".to_owned(),
+            history: decoded(HISTORY_V1).unwrap(),
+            board: Board { group: "g".to_owned(), topic: "t".to_owned(), partitions: 3 },
+            is_last: true,
+            subtask: 4,
+            parallelism: 6,
+            written: [(4, 9)].into(),
+            prepared: [("x".to_owned(), Share { subtask: 4, records: 7, total: 9, is_noted: true })].into(),
+        };
+        assert_eq!(decoded::<Memo>(&bytes).unwrap(), expected);
+    }
 }

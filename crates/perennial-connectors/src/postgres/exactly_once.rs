@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use perennial::{CheckpointId, Prepared, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError};
 use perennial_types::error_chain;
-use perennial_types::layout::{decoded, encoded};
+use perennial_types::layout::encoded;
 use serde::Serialize;
 
 use super::batch::Batch;
@@ -190,7 +190,7 @@ impl<T: Serialize + Send> TwoPhaseSink<T> for ExactlyOnceSink<T> {
     }
 
     fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let memos: Vec<Memo> = notes.iter().filter_map(|note| decoded(note).ok()).collect();
+        let memos: Vec<Memo> = self.start.decode_notes(&notes);
         if let Some(Memo { line, history, .. }) = memos.first() {
             self.line.clone_from(line);
             self.start.recall(Some(history.clone()));
@@ -203,6 +203,7 @@ impl<T: Serialize + Send> TwoPhaseSink<T> for ExactlyOnceSink<T> {
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, PostgresTransaction>>) -> Result<(), UserError> {
+        self.start.check_notes()?;
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
         self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await)?;
         self.find_line(restored.as_ref());
@@ -280,5 +281,21 @@ impl<T> Drop for ExactlyOnceSink<T> {
         if self.parts > 0 {
             self.discard(self.number);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::layout::decoded;
+
+    use super::*;
+    use crate::turn::HISTORY_V1;
+
+    #[test]
+    fn version_1_of_a_memo_is_read() {
+        let bytes = [&b"\x01\0\0\0l"[..], HISTORY_V1, b"\x01\0\0\0w\x09\0\0\0\0\0\0\0"].concat();
+        let history = decoded(HISTORY_V1).unwrap();
+        let expected = Memo { line: "l".to_owned(), history, writer: "w".to_owned(), rows: 9 };
+        assert_eq!(decoded::<Memo>(&bytes).unwrap(), expected);
     }
 }

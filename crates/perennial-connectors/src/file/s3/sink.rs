@@ -20,7 +20,7 @@ use perennial::{
     CheckpointId, Prepared, PreparedOutput, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError,
 };
 use perennial_state::s3::{Bucket, S3Settings, Upload};
-use perennial_types::layout::{decoded, encoded};
+use perennial_types::layout::encoded;
 
 use super::address;
 use super::notes::{self, Notes};
@@ -172,7 +172,8 @@ impl<T> TwoPhaseSink<T> for Sink<T> {
     }
 
     fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        self.start.recall(notes.iter().find_map(|note| decoded(note).ok()));
+        let history = self.start.decode_notes(&notes).into_iter().next();
+        self.start.recall(history);
     }
 
     fn is_blocking(&self) -> bool {
@@ -180,6 +181,7 @@ impl<T> TwoPhaseSink<T> for Sink<T> {
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, Vec<SentPart>>>) -> Result<(), UserError> {
+        self.start.check_notes()?;
         let bucket = self.bucket()?;
         let checkpoint = restored.as_ref().map(|restored| restored.checkpoint.0);
         let directory = self.place.directory.join(&self.notes);

@@ -593,6 +593,17 @@ fn subtask(
     Ok(sink)
 }
 
+#[test]
+fn a_savepoint_whose_note_cannot_be_read_is_refused() {
+    let parts = Parts::new();
+    let mut first = job(&parts, 1, None).unwrap();
+    first.write(&mut vec![1]).unwrap();
+    let transaction = prepare(&mut first, 1);
+    let longer = [first.note().unwrap(), vec![0]].concat();
+    let refused = job(&parts, 2, Some(&(transaction, longer))).err().unwrap().to_string();
+    assert!(refused.contains("a format that this job cannot read"), "{refused}");
+}
+
 /// The name of a part that went on over a checkpoint says nothing of its later records.
 #[test]
 fn a_part_that_has_grown_since_refuses_its_savepoint_in_every_subtask() {
