@@ -1,11 +1,14 @@
 //! TLS between processes and on REST.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Process, wait_for};
+use perennial_types::JobId;
 use tempfile::TempDir;
 
 use crate::checkpoints::{judge, more, submit};
@@ -29,6 +32,23 @@ fn text(path: &Path) -> &str {
 
 fn all(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+/// The raw response to a Dispatcher method, with what commands do not print. `fields` are short, and numbered from 1.
+fn call(address: &str, method: &str, fields: &[&[u8]], token: &str) -> Result<String> {
+    let field = |(bytes, number): (&&[u8], u8)| [&[number << 3 | 2, bytes.len() as u8], *bytes].concat();
+    let message: Vec<u8> = fields.iter().zip(1..).flat_map(field).collect();
+    let head = format!(
+        "POST /perennial.v1.Dispatcher/{method} HTTP/1.0\r\nauthorization: Bearer {token}\r\n\
+         content-type: application/grpc\r\ncontent-length: {}\r\n\r\n",
+        5 + message.len()
+    );
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(LIMIT))?;
+    stream.write_all(&[head.as_bytes(), &[0, 0, 0, 0, message.len() as u8], &message].concat())?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 /// The commands say what to write into configurations, keep what is there, and renew a certificate for the same names.
@@ -115,6 +135,24 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
     Ok(())
 }
 
+/// A process whose certificate its peers would reject ends at once, and names the files.
+#[test]
+fn a_process_does_not_start_with_a_certificate_of_another_authority() -> Result<()> {
+    let (ours, others) = (certificates()?, certificates()?);
+    let (certificate, authority) = (ours.path().join("tls.crt"), ours.path().join("ca.crt"));
+    fs::copy(others.path().join("ca.crt"), &authority)?;
+    let cluster = cluster().config("security.ssl.dir", text(ours.path())).prepare()?;
+    let expect =
+        format!("{} cannot be used: the certificate is not signed by a CA in {}", text(&certificate), text(&authority));
+    for (role, name) in [("jobmanager", "jm-1"), ("taskmanager", "tm-1")] {
+        let log = cluster.dir().join(format!("{name}.log"));
+        let mut process = Process::start(name, cluster.command(role, name)?, &log)?;
+        let status = process.wait(LIMIT)?;
+        ensure!(status.code() == Some(4) && process.log().contains(&expect), "{status}: {}", process.log());
+    }
+    Ok(())
+}
+
 /// Each role may do what it is for, on the command line and in REST, and nobody anything without a token.
 #[test]
 fn a_token_allows_what_its_role_is_for() -> Result<()> {
@@ -133,7 +171,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
     // Made while the cluster runs: it is known at once.
     let operator = create("operator")?;
     let binary = cluster.binary().display().to_string();
-    let run = ["run", "-d", "--job-classname", "idle", &binary];
+    let run = ["run", "-d", "-D", "s3.secret-key=CLASSIFIED", "--job-classname", "idle", &binary];
     let copy = dir.path().join("metadata");
     let (list, save) = (["list"], ["snapshot", "save", text(&copy)]);
     wait_for("a leader", LIMIT, || {
@@ -154,11 +192,25 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
         let code = if expect.is_empty() { 0 } else { 4 };
         ensure!(output.status.code() == Some(code) && all(&output).contains(expect), "{args:?}: {}", all(&output));
     }
+    let listed = cluster.cli(&["list", "-q"]).env("PERENNIAL_TOKEN", &viewer).output()?;
+    let job: JobId = String::from_utf8(listed.stdout)?.trim().parse()?;
+    let overview = format!("[\"{job}\",null]");
+    for (method, fields) in [("GetJob", &[&job.as_bytes()[..]][..]), ("GetAnswer", &[b"Overview", overview.as_bytes()])]
+    {
+        for (token, value) in [(&viewer, "******"), (&submitter, "CLASSIFIED")] {
+            let answer = call(&cluster.rest_address(0)?, method, fields, token)?;
+            ensure!(answer.contains(value) && answer.contains("CLASSIFIED") == (token == &submitter), "{answer}");
+        }
+    }
     // The metadata of a savepoint contains small state files.
     let savepoint = format!("cluster:/{}/savepoint-777777-0123456789ab", "7".repeat(32));
-    for (token, is_denied) in [(&viewer, true), (&submitter, false)] {
-        let output = cluster.cli(&["savepoint", "inspect", &savepoint]).env("PERENNIAL_TOKEN", token).output()?;
-        ensure!(all(&output).contains("needs the role submitter") == is_denied, "{}", all(&output));
+    let download = dir.path().join("download");
+    for args in [&["savepoint", "inspect", &savepoint][..], &["savepoint", "get", &savepoint, text(&download)]] {
+        for (token, code) in [(&viewer, 4), (&submitter, 5)] {
+            let output = cluster.cli(args).env("PERENNIAL_TOKEN", token).output()?;
+            let is_denied = all(&output).contains("needs the role submitter");
+            ensure!(output.status.code() == Some(code) && is_denied == (code == 4), "{args:?}: {}", all(&output));
+        }
     }
     let (status, body) = cluster.request("GET", 0, "/jobs", LIMIT)?;
     ensure!(status == 401 && body.contains("Authorization: Bearer TOKEN"), "{status}: {body}");

@@ -20,6 +20,7 @@ use perennial_base::telemetry;
 use perennial_cluster::PARENT_VARIABLE;
 use perennial_commands::args::{Global, Process};
 use perennial_commands::{Exit, Failure, settings};
+use perennial_security::Usage;
 use perennial_types::Configuration;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
@@ -34,15 +35,19 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
     global.options.extend(process.options());
     let config = &settings::load(&global)?;
     match process {
-        Process::JobManager(_) => serve("jobmanager", config, pin!(jobmanager::run(config, None))),
-        Process::StandaloneJob(options) => serve("jobmanager", config, pin!(standalone_job::run(options, config))),
+        Process::JobManager(_) => {
+            serve("jobmanager", config, jobmanager::usages(config), pin!(jobmanager::run(config, None)))
+        }
+        Process::StandaloneJob(options) => {
+            serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config)))
+        }
         Process::TaskManager { ignored } => {
             if !ignored.is_empty() {
                 eprintln!("warning: `{}` is ignored; options are set by -D key=value", ignored.join(" "));
             }
-            serve("taskmanager", config, pin!(taskmanager::run(config)))
+            serve("taskmanager", config, taskmanager::usages(config), pin!(taskmanager::run(config)))
         }
-        Process::HistoryServer => serve("history-server", config, pin!(history_server::run(config))),
+        Process::HistoryServer => serve("history-server", config, &[], pin!(history_server::run(config))),
     }
 }
 
@@ -50,10 +55,11 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
 fn serve(
     role: &str,
     config: &Configuration,
+    usages: &[Usage],
     run: Pin<&mut dyn Future<Output = Result<Exit, Failure>>>,
 ) -> Result<Exit, Failure> {
     settings::log(role, config)?;
-    settings::identify_server(config)?;
+    settings::identify_server(config, usages)?;
     end_with_parent()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(SERVER_THREADS)

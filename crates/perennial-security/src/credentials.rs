@@ -15,7 +15,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 
 use crate::files::Store;
-use crate::{SecurityError, Watched};
+use crate::{SecurityError, Usage, Watched, check};
 
 /// Names in `security.ssl.dir`: those of a Kubernetes secret of type `kubernetes.io/tls`.
 const CA: &str = "ca.crt";
@@ -32,7 +32,7 @@ const HTTP: [&[u8]; 2] = [b"h2", b"http/1.1"];
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     pub(crate) certificate: Store,
-    key: Store,
+    pub(crate) key: Store,
 }
 
 impl Identity {
@@ -80,8 +80,8 @@ impl Identity {
             }
             None => builder.with_no_client_auth(),
         };
-        let mut config =
-            builder.with_single_cert(self.certificate.certificates()?, self.key.key()?).map_err(unusable)?;
+        let config = builder.with_single_cert(self.certificate.certificates()?, self.key.key()?);
+        let mut config = config.map_err(|error| check::unusable_pair(self, &error))?;
         config.alpn_protocols = HTTP.map(<[u8]>::to_vec).into();
         Ok(config)
     }
@@ -111,7 +111,7 @@ pub fn is_mutual_tls(config: &Configuration) -> bool {
 }
 
 /// The certificate and the CA for connections within the cluster.
-pub(crate) fn internal_files(config: &Configuration) -> Result<(Identity, Store), SecurityError> {
+fn internal_files(config: &Configuration) -> Result<(Identity, Store), SecurityError> {
     let switch = options::SSL_INTERNAL_ENABLED.key;
     let identity = Identity::find(config, switch, &options::SSL_INTERNAL_KEYSTORE, None)?;
     let option = &options::SSL_INTERNAL_TRUSTSTORE;
@@ -132,15 +132,23 @@ pub struct Members(Watched<(Arc<ServerConfig>, Arc<ClientConfig>)>);
 impl Members {
     /// What `security.ssl.internal.*` says; none when the cluster's processes speak in the clear.
     pub fn new(config: &Configuration) -> Result<Option<Self>, SecurityError> {
+        Self::of_process(config, &[])
+    }
+
+    /// The same, but fails if peers would reject the certificate for one of `usages`. Changed files must pass the same check.
+    pub fn of_process(config: &Configuration, usages: &[Usage]) -> Result<Option<Self>, SecurityError> {
         if !is_mutual_tls(config) {
             return Ok(None);
         }
         let (identity, authority) = internal_files(config)?;
         let mut paths = identity.paths();
         paths.push(authority.path.clone());
+        let usages = usages.to_vec();
         let read = move || {
             let roots = Arc::new(authority.authorities()?);
-            Ok((Arc::new(identity.server(Some(Arc::clone(&roots)))?), Arc::new(dialler(&identity, roots)?)))
+            let sides = (Arc::new(identity.server(Some(Arc::clone(&roots)))?), Arc::new(dialler(&identity, roots)?));
+            usages.iter().try_for_each(|usage| check::internal(&identity.certificate, &authority, *usage))?;
+            Ok(sides)
         };
         Watched::new(paths, read).map(|watched| Some(Self(watched)))
     }
@@ -242,7 +250,7 @@ pub(crate) fn rest_authority(config: &Configuration) -> Option<Store> {
 pub struct RestServer(Watched<Arc<ServerConfig>>);
 
 impl RestServer {
-    /// What `security.ssl.rest.*` says; none when REST speaks plain http.
+    /// What `security.ssl.rest.*` says; none when REST speaks plain http. Fails if clients would reject the certificate.
     pub fn new(config: &Configuration) -> Result<Option<Self>, SecurityError> {
         if !is_https(config) {
             return Ok(None);
@@ -259,7 +267,9 @@ impl RestServer {
         }
         let read = move || {
             let roots = clients.as_ref().map(Store::authorities).transpose()?;
-            Ok(Arc::new(identity.server(roots.map(Arc::new))?))
+            let server = identity.server(roots.map(Arc::new))?;
+            check::rest(&identity.certificate)?;
+            Ok(Arc::new(server))
         };
         Watched::new(paths, read).map(|watched| Some(Self(watched)))
     }

@@ -9,6 +9,7 @@
 //! The only socket here is [`BlockingStream`], for the data plane, which has no tokio. Where nothing is configured,
 //! nothing is read or made.
 
+mod check;
 mod credentials;
 #[cfg(feature = "pkcs12")]
 mod elliptic;
@@ -21,9 +22,9 @@ mod stream;
 mod tokens;
 #[cfg(feature = "pkcs12")]
 mod unmarked;
-mod usage;
 mod watched;
 
+pub use check::Usage;
 pub use credentials::{Members, RestServer, RestTrust, is_https, is_mutual_tls, web_client};
 pub use explain::{Refused, explain, is_tls};
 pub use files::SecurityError;
@@ -33,5 +34,4 @@ pub use service::{ServiceTls, StoreFile};
 pub use shown::ShownCertificates;
 pub use stream::BlockingStream;
 pub use tokens::{Role, TOKEN_COOKIE, TokenEntry, Tokens};
-pub use usage::{Usage, check_usage};
 pub use watched::Watched;

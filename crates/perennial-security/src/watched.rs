@@ -18,7 +18,14 @@ type Read<T> = Box<dyn Fn() -> Result<T, SecurityError> + Send + Sync>;
 pub struct Watched<T> {
     paths: Vec<PathBuf>,
     read: Read<T>,
-    current: Mutex<(Stamp, Arc<T>)>,
+    current: Mutex<Current<T>>,
+}
+
+struct Current<T> {
+    stamp: Stamp,
+    value: Arc<T>,
+    /// Whether the files of `stamp` were rejected, so that `value` is older.
+    is_stale: bool,
 }
 
 impl<T> Watched<T> {
@@ -28,25 +35,30 @@ impl<T> Watched<T> {
         read: impl Fn() -> Result<T, SecurityError> + Send + Sync + 'static,
     ) -> Result<Self, SecurityError> {
         let stamp = stamp(&paths);
-        let current = Mutex::new((stamp, Arc::new(read()?)));
+        let current = Mutex::new(Current { stamp, value: Arc::new(read()?), is_stale: false });
         Ok(Self { paths, read: Box::new(read), current })
     }
 
     /// What the files say now; what they said last when they cannot be read, for they may be half written.
+    ///
+    /// Rejected files are read again at each call: a certificate that is not valid yet becomes usable without a change.
     pub fn get(&self) -> Arc<T> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let stamp = stamp(&self.paths);
-        if stamp != current.0 {
-            current.0 = stamp;
-            match (self.read)() {
+        let has_changed = stamp != current.stamp;
+        if has_changed || current.is_stale {
+            let read = (self.read)();
+            (current.stamp, current.is_stale) = (stamp, read.is_err());
+            match read {
                 Ok(value) => {
                     info!(files = ?self.paths, "changed files are read");
-                    current.1 = Arc::new(value);
+                    current.value = Arc::new(value);
                 }
-                Err(error) => warn!(%error, "changed files cannot be used; what they said before holds"),
+                Err(error) if has_changed => warn!(%error, "changed files cannot be used; what they said before holds"),
+                Err(_) => {}
             }
         }
-        Arc::clone(&current.1)
+        Arc::clone(&current.value)
     }
 }
 
@@ -87,5 +99,23 @@ mod tests {
         }
         std::fs::remove_file(&path).unwrap();
         assert_eq!(*watched.get(), 333);
+    }
+
+    #[test]
+    fn a_rejected_file_is_accepted_later_without_another_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, not_yet) = (dir.path().join("text"), dir.path().join("not-yet"));
+        std::fs::write(&path, "old").unwrap();
+        let (from, unwatched) = (path.clone(), not_yet.clone());
+        let read = move || match unwatched.exists() {
+            true => Err(SecurityError::unusable(&from, "not valid yet")),
+            false => Ok(std::fs::read_to_string(&from).unwrap()),
+        };
+        let watched = Watched::new(vec![path.clone()], read).unwrap();
+        std::fs::write(&not_yet, "").unwrap();
+        std::fs::write(&path, "renewed").unwrap();
+        assert_eq!(*watched.get(), "old");
+        std::fs::remove_file(&not_yet).unwrap();
+        assert_eq!(*watched.get(), "renewed");
     }
 }

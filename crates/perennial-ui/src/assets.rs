@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::routing::get;
 
 use crate::Ui;
@@ -48,4 +48,6 @@ pub(crate) fn routes() -> Router<Arc<Ui>> {
         .route(style(), serve("text/css; charset=utf-8", STYLE))
         .route(script(), serve("text/javascript; charset=utf-8", SCRIPT))
         .route(submit(), serve("text/javascript; charset=utf-8", SUBMIT))
+        // Assets need no token, and the usual page for an unknown address shows the cluster's status.
+        .route("/ui/assets/{version}/{file}", get(StatusCode::NOT_FOUND))
 }

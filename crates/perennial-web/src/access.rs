@@ -1,7 +1,11 @@
-//! Who may ask for what: each request needs a token whose role allows it ([`needed`]).
+//! Who may ask for what: each request needs a token whose role allows it ([`roles`]).
 //!
 //! A browser cannot send a header of its own with a page. The web UI keeps the token in a cookie, which counts for its pages alone:
 //! a form of another site can never reach the REST API with it.
+
+mod roles;
+#[cfg(test)]
+mod table_tests;
 
 use std::sync::Arc;
 
@@ -14,8 +18,8 @@ use axum::response::{IntoResponse, Response};
 use perennial_security::{Role, TOKEN_COOKIE, Tokens};
 use perennial_types::first_page;
 
+use self::roles::Needed;
 use crate::answer::Refusal;
-use crate::operations;
 
 /// What a gRPC client is told in place of a status code: <https://grpc.io/docs/guides/status-codes/>.
 const GRPC: &str = "application/grpc";
@@ -29,7 +33,11 @@ pub fn guard(routes: Router, tokens: Tokens) -> Router {
 
 async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let Some(needed) = needed(method, path) else { return next.run(request).await };
+    let (needed, remark) = match roles::needed(method, path) {
+        Needed::Nothing => return next.run(request).await,
+        Needed::Role(role) => (role, ""),
+        Needed::Undeclared => (Role::Operator, " is not a known operation, so it"),
+    };
     let of_browser = page(path).is_some();
     let given = bearer(request.headers()).or_else(|| cookie(request.headers()).filter(|_| of_browser));
     let (status, text) = match given.map(|token| tokens.find(token)) {
@@ -40,7 +48,7 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
         }
         Some(Some(entry)) => (
             StatusCode::FORBIDDEN,
-            format!("{} has the role {}; {method} {path} needs the role {needed}", entry.name, entry.role),
+            format!("{} has the role {}; {method} {path}{remark} needs the role {needed}", entry.name, entry.role),
         ),
         Some(None) => {
             (StatusCode::UNAUTHORIZED, "this token is not known here; perennial token create makes one".to_owned())
@@ -59,48 +67,6 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
     }
     let of_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes()));
     if of_grpc { refuse_grpc(status, &text) } else { refuse(status, text) }
-}
-
-/// What a request needs where tokens are asked for; none when anybody may.
-///
-/// The table of operations has it. What is not in there is for operators, unless it reads.
-fn needed(method: &Method, path: &str) -> Option<Role> {
-    if let Some(call) = path.strip_prefix("/perennial.v1.") {
-        return Some(needed_by_grpc(call));
-    }
-    // For whoever starts and stops processes.
-    if matches!(path, "/livez" | "/readyz") {
-        return None;
-    }
-    match page(path) {
-        // Who signs in has no token yet.
-        Some(page) if matches!(page, "login" | "logout") || page.starts_with("assets/") => return None,
-        Some(page) if *method == Method::POST => {
-            let of_jobs = page == "submit" || page.starts_with("submit/") || page.starts_with("jobs/");
-            return Some(if of_jobs { Role::Submitter } else { Role::Operator });
-        }
-        _ => {}
-    }
-    let operation = operations::find(method, path.strip_prefix("/v1").unwrap_or(path));
-    let unknown = if method == Method::GET || method == Method::HEAD { Role::Viewer } else { Role::Operator };
-    Some(operation.map_or(unknown, |operation| operation.role))
-}
-
-/// The role that a gRPC method needs. A method that is not listed is for operators.
-fn needed_by_grpc(call: &str) -> Role {
-    match call.split_once('/').unwrap_or_default() {
-        // The service checks the role of each query behind `GetAnswer` itself.
-        (
-            "Dispatcher",
-            "GetAnswer" | "GetCheckpoints" | "GetClusterStatus" | "GetExceptions" | "GetJob" | "GetSnapshot"
-            | "Inspect" | "ListJobs" | "ListLeaderships" | "ListTaskManagers" | "WatchJob",
-        ) => Role::Viewer,
-        // Artifacts and job state may contain secrets, so viewers cannot read them.
-        ("Dispatcher", "CancelJob" | "DisposeSavepoint" | "RequestSnapshot" | "RescaleJob" | "SubmitJob")
-        | ("Artifacts", "GetArtifact" | "HasArtifact" | "PutArtifact" | "PutPiece")
-        | ("Blobs", "ClaimBlobs" | "GetBlob" | "ListBlobs" | "PutBlob") => Role::Submitter,
-        _ => Role::Operator,
-    }
 }
 
 /// What is below `/ui/`, where the pages of the web UI are; the first page is empty.
@@ -162,7 +128,6 @@ fn refuse_grpc(status: StatusCode, text: &str) -> Response {
 #[cfg(test)]
 mod tests {
     use axum::body::{Body, to_bytes};
-    use axum::routing::get;
     use perennial_security::{Role, TokenEntry};
     use perennial_types::Configuration;
     use perennial_types::config::{Origin, options};
@@ -170,7 +135,12 @@ mod tests {
 
     use super::*;
 
-    async fn ask(routes: &Router, request: &str, token: Option<&str>, kind: &str) -> (StatusCode, HeaderMap, String) {
+    pub(super) async fn ask(
+        routes: &Router,
+        request: &str,
+        token: Option<&str>,
+        kind: &str,
+    ) -> (StatusCode, HeaderMap, String) {
         let (method, path) = request.split_once(' ').unwrap();
         let mut request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, kind);
         if let Some(token) = token {
@@ -182,49 +152,21 @@ mod tests {
         (head.status, head.headers, String::from_utf8(body.to_vec()).unwrap())
     }
 
-    #[test]
-    fn a_grpc_method_is_for_operators_unless_it_is_listed() {
-        for (call, role) in [
-            ("Dispatcher/ListJobs", Role::Viewer),
-            ("Dispatcher/SubmitJob", Role::Submitter),
-            ("Dispatcher/GetSomethingNew", Role::Operator),
-            ("Artifacts/GetArtifact", Role::Submitter),
-            ("Blobs/GetBlob", Role::Submitter),
-            ("Group/SaveSnapshot", Role::Operator),
-            ("Dispatcher", Role::Operator),
-        ] {
-            assert_eq!(needed(&Method::POST, &format!("/perennial.v1.{call}")), Some(role), "{call}");
-        }
-    }
-
-    #[test]
-    fn pages_need_what_their_buttons_do() {
-        for (method, path, expect) in [
-            (Method::GET, "/", Some(Role::Viewer)),
-            (Method::GET, "/ui/stream", Some(Role::Viewer)),
-            (Method::GET, "/ui/login", None),
-            (Method::POST, "/ui/login", None),
-            (Method::GET, "/ui/assets/0/style.css", None),
-            (Method::POST, "/ui/jobs/1/cancel", Some(Role::Submitter)),
-            (Method::POST, "/ui/submit", Some(Role::Submitter)),
-            (Method::POST, "/ui/cluster/transfer", Some(Role::Operator)),
-            (Method::POST, "/ui/submitted", Some(Role::Operator)),
-        ] {
-            assert_eq!(needed(&method, path), expect, "{method} {path}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_request_needs_a_token_whose_role_allows_it() {
+    /// A guard before a route that accepts everything, with the tokens `v`, `s` and `o`.
+    pub(super) fn guarded() -> (Router, tempfile::TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tokens");
-        let entries = [("v", Role::Viewer), ("s", Role::Submitter), ("ö", Role::Operator)];
+        let entries = [("v", Role::Viewer), ("s", Role::Submitter), ("o", Role::Operator)];
         let lines: String = entries.map(|(name, role)| TokenEntry::new(name, role, name).to_string() + "\n").concat();
         std::fs::write(&path, lines).unwrap();
         let mut config = Configuration::new();
         config.set(options::TOKENS_FILE.key, path.to_str().unwrap(), Origin::Flag(String::new())).unwrap();
-        let routes = Router::new().fallback(get(async || "done").patch(async || "done").delete(async || "done"));
-        let routes = guard(routes, Tokens::new(&config).unwrap().unwrap());
+        (guard(Router::new().fallback(async || "done"), Tokens::new(&config).unwrap().unwrap()), dir)
+    }
+
+    #[tokio::test]
+    async fn a_request_needs_a_token_whose_role_allows_it() {
+        let (routes, _dir) = guarded();
         let (job, json) = ("PATCH /v1/jobs/1", "application/json");
         for (request, token, status, expect) in [
             ("GET /livez", None, 200, "done"),
@@ -235,6 +177,7 @@ mod tests {
             (job, Some("Bearer v"), 403, "v has the role viewer; PATCH /v1/jobs/1 needs the role submitter"),
             (job, Some("Bearer s"), 200, "done"),
             ("DELETE /cluster", Some("Bearer s"), 403, "needs the role operator"),
+            ("GET /job", Some("Bearer s"), 403, "GET /job is not a known operation, so it needs the role operator"),
         ] {
             let (said, headers, body) = ask(&routes, request, token, json).await;
             assert!(said == status && body.contains(expect), "{request} {token:?}: {said} {body}");

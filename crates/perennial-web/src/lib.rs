@@ -105,11 +105,15 @@ pub fn router(
     found.layer(axum::middleware::map_response(allow_any_origin))
 }
 
-/// The same without slashes at the end and doubled ones, as Flink reads a path.
+/// The path without trailing and doubled slashes, as Flink reads it.
+fn normalized(path: &str) -> String {
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    format!("/{}", parts.join("/"))
+}
+
 fn without_empty_parts(uri: &Uri) -> Uri {
-    let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    format!("/{}{query}", parts.join("/")).parse().unwrap_or_else(|_| uri.clone())
+    format!("{}{query}", normalized(uri.path())).parse().unwrap_or_else(|_| uri.clone())
 }
 
 async fn not_found(uri: Uri) -> Refusal {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::http::Method;
 use axum::routing::{MethodFilter, MethodRouter, delete, get, on, patch, post, put};
 use perennial_security::Role;
 
@@ -30,7 +29,7 @@ pub struct Operation {
     /// What serves it, or why nothing does.
     served: Result<Handler, &'static str>,
     /// What the token of a request needs to allow.
-    pub(crate) role: Role,
+    role: Role,
     /// Parameters behind the path.
     pub(crate) parameters: &'static [&'static str],
     /// What a request may send.
@@ -64,17 +63,13 @@ pub(crate) enum Body {
 type Handler = fn() -> MethodRouter<Arc<Web>>;
 
 impl Operation {
-    const fn new(method: &'static str, path: &'static str, served: Result<Handler, &'static str>) -> Self {
-        let (of, role, success) = (Of::Document, Role::Viewer, 200);
+    const fn new(method: &'static str, path: &'static str, role: Role, served: Result<Handler, &'static str>) -> Self {
+        let (of, success) = (Of::Document, 200);
         Self { method, path, of, served, role, parameters: &[], body: None, success }
     }
 
     const fn of(self, of: Of) -> Self {
         Self { of, ..self }
-    }
-
-    const fn role(self, role: Role) -> Self {
-        Self { role, ..self }
     }
 
     const fn parameters(self, parameters: &'static [&'static str]) -> Self {
@@ -88,6 +83,11 @@ impl Operation {
     /// It is answered before it is done.
     const fn accepted(self) -> Self {
         Self { success: 202, ..self }
+    }
+
+    /// The least role that may use it.
+    pub fn role(&self) -> Role {
+        self.role
     }
 
     /// Why it is not served; `None` when it is.
@@ -106,8 +106,9 @@ const STALE: &[&str] = &["stale"];
 /// What chooses how a job is planned.
 const PLAN: &[&str] = &["entry-class", "programArg", "parallelism"];
 
+/// What changes nothing, runs no user code, and returns neither job state nor secrets.
 const fn read(path: &'static str, handler: Handler) -> Operation {
-    Operation::new("GET", path, Ok(handler))
+    Operation::new("GET", path, Role::Viewer, Ok(handler))
 }
 
 /// A read of jobs, which may be answered without a leader.
@@ -117,16 +118,17 @@ const fn of_jobs(path: &'static str, handler: Handler) -> Operation {
 
 /// What is done to jobs, or by them.
 const fn order(method: &'static str, path: &'static str, handler: Handler) -> Operation {
-    Operation::new(method, path, Ok(handler)).role(Role::Submitter)
+    Operation::new(method, path, Role::Submitter, Ok(handler))
 }
 
 /// What is done to the cluster.
 const fn operate(method: &'static str, path: &'static str, handler: Handler) -> Operation {
-    Operation::new(method, path, Ok(handler)).role(Role::Operator)
+    Operation::new(method, path, Role::Operator, Ok(handler))
 }
 
+/// What only answers why it is not served.
 const fn refused(method: &'static str, path: &'static str, reason: &'static str) -> Operation {
-    Operation::new(method, path, Err(reason))
+    Operation::new(method, path, Role::Viewer, Err(reason))
 }
 
 /// Flink's operations in the order of `tests/flink/rest_v1_dispatcher-1.20.yml`, those beside it, and ours.
@@ -209,7 +211,8 @@ pub static OPERATIONS: &[Operation] = &[
     read("/taskmanagers/{taskmanagerid}/thread-dump", || get(logs::threads)),
     // What Flink serves and its document leaves out.
     order("GET", "/jobs/{jobid}/yarn-cancel", || get(job::cancel_by_button)).accepted().of(Of::Flink),
-    read("/jars/{jarid}/plan", || get(jars::plan)).parameters(PLAN).of(Of::Flink),
+    // Planning runs the uploaded program.
+    order("GET", "/jars/{jarid}/plan", || get(jars::plan)).parameters(PLAN).of(Of::Flink),
     read("/jobmanager/log", || get(logs::log)).of(Of::Flink),
     read("/jobmanager/stdout", || get(logs::stdout)).of(Of::Flink),
     read("/jobmanager/logs/{file}", || get(logs::named)).of(Of::Flink),
@@ -269,9 +272,7 @@ fn filter(method: &str) -> MethodFilter {
 }
 
 /// The operation that this request is for.
-pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Operation> {
-    // A HEAD is a GET whose answer has no body.
-    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+pub(crate) fn find(method: &str, path: &str) -> Option<&'static Operation> {
     let matching = OPERATIONS.iter().filter(|operation| operation.method == method && matches(operation.path, path));
     // The one with the fewest parameters is meant: `/jobs/overview` is no job.
     matching.min_by_key(|operation| operation.path.matches('{').count())

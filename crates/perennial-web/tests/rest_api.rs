@@ -38,10 +38,10 @@ fn all(of: Of) -> impl Iterator<Item = &'static Operation> {
 }
 
 fn operations(page: &mut String, of: Of) {
-    page.push_str("| Operation | Served |\n| --- | --- |\n");
+    page.push_str("| Operation | Role | Served |\n| --- | --- | --- |\n");
     for operation in all(of) {
         let served = operation.refused().map_or("yes".to_owned(), |reason| format!("no: {reason}"));
-        page.push_str(&format!("| `{} {}` | {served} |\n", operation.method, operation.path));
+        page.push_str(&format!("| `{} {}` | {} | {served} |\n", operation.method, operation.path, operation.role()));
     }
 }
 
@@ -82,10 +82,15 @@ fn page() -> String {
         let fields: Vec<String> = fields.iter().map(|field| format!("`{field}`")).collect();
         page.push_str(&format!("| `{schema}` | {} | {why} |\n", fields.join(", ")));
     }
-    page.push_str("\n## Perennial extensions\n\n| Operation | Description |\n| --- | --- |\n");
+    page.push_str("\n## Perennial extensions\n\n| Operation | Role | Description |\n| --- | --- | --- |\n");
     for operation in OPERATIONS {
         if let Of::Ours(what) = operation.of {
-            page.push_str(&format!("| `{} /v1{}` | {what} |\n", operation.method, operation.path));
+            page.push_str(&format!(
+                "| `{} /v1{}` | {} | {what} |\n",
+                operation.method,
+                operation.path,
+                operation.role()
+            ));
         }
     }
     page + "\nNext: [metrics](metrics.md), [the command line](cli.md), which has the same answers with `-o json`.\n"

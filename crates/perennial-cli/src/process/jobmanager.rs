@@ -12,7 +12,7 @@ use perennial_rpc::blob::BlobServer;
 use perennial_rpc::dispatcher::DispatcherServer;
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::transport;
-use perennial_security::{RestServer, Tokens, Usage, check_usage};
+use perennial_security::{RestServer, Tokens, Usage};
 use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
@@ -27,13 +27,15 @@ use super::{archivist, checkpoints, listener};
 /// Time the REST listener has to end its requests, beyond what it gives them itself.
 const LISTENER_GRACE: Duration = Duration::from_secs(2);
 
+/// What a JobManager uses its certificate for. Without peers, it only accepts connections.
+pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
+    let has_peers = config.get(&options::JOBMANAGER_RAFT_PEERS).len() > 1;
+    if has_peers { &[Usage::Server, Usage::Client] } else { &[Usage::Server] }
+}
+
 /// Runs until it is told to stop, or until the job of its application has ended.
 pub(crate) async fn run(config: &Configuration, application: Option<&Application>) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
-    check_usage(config, Usage::Server)?;
-    if config.get(&options::JOBMANAGER_RAFT_PEERS).len() > 1 {
-        check_usage(config, Usage::Client)?;
-    }
     let tls = RestServer::new(config)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let service = Service::of_this_process()?;

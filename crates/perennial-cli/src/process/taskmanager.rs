@@ -4,7 +4,7 @@ use perennial_commands::{Exit, Failure, StopSignals, output};
 use std::time::Duration;
 
 use perennial_base::TaskGroup;
-use perennial_security::{Usage, check_usage};
+use perennial_security::Usage;
 use perennial_taskmanager::TaskManager;
 use perennial_types::Configuration;
 use perennial_types::config::options;
@@ -16,9 +16,14 @@ use super::{probes, reporter};
 /// Time that whoever reads the metrics has to end.
 const REPORTER_GRACE: Duration = Duration::from_secs(1);
 
+/// What a TaskManager uses its certificate for. Its executors accept data connections with the same one.
+pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
+    let has_data_tls = config.get(&options::TASKMANAGER_DATA_SSL_ENABLED);
+    if has_data_tls { &[Usage::Client, Usage::Server] } else { &[Usage::Client] }
+}
+
 pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
-    check_usage(config, Usage::Client)?;
     let service = Service::of_this_process()?;
     let taskmanager = TaskManager::start(config).await.map_err(|error| {
         Failure::new(Exit::Failed, error)
@@ -44,9 +49,9 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let (name, fatal) = {
         let slots = config.get(&options::TASKMANAGER_SLOTS);
         let told = async {
-            if let Some((leader, epoch)) = registered.await {
+            if let Some((_, epoch)) = registered.await {
                 output::line(format_args!(
-                    "TaskManager {} ready: {slots} slots, registered at {leader} (epoch {epoch})",
+                    "TaskManager {} ready: {slots} slots, registered at the leader (epoch {epoch})",
                     taskmanager.id()
                 ))?;
             }

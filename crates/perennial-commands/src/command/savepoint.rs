@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use perennial_client::Unavailable;
 use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
@@ -72,8 +73,15 @@ fn read(places: &Places, path: &str) -> Result<Found, Failure> {
         Err(error @ MetadataError::Missing { .. }) => {
             Err(Failure::new(Exit::NotFound, error).hint("name the directory that holds the file _metadata"))
         }
+        Err(error) if is_denied(&error) => Err(Failure::new(Exit::Denied, error)),
         Err(error) => Err(Failure::new(Exit::Refused, error)),
     }
+}
+
+/// Whether the cluster rejected the client's token or certificate.
+fn is_denied(error: &MetadataError) -> bool {
+    let MetadataError::Read { source, .. } = error else { return false };
+    matches!(source.get_ref().and_then(|cause| cause.downcast_ref()), Some(Unavailable::Denied { .. }))
 }
 
 /// Copies a savepoint or checkpoint, with all its files, into a directory of its own.

@@ -6,7 +6,7 @@ use tokio_stream::StreamExt;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
-use super::access::authorize;
+use super::access::{authorize, redact};
 use super::convert::{exceptions_to_json, statistics_to_json};
 use super::rescale::parallelism;
 use super::{Ask, DispatcherGateway, Query, SubmitJob, TakeSnapshot, query};
@@ -107,6 +107,7 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
 
     async fn get_job(&self, request: Request<pb::GetJobRequest>) -> Result<Response<pb::GetJobResponse>, Status> {
         use pb::get_job_response::Result as Answer;
+        let role = request.extensions().get().copied();
         let pb::GetJobRequest { job, stale } = request.into_inner();
         let job = id(&job, "get_job.job").map_err(malformed)?;
         let answer = match stale {
@@ -114,7 +115,10 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
             true => self.gateway.ask(query::AppliedJob(job)).await.map(|stale| (stale.value, Some(stale.age))),
         };
         let (answer, age) = match answer {
-            Ok((Some(details), age)) => (Answer::Details(details.into()), age),
+            Ok((Some(mut details), age)) => {
+                redact(role, &mut details.plan, &mut details.graph);
+                (Answer::Details(details.into()), age)
+            }
             Ok((None, age)) => (Answer::UnknownJob(pb::UnknownJob {}), age),
             Err(error) => (Answer::Unavailable(error.into()), None),
         };
@@ -235,7 +239,10 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         let query = Query::from_json(&question, &asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
         authorize(role, &question, &query)?;
         let answer = match self.gateway.answer(query).await {
-            Ok(answer) => {
+            Ok(mut answer) => {
+                if let query::Answer::Overview(Some(job)) = &mut answer {
+                    redact(role, &mut job.plan, &mut job.graph);
+                }
                 let json = answer.to_json().map_err(|error| Status::internal(error.to_string()))?;
                 Answer::Answer(json.into())
             }
