@@ -15,7 +15,7 @@ steps:
       - mute jm-3 to jm-2
     steps:
       # With the same leader each time, the links cover every pair of roles.
-      - until perennial raft transfer-leader jm-1
+      - until (perennial raft transfer-leader jm-1 || true) 2>&1 | grep 'leads already'
       - heal
       - $it
       # Longer than every timeout.
