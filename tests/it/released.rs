@@ -250,8 +250,8 @@ fn archives_of_a_release_are_shown() -> Result<()> {
     Ok(())
 }
 
-/// Tokens are known again with their roles. A process starts with the certificate, whose time may be over; the next one is made by the same CA, for the same
-/// key and names, and clients that know the CA believe it.
+/// Tokens are known again with their roles. The certificate may have expired, so it is renewed first: by the same CA, for the same
+/// key and names. A process starts with it, and clients that know the CA believe it.
 #[test]
 fn tokens_and_certificates_of_a_release_are_read() -> Result<()> {
     for release in releases()? {
@@ -259,10 +259,10 @@ fn tokens_and_certificates_of_a_release_are_read() -> Result<()> {
         let at = |name: &str| security.path().join(name).display().to_string();
         let builder = cluster().taskmanagers(0, 1).config("security.ssl.dir", &at("tls"));
         let mut cluster = builder.config("security.tokens.file", &at("tokens")).prepare()?;
-        cluster.start_jobmanager(0)?;
-        cluster.jobmanager(0)?.wait_said(&["ready: REST https://"], LIMIT)?;
         let renewed = cluster.run_cli(&["tls", "renew", "--dir", &at("tls")])?;
         ensure!(renewed.contains("released.example.org"), "{renewed}");
+        cluster.start_jobmanager(0)?;
+        cluster.jobmanager(0)?.wait_said(&["ready: REST https://"], LIMIT)?;
         let may = |role: &str, command: &[&str], code: i32| {
             let token = fs::read_to_string(at(role))?;
             wait_for(&format!("the answer to {command:?} of {role}"), LIMIT, || {

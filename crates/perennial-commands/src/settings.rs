@@ -9,7 +9,7 @@ use perennial_base::telemetry::{self, Stderr};
 use perennial_client::Client;
 use perennial_config::Loader;
 use perennial_rpc::transport::{self, Bearer, Identity};
-use perennial_security::{Members, RestTrust, ShownCertificates};
+use perennial_security::{Members, RestTrust, ShownCertificates, Usage};
 use perennial_state::Places;
 use perennial_types::config::{ConfigOption, PortRanges, options};
 use perennial_types::{Configuration, with_port};
@@ -145,10 +145,12 @@ pub fn identify_client(config: &Configuration) -> Result<(), Failure> {
 
 /// The same for a JobManager or TaskManager. Where tokens are asked for it has one of its own, which is nowhere but in its memory:
 /// an application submits its job to the process that it is part of.
-pub fn identify_server(config: &Configuration) -> Result<(), Failure> {
+///
+/// Fails if peers would reject its certificate for one of `usages`.
+pub fn identify_server(config: &Configuration, usages: &[Usage]) -> Result<(), Failure> {
     let own = config.get(&options::TOKENS_FILE).map(|_| new_token()).transpose()?;
     let certificates = ShownCertificates::new(config);
-    identify(config, Members::new(config)?, own.and_then(|own| Bearer::new(&own)), certificates);
+    identify(config, Members::of_process(config, usages)?, own.and_then(|own| Bearer::new(&own)), certificates);
     Ok(())
 }
 
