@@ -1,8 +1,9 @@
 //! A job whose source is much faster than its last operator.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use perennial::prelude::*;
+use perennial_base::unix_ms;
 
 pub(crate) const NAME: &str = "slow";
 
@@ -20,7 +21,7 @@ pub(crate) struct Shape {
 impl Shape {
     /// The arguments that [`build`] reads, for a job that is submitted now.
     pub(crate) fn arguments(&self) -> [String; 6] {
-        let slow_from = unix_time() + self.fast_for;
+        let slow_from = Duration::from_millis(unix_ms()) + self.fast_for;
         [
             "--millis".to_owned(),
             self.millis.to_string(),
@@ -43,15 +44,11 @@ pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(),
         rows = rows.key_by(move |row| row.0 + shuffle).reduce(|_, last| last).uid(&format!("last-{shuffle}"));
     }
     let slow = rows.map(move |row| {
-        if unix_time() >= slow_from {
+        if Duration::from_millis(unix_ms()) >= slow_from {
             std::thread::sleep(delay);
         }
         row.0
     });
     slow.discard();
     Ok(())
-}
-
-fn unix_time() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

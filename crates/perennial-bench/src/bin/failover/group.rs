@@ -37,7 +37,7 @@ pub(crate) trait Group {
     fn start(&mut self, member: usize) -> Result<()>;
 }
 
-/// A leader that was killed.
+/// A leader that was killed or stopped.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Victim {
     /// Which member it was.
@@ -70,10 +70,10 @@ pub(crate) fn agreed_leader(runtime: &Runtime, group: &mut dyn Group) -> Result<
     })
 }
 
-/// Kills the leader with `SIGKILL`.
-pub(crate) fn kill_leader(runtime: &Runtime, group: &mut dyn Group) -> Result<Victim> {
+/// Sends a signal to the leader.
+pub(crate) fn signal_leader(runtime: &Runtime, group: &mut dyn Group, signal: Signal) -> Result<Victim> {
     let (member, view) = agreed_leader(runtime, group)?;
-    group.process(member)?.signal(Signal::KILL)?;
+    group.process(member)?.signal(signal)?;
     Ok(Victim { member, term: view.term, at: Instant::now(), unix_us: unix_us() })
 }
 

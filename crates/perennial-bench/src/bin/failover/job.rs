@@ -74,6 +74,16 @@ impl ProbedJob {
         Ok(())
     }
 
+    /// The id of the job.
+    pub(crate) fn id(&self) -> JobId {
+        self.id
+    }
+
+    /// What has changed so far.
+    pub(crate) fn changes(&self) -> Changes {
+        self.changes
+    }
+
     /// Cancels the job; its probes then have written everything.
     pub(crate) fn finish(self, product: &mut Product) -> Result<(Changes, Tracks)> {
         let cluster = product.cluster();

@@ -13,11 +13,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use perennial_tests::Report;
+use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 use crate::busy::BusyLoops;
 use crate::etcd::{self, Etcd, Timers};
-use crate::group::{self, Group, LIMIT, Victim, agreed_leader, kill_leader, restore, unix_us};
+use crate::group::{self, Group, LIMIT, Victim, agreed_leader, restore, signal_leader, unix_us};
 use crate::job::{PARALLELISM, ProbedJob, RATE};
 use crate::product::{Product, take_over};
 use crate::track::{Stretch, Tracks};
@@ -163,7 +164,7 @@ impl Ours {
     ) -> Result<()> {
         agreed_leader(runtime, product)?;
         sleep(BEFORE);
-        let victim = kill_leader(runtime, product)?;
+        let victim = signal_leader(runtime, product, Signal::KILL)?;
         self.kills_us.push(victim.unix_us);
         let survivors = victim.survivors(product).into_iter().map(|(survivor, _)| product.client(survivor));
         let watched = take_over(survivors.collect::<Result<_>>()?, victim.term, PARALLELISM as usize);
@@ -250,7 +251,7 @@ fn kill_etcd(runtime: &Runtime, timers: Timers, kills: u32) -> Result<Option<See
     for number in 1..=kills {
         agreed_leader(runtime, &mut etcd)?;
         sleep(BEFORE);
-        let victim = kill_leader(runtime, &mut etcd)?;
+        let victim = signal_leader(runtime, &mut etcd, Signal::KILL)?;
         let measured = seen.after_kill(runtime, &mut etcd, &victim);
         measured.with_context(|| format!("etcd {timers}, kill {number}"))?;
         let first = seen.first.last().copied().unwrap_or_default();

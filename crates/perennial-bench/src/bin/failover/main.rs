@@ -19,6 +19,7 @@ mod kills;
 mod member;
 mod product;
 mod track;
+mod vanish;
 mod write;
 
 use std::ffi::OsString;
@@ -44,6 +45,8 @@ struct Cli {
 enum What {
     /// SIGKILL of the leader under load, again and again: first accepted write, TaskManagers attached, standstill of the tasks.
     Kills(kills::Options),
+    /// SIGSTOP of the leader, beside etcd, and of a TaskManager: a machine that vanishes without closing its connections.
+    Vanish(vanish::Options),
     /// Latency and throughput of commits, in turns with etcd.
     Commits(commits::Options),
     /// What checkpoints cost that the cluster keeps: the time of a small one, and what a large one takes from commits and from its job.
@@ -65,6 +68,7 @@ fn main() -> Result<ExitCode> {
     let binary = || perennial_tests::binary_under_test(binary);
     let report = match what {
         What::Kills(options) => kills::run(&binary()?, &runtime()?, &options)?,
+        What::Vanish(options) => vanish::run(&binary()?, &runtime()?, &options)?,
         What::Commits(options) => commits::run(&binary()?, &runtime()?, &options)?,
         What::Checkpoints(options) => checkpoints::run(&binary()?, &runtime()?, &options)?,
         What::HandOver(options) => handover::run(&binary()?, &runtime()?, &options)?,
