@@ -117,6 +117,35 @@ fn a_taskmanager_that_cannot_start_executors_gets_none() -> Result<()> {
     Ok(())
 }
 
+/// The artifact of one job is lost everywhere, and the machine restarts. The TaskManager keeps its slots for the other job.
+#[test]
+fn a_lost_artifact_fails_only_its_job() -> Result<()> {
+    let mut cluster = cluster().taskmanagers(1, 2).start()?;
+    let other = cluster.dir().join("other");
+    fs::copy(cluster.binary(), &other)?;
+    // By another process: a child of this one could inherit the open file, which could then not be executed.
+    ensure!(Command::new("truncate").args(["-s", "+1"]).arg(&other).status()?.success());
+    let size = fs::metadata(&other)?.len();
+    let (sound, broken) = (cluster.submit("idle", 1, &[])?, cluster.submit_artifact(&other, "idle", 1, &[])?);
+    cluster.wait_state(&sound, "RUNNING", LIMIT)?;
+    cluster.wait_state(&broken, "RUNNING", LIMIT)?;
+    cluster.kill_whole_taskmanager(0)?;
+    let mut delete = Command::new("find");
+    delete.arg(cluster.dir()).args(["-ignore_readdir_race", "-type", "f", "-size", &format!("{size}c"), "-delete"]);
+    ensure!(delete.status()?.success());
+    cluster.start_taskmanager(0)?;
+    wait_for("the broken job to report its artifact, and the other one to run", LIMIT, || {
+        let exceptions = cluster.exceptions(&broken)?.to_string();
+        ensure!(exceptions.contains("cannot fetch artifact"), "{exceptions}");
+        let seen = subtasks(&cluster, &sound)?;
+        ensure!(seen.iter().all(|(_, attempt, state)| *attempt > 0 && state == "RUNNING"), "{seen:?}");
+        Ok(())
+    })?;
+    let log = fs::read_to_string(cluster.dir().join("jm-1.log"))?;
+    ensure!(!log.contains("offers no slots"), "{log}");
+    Ok(())
+}
+
 /// A copied configuration: the second of a name is told who has it, and the first hears nothing of it. One that hung while another took its place
 /// stays out when it wakes.
 #[test]

@@ -332,6 +332,7 @@ fn report(job: JobId, attempt: ExecutionAttemptId, state: ExecutionState) -> Exe
         failure,
         progress,
         peer_lost: false,
+        unreachable: None,
         unrecoverable: false,
         start_ms: None,
         checkpoints,

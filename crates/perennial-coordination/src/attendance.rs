@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use perennial_types::{JobManagerId, TaskManagerId};
 
-/// Time between two hand-overs of one JobManager: a network that keeps changing must not keep the group electing.
-pub const ROUND: Duration = Duration::from_secs(60);
+/// Time between two hand-overs of one JobManager, in timeouts. A network that keeps changing must not keep the group electing, but
+/// a link that breaks within a round costs a restart.
+const ROUND_TIMEOUTS: u32 = 2;
 
 /// Hand-overs that are tried again in a round after they have failed.
 const RETRIES: u32 = 2;
@@ -52,7 +53,8 @@ impl Watch {
 
     /// This JobManager leads and has heard its TaskManagers so long ago.
     pub fn looked(&self, now: Duration, own: &Silences) -> Option<Effect> {
-        let may = self.handed_over.is_none_or(|at| now.saturating_sub(at) >= ROUND);
+        let round = self.timeout.saturating_mul(ROUND_TIMEOUTS);
+        let may = self.handed_over.is_none_or(|at| now.saturating_sub(at) >= round);
         (may && own.values().any(|silence| self.is_quiet(*silence))).then_some(Effect::Ask)
     }
 
@@ -159,10 +161,10 @@ mod tests {
     fn a_hand_over_that_fails_is_tried_three_times_in_a_round() {
         let mut watch = Watch::new(TIMEOUT);
         let (own, others) = (silences(&[("a", 4000)]), answers(&[(2, &[("a", 0)])]));
-        let tries = (0..100).filter(|second| {
+        let tries = (0..30).filter(|second| {
             watch.answered(Duration::from_secs(*second), &own, &others).inspect(|_| watch.failed()).is_some()
         });
-        assert_eq!(tries.collect::<Vec<_>>(), [0, 1, 2, 62, 63, 64]);
+        assert_eq!(tries.collect::<Vec<_>>(), [0, 1, 2, 18, 19, 20]);
     }
 
     #[test]
@@ -171,8 +173,8 @@ mod tests {
         let (own, others) = (silences(&[("a", 4000)]), answers(&[(2, &[("a", 0)])]));
         let at = Duration::from_secs;
         assert_eq!(watch.answered(at(5), &own, &others), Some(Effect::HandOver(JobManagerId(2))));
-        assert_eq!((watch.looked(at(64), &own), watch.answered(at(64), &own, &others)), (None, None));
-        assert_eq!(watch.looked(at(65), &own), Some(Effect::Ask));
-        assert_eq!(watch.answered(at(65), &own, &others), Some(Effect::HandOver(JobManagerId(2))));
+        assert_eq!((watch.looked(at(20), &own), watch.answered(at(20), &own, &others)), (None, None));
+        assert_eq!(watch.looked(at(21), &own), Some(Effect::Ask));
+        assert_eq!(watch.answered(at(21), &own, &others), Some(Effect::HandOver(JobManagerId(2))));
     }
 }

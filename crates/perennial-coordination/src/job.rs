@@ -16,7 +16,8 @@
 //! ```
 //! Tasks that are connected form a [region](crate::region) and restart together; the others hear nothing of it. Start,
 //! take-over and restart share one path: *desired job, assignments, deploy what is missing*. A region that restarts keeps
-//! the slots that are still there, asks for those that are not, and uses the executors that run.
+//! the slots that are still there, asks for those that are not, and uses the executors that run. It leaves
+//! slots in which it would fail again (`relocate.rs`).
 //!
 //! After a change of leader the executions of the log are compared with those the TaskManagers report: what runs is adopted
 //! and hears nothing; what was placed but never told is deployed as if the leader had never changed; a region of which
@@ -44,6 +45,7 @@ mod place;
 mod reconcile;
 mod recorded;
 mod regions;
+mod relocate;
 mod report;
 mod rescale;
 mod restart;
@@ -64,7 +66,7 @@ use crate::checkpoint::{self, CheckpointRecord, Coordinator};
 use crate::execution_graph::{Assignment, ExecutionGraph, Recovered, Transition};
 use crate::region::Task;
 use crate::restart_strategy::RestartStrategy;
-use crate::slot::{SharedSlot, sharing};
+use crate::slot::{Fault, SharedSlot, sharing};
 
 use directory::Access;
 pub use directory::Directory;
@@ -74,6 +76,7 @@ pub use message::{
     Command, CommandKind, Effect, Event, ExecutionUpdate, ExecutorState, Intent, IntentKind, Liveness, Timer,
 };
 use regions::{Regions, Step};
+use relocate::Relocation;
 use rescale::Rescaling;
 
 /// What a job waits for after a change of leader, for people.
@@ -179,6 +182,7 @@ pub struct Job {
     /// The slots it needs, each with the one it holds.
     slots: Vec<SharedSlot>,
     held: Vec<Option<Assignment>>,
+    relocation: Relocation,
     /// Slots asked for and not granted.
     wanted: u32,
     /// Number of the wait for slots, and whether it goes on.
@@ -237,6 +241,7 @@ impl Job {
             exhausted: None,
             held: vec![None; slots.len()],
             slots,
+            relocation: Relocation::default(),
             wanted: 0,
             slot_wait: 0,
             waits_for_slots: false,
@@ -284,6 +289,7 @@ impl Job {
                 if attempt == 0 { deployed_ms } else { restarted_ms.or(deployed_ms) }
             });
             this.recover_slots(&lost);
+            this.recover_replaced_slots(&lost);
             for region in this.regions.all() {
                 // Of a job that was divided anew some regions may have no place yet. Of a large one a placement has several entries, and
                 // nobody was told of a region before the last of them.
@@ -321,6 +327,7 @@ impl Job {
             Event::Directory(directory) => self.on_directory(directory, now_ms, out),
             Event::SlotsGranted(slots) => self.take_slots(slots, out),
             Event::SlotsMissing(reason) => self.note_shortage(reason),
+            Event::SlotsRelocated(moves) => self.on_relocated(moves, out),
             Event::Recorded { kind, index } => self.on_recorded(kind, index, now_ms, out),
             Event::NotRecorded { kind, reason } => self.on_not_recorded(kind, reason, now_ms, out),
             Event::ExecutorReady { taskmanager, data_address } => self.on_executor_ready(&taskmanager, data_address),
@@ -348,6 +355,7 @@ impl Job {
                     self.lose_taskmanager(&taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
                 }
             }
+            Event::TaskManagerWithdrawn { taskmanager } => self.note_fault(Fault::TaskManager(taskmanager), now_ms),
             Event::TaskManagerDrained { taskmanager } => {
                 let cause = format!("TaskManager {taskmanager} is drained: what ran there goes on elsewhere");
                 self.lose_taskmanager(&taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);

@@ -12,10 +12,12 @@
 //! be served does not hold up a smaller one behind it: on a cluster that lacks slots for one job the others go on.
 
 mod ledger;
+mod relocation;
 
 use perennial_types::JobGraph;
 
 pub use ledger::{Grant, Ledger, Shortage};
+pub use relocation::Fault;
 
 /// One slot a job needs, with the subtasks that share it.
 #[derive(Debug, Clone, PartialEq, Eq)]

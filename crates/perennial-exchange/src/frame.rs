@@ -9,13 +9,15 @@
 //! frame      u32 bytes of payload, u32 channel, u32 count, u8 kind, 3 bytes "prn", payload
 //! grant      u32 channel, u32 batches, u64 record limit                        (backwards)
 //! ```
+//!
+//! A heartbeat is an empty frame of its own kind, and backwards a grant for [`HEARTBEAT_CHANNEL`].
 
 use std::io::{self, Read, Write};
 
 use perennial_types::JobId;
 
 /// Version of this layout.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 
 const GREETING_MAGIC: &[u8; 4] = b"PRNL";
 const FRAME_MAGIC: &[u8; 3] = b"prn";
@@ -25,6 +27,9 @@ pub(crate) const HEADER_BYTES: usize = 16;
 
 /// Bytes of a grant.
 pub(crate) const GRANT_BYTES: usize = 16;
+
+/// The channel of heartbeats. No real channel has this number.
+pub(crate) const HEARTBEAT_CHANNEL: u32 = u32::MAX;
 
 /// Largest payload. A batch is below the segment size unless single records are larger; beyond this it is corruption.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 256 << 20;
@@ -51,6 +56,8 @@ pub(crate) enum Kind {
     Idle,
     /// Only barriers come on the channel from now on.
     EndOfData,
+    /// The sender is alive.
+    Heartbeat,
 }
 
 /// The fixed part of a frame.
@@ -74,6 +81,7 @@ impl Header {
             Kind::Watermark => 6,
             Kind::Idle => 7,
             Kind::EndOfData => 8,
+            Kind::Heartbeat => 9,
         };
         let length = (self.payload_bytes as u32).to_le_bytes();
         let parts: [&[u8]; 5] = [&length, &self.channel.to_le_bytes(), &self.count.to_le_bytes(), &[kind], FRAME_MAGIC];
@@ -101,6 +109,7 @@ impl Header {
             6 => Kind::Watermark,
             7 => Kind::Idle,
             8 => Kind::EndOfData,
+            9 => Kind::Heartbeat,
             other => return Err(format!("a frame of unknown kind {other}")),
         };
         let (channel, count) = (u32::from_le_bytes([c0, c1, c2, c3]), u32::from_le_bytes([n0, n1, n2, n3]));
@@ -238,7 +247,7 @@ mod tests {
     #[test]
     fn headers_grants_keys_and_greetings_round_trip() {
         use Kind::*;
-        for kind in [Open, Data, End, Close, Barrier, Watermark, Idle, EndOfData] {
+        for kind in [Open, Data, End, Close, Barrier, Watermark, Idle, EndOfData, Heartbeat] {
             let header = Header { payload_bytes: 65_536, channel: 7, count: 4096, kind };
             assert_eq!(Header::decode(&header.encode()), Ok(header));
         }
@@ -254,7 +263,7 @@ mod tests {
     #[test]
     fn foreign_bytes_are_refused() {
         let good = Header { payload_bytes: 1, channel: 0, count: 1, kind: Kind::Data }.encode();
-        for (at, value) in [(3, 0xff), (12, 0), (12, 9), (13, b'x')] {
+        for (at, value) in [(3, 0xff), (12, 0), (12, 10), (13, b'x')] {
             let mut bad = good;
             bad[at] = value;
             assert!(Header::decode(&bad).is_err(), "byte {at} = {value}");

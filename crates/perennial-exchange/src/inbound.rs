@@ -2,14 +2,16 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 
 use crate::event_time::Control;
-use crate::frame::{ChannelKey, HEADER_BYTES, Header, Kind, encode_grant};
+use crate::frame::{ChannelKey, HEADER_BYTES, HEARTBEAT_CHANNEL, Header, Kind, encode_grant};
+use crate::liveness::Liveness;
 use crate::network::Inputs;
 use crate::stream::Stream;
 use crate::{Barrier, Credit, CreditReturn, Element, EventTime, ExchangeError, Gate, Payload};
@@ -66,11 +68,7 @@ impl CreditReturn for InChannel {
 impl InChannel {
     fn grant(&self, count: u32) {
         self.expected.fetch_add(i64::from(count), Ordering::SeqCst);
-        let _one_at_a_time = self.inbound.granting.lock().unwrap_or_else(PoisonError::into_inner);
-        // Grants of all channels together are smaller than the socket's buffer, so this does not wait. A broken
-        // connection is found by the reader.
-        let grant = encode_grant(self.number, count, self.limit.load(Ordering::Relaxed));
-        let _ = (&self.inbound.stream).write_all(&grant);
+        self.inbound.send_grant(self.number, count, || self.limit.load(Ordering::Relaxed));
     }
 }
 
@@ -81,6 +79,14 @@ impl Inbound {
 
     fn channels(&self) -> MutexGuard<'_, HashMap<u32, Arc<InChannel>>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `limit` is read under the lock, so that the last grant on the wire has the newest one.
+    fn send_grant(&self, channel: u32, count: u32, limit: impl FnOnce() -> u64) {
+        let _one_at_a_time = self.granting.lock().unwrap_or_else(PoisonError::into_inner);
+        // Grants of all channels together are smaller than the socket's buffer, so this does not wait. A broken
+        // connection is found by the reader.
+        let _ = (&self.stream).write_all(&encode_grant(channel, count, limit()));
     }
 
     /// Connects a channel to the gate that waits for it and grants its first credit.
@@ -101,16 +107,13 @@ impl Inbound {
         channel.grant(credit);
     }
 
-    /// Reads to the end of the connection. Tasks whose channels have not ended by then fail.
-    pub(crate) fn run(self: &Arc<Self>, inputs: &Inputs) {
-        let reason = match self.read(inputs) {
-            Ok(()) => "it closed the connection".to_owned(),
-            Err(error) => error.to_string(),
-        };
+    /// Reads to the end of the connection. Tasks whose channels have not ended by then fail. `own` is this executor's name.
+    pub(crate) fn run(self: &Arc<Self>, own: &str, inputs: &Inputs, liveness: Liveness) {
+        let error = self.read(inputs, liveness).err().unwrap_or_else(|| io::Error::other("it closed the connection"));
         // Not closed by the peer if what it sent was refused.
         self.stream.shutdown();
         inputs.forget_connection(self);
-        let error = ExchangeError { peer: self.peer.clone(), reason };
+        let error = ExchangeError::of_connection(own, &self.peer, &error);
         let channels = std::mem::take(&mut *self.channels());
         for channel in channels.into_values() {
             if !channel.gate.has_ended(channel.index) {
@@ -119,22 +122,26 @@ impl Inbound {
         }
     }
 
-    fn read(self: &Arc<Self>, inputs: &Inputs) -> io::Result<()> {
+    fn read(self: &Arc<Self>, inputs: &Inputs, liveness: Liveness) -> io::Result<()> {
         let spare = Arc::new(Mutex::new(Vec::new()));
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut filled = 0;
+        let mut answered = Instant::now();
         loop {
             let Some(space) = chunk.get_mut(filled..).filter(|space| !space.is_empty()) else {
                 // One frame is larger than the chunk: grow as its bytes arrive.
                 chunk.resize(chunk.len() * 2, 0);
                 continue;
             };
-            match (&self.stream).read(space) {
-                Ok(0) if filled == 0 => return Ok(()),
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return Err(error),
+            match liveness.read(&self.stream, space)? {
+                0 if filled == 0 => return Ok(()),
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => filled += count,
+            }
+            // Half an interval, so that each heartbeat of an idle peer is answered.
+            if answered.elapsed() >= liveness.interval / 2 {
+                self.send_grant(HEARTBEAT_CHANNEL, 0, || 0);
+                answered = Instant::now();
             }
             let mut frames = Vec::new();
             let mut at = 0;
@@ -204,6 +211,7 @@ impl Inbound {
                 }
                 Ok(())
             }
+            Kind::Heartbeat => Ok(()),
             Kind::Close => {
                 inputs.close_waiting(self, number);
                 self.channels().remove(&number);

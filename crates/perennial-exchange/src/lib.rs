@@ -25,6 +25,7 @@ mod event_time;
 mod frame;
 mod gate;
 mod inbound;
+mod liveness;
 mod network;
 mod outbound;
 mod partition;

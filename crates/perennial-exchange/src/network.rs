@@ -12,6 +12,7 @@ use perennial_types::JobId;
 use crate::event_time::Control;
 use crate::frame::{self, ChannelKey, Greeting};
 use crate::inbound::Inbound;
+use crate::liveness::Liveness;
 use crate::outbound::{Outbound, RemoteSender, prepare};
 use crate::stream::Stream;
 use crate::{Element, Gate, Room};
@@ -136,26 +137,30 @@ pub struct Network {
     name: String,
     /// What this executor shows the others; none when they speak in the clear.
     members: Option<Arc<Members>>,
+    liveness: Liveness,
     inputs: Arc<Inputs>,
     outbound: Mutex<HashMap<Peer, Arc<Outbound>>>,
 }
 
 impl Network {
     /// Accepts the job's other executors on `listener`. `name` is this executor's, `credit` what each channel from outside
-    /// is granted, in batches. With `members` they speak TLS, and only processes of the cluster are let in.
+    /// is granted, in batches. With `members` they speak TLS, and only processes of the cluster are let in. A connection
+    /// fails when the peer is silent for somewhat longer than `heartbeat_timeout`.
     pub fn start(
         listener: TcpListener,
         job: JobId,
         name: String,
         credit: u32,
         members: Option<Arc<Members>>,
+        heartbeat_timeout: Duration,
     ) -> io::Result<Self> {
+        let liveness = Liveness::new(heartbeat_timeout);
         let inputs = Arc::new(Inputs { state: Mutex::default(), credit });
         let (accepted, mine, shown) = (Arc::clone(&inputs), name.clone(), members.clone());
         std::thread::Builder::new()
             .name("data-accept".to_owned())
-            .spawn(move || accept(&listener, job, &mine, shown.as_ref(), &accepted))?;
-        Ok(Self { job, name, members, inputs, outbound: Mutex::default() })
+            .spawn(move || accept(&listener, job, &mine, shown.as_ref(), &accepted, liveness))?;
+        Ok(Self { job, name, members, liveness, inputs, outbound: Mutex::default() })
     }
 
     /// Says where a channel from another executor ends. Its producer gets credit once both have come.
@@ -177,7 +182,8 @@ impl Network {
             Some(connection) if connection.is_usable() => Arc::clone(connection),
             _ => {
                 let greeting = Greeting { job: self.job, from: self.name.clone(), to: peer.name.clone() };
-                let connection = Outbound::connect(greeting, peer.address.clone(), self.members.clone())?;
+                let connection =
+                    Outbound::connect(greeting, peer.address.clone(), self.members.clone(), self.liveness)?;
                 outbound.insert(peer.clone(), Arc::clone(&connection));
                 connection
             }
@@ -186,7 +192,14 @@ impl Network {
     }
 }
 
-fn accept(listener: &TcpListener, job: JobId, name: &str, members: Option<&Arc<Members>>, inputs: &Arc<Inputs>) {
+fn accept(
+    listener: &TcpListener,
+    job: JobId,
+    name: &str,
+    members: Option<&Arc<Members>>,
+    inputs: &Arc<Inputs>,
+    liveness: Liveness,
+) {
     loop {
         let stream = match listener.accept() {
             Ok((stream, _)) => stream,
@@ -198,8 +211,8 @@ fn accept(listener: &TcpListener, job: JobId, name: &str, members: Option<&Arc<M
         };
         let (name, members, inputs) = (name.to_owned(), members.cloned(), Arc::clone(inputs));
         let spawned = std::thread::Builder::new().name("data-in".to_owned()).spawn(move || {
-            match welcome(stream, job, &name, members.as_deref()) {
-                Ok((peer, stream)) => Inbound::new(peer, stream).run(&inputs),
+            match welcome(stream, job, &name, members.as_deref(), liveness) {
+                Ok((peer, stream)) => Inbound::new(peer, stream).run(&name, &inputs, liveness),
                 Err(error) => tracing::warn!(%job, %error, "a data connection was refused"),
             }
         });
@@ -210,7 +223,13 @@ fn accept(listener: &TcpListener, job: JobId, name: &str, members: Option<&Arc<M
 }
 
 /// Lets a peer in that belongs here.
-fn welcome(socket: TcpStream, job: JobId, name: &str, members: Option<&Members>) -> io::Result<(String, Stream)> {
+fn welcome(
+    socket: TcpStream,
+    job: JobId,
+    name: &str,
+    members: Option<&Members>,
+    liveness: Liveness,
+) -> io::Result<(String, Stream)> {
     prepare(&socket)?;
     socket.set_read_timeout(Some(GREETING_TIMEOUT))?;
     let stream = Stream::accept(socket, members)?;
@@ -226,7 +245,7 @@ fn welcome(socket: TcpStream, job: JobId, name: &str, members: Option<&Members>)
     if let Some(refusal) = refusal {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("from `{}`: {refusal}", greeting.from)));
     }
-    stream.socket().set_read_timeout(None)?;
+    stream.socket().set_read_timeout(Some(liveness.interval))?;
     let from =
         stream.socket().peer_addr().map_or_else(|_| greeting.from.clone(), |at| format!("{} at {at}", greeting.from));
     Ok((from, stream))

@@ -6,7 +6,7 @@
 //! credit was taken, and other frames are few.
 
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,12 +16,15 @@ use perennial_types::Record;
 use rustix::net::SendFlags;
 
 use crate::event_time::Control;
-use crate::frame::{self, ChannelKey, GRANT_BYTES, Greeting, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX};
+use crate::frame::{
+    self, ChannelKey, GRANT_BYTES, Greeting, HEADER_BYTES, HEARTBEAT_CHANNEL, Header, Kind, PAYLOAD_BYTES_MAX,
+};
+use crate::liveness::Liveness;
 use crate::stream::Stream;
 use crate::{Credit, ExchangeError, Room};
 
-/// How long a peer may take to be there: executors of a job are deployed at the same time, not in the same moment.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(30);
+/// How long the name of a peer may take to resolve: name servers learn of a new machine with a delay.
+const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Longest single attempt, and longest wait for the answer to the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +54,10 @@ struct State {
 
 /// A connection to another executor, made in the background.
 pub(crate) struct Outbound {
+    /// This executor's name.
+    own: String,
     peer: String,
+    liveness: Liveness,
     state: Mutex<State>,
     /// Tells the writer thread that the queue has something.
     queued: Condvar,
@@ -59,13 +65,19 @@ pub(crate) struct Outbound {
 
 impl Outbound {
     /// Begins to connect.
-    pub(crate) fn connect(greeting: Greeting, address: String, members: Option<Arc<Members>>) -> io::Result<Arc<Self>> {
+    pub(crate) fn connect(
+        greeting: Greeting,
+        address: String,
+        members: Option<Arc<Members>>,
+        liveness: Liveness,
+    ) -> io::Result<Arc<Self>> {
         let peer = format!("{} at {address}", greeting.to);
-        let outbound = Arc::new(Self { peer, state: Mutex::default(), queued: Condvar::new() });
+        let own = greeting.from.clone();
+        let outbound = Arc::new(Self { own, peer, liveness, state: Mutex::default(), queued: Condvar::new() });
         let writer = Arc::clone(&outbound);
         std::thread::Builder::new().name(format!("to-{}", greeting.to)).spawn(move || {
             if let Err(error) = writer.run(&greeting, &address, members.as_deref()) {
-                writer.fail(error.to_string());
+                writer.fail(&error);
             }
         })?;
         Ok(outbound)
@@ -105,7 +117,8 @@ impl Outbound {
         payload(&mut frame);
         let payload_bytes = frame.len() - HEADER_BYTES;
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            self.fail(format!("a batch takes {payload_bytes} bytes encoded, at most {PAYLOAD_BYTES_MAX} travel"));
+            let reason = format!("a batch takes {payload_bytes} bytes encoded, at most {PAYLOAD_BYTES_MAX} travel");
+            self.fail(&io::Error::other(reason));
             return 0;
         }
         let header = Header { payload_bytes, channel, count, kind }.encode();
@@ -126,9 +139,8 @@ impl Outbound {
                 Ok(count) => sent = count,
                 Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
                 Err(error) => {
-                    let reason = io::Error::from(error).to_string();
                     drop(state);
-                    self.fail(reason);
+                    self.fail(&error.into());
                     return bytes;
                 }
             }
@@ -147,12 +159,12 @@ impl Outbound {
 
     /// The writer thread.
     fn run(self: &Arc<Self>, greeting: &Greeting, address: &str, members: Option<&Members>) -> io::Result<()> {
-        let stream = Arc::new(connect(greeting, address, members)?);
+        let stream = Arc::new(connect(greeting, address, members, self.liveness)?);
         let reading = (Arc::clone(self), Arc::clone(&stream));
         std::thread::Builder::new().name(format!("credit-{}", greeting.to)).spawn(move || {
             let (outbound, stream) = reading;
             let error = outbound.read_grants(&stream);
-            outbound.fail(error.to_string());
+            outbound.fail(&error);
         })?;
         let mut state = self.lock();
         state.stream = Some(Arc::clone(&stream));
@@ -161,7 +173,14 @@ impl Outbound {
                 return Ok(());
             }
             let Some(frame) = state.queue.front_mut().map(std::mem::take) else {
-                state = self.queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+                let waited;
+                (state, waited) =
+                    self.queued.wait_timeout(state, self.liveness.interval).unwrap_or_else(PoisonError::into_inner);
+                if waited.timed_out() && state.queue.is_empty() {
+                    let heartbeat =
+                        Header { payload_bytes: 0, channel: HEARTBEAT_CHANNEL, count: 0, kind: Kind::Heartbeat };
+                    state.queue.push_back(heartbeat.encode().to_vec());
+                }
                 continue;
             };
             // The emptied first place keeps slot threads from overtaking.
@@ -179,17 +198,16 @@ impl Outbound {
         let mut filled = 0;
         loop {
             let Some(space) = buffer.get_mut(filled..) else { return io::ErrorKind::InvalidData.into() };
-            match (&*stream).read(space) {
+            match self.liveness.read(stream, space) {
                 Ok(0) => return io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"),
                 Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return error,
             }
             let (grants, rest) = buffer.get(..filled).unwrap_or_default().as_chunks::<GRANT_BYTES>();
             let state = self.lock();
             for grant in grants {
                 let (channel, count, limit) = frame::decode_grant(*grant);
-                // A channel that has ended needs none.
+                // A channel that has ended needs none, and a heartbeat has no channel.
                 if let Some(credit) = state.channels.get(&channel) {
                     credit.set_limit(limit);
                     credit.give(count);
@@ -203,12 +221,12 @@ impl Outbound {
     }
 
     /// Ends the connection. Tasks with open channels on it fail.
-    fn fail(&self, reason: String) {
+    fn fail(&self, error: &io::Error) {
         let mut state = self.lock();
         if state.failure.is_some() {
             return;
         }
-        let error = ExchangeError { peer: self.peer.clone(), reason };
+        let error = ExchangeError::of_connection(&self.own, &self.peer, error);
         state.failure = Some(error.clone());
         state.queue.clear();
         if let Some(stream) = state.stream.take() {
@@ -229,15 +247,30 @@ impl State {
     }
 }
 
-fn connect(greeting: &Greeting, address: &str, members: Option<&Members>) -> io::Result<Stream> {
-    let deadline = Instant::now() + CONNECT_DEADLINE;
+/// Tries until the peer counts as unreachable. Its port is open before any task is deployed that sends to it.
+fn connect(greeting: &Greeting, address: &str, members: Option<&Members>, liveness: Liveness) -> io::Result<Stream> {
+    let start = Instant::now();
     let mut pause = RETRY_PAUSE;
     loop {
-        match try_connect(greeting, address, members) {
-            Ok(stream) => return Ok(stream),
+        let timeout = liveness.timeout.saturating_sub(start.elapsed()).clamp(liveness.interval, CONNECT_TIMEOUT);
+        let (connected, deadline) = match address.to_socket_addrs() {
+            Ok(addresses) => (try_connect(greeting, addresses, members, timeout), liveness.timeout),
+            Err(error) => (Err(error), liveness.timeout.max(RESOLVE_DEADLINE)),
+        };
+        match connected {
+            Ok(stream) => {
+                stream.socket().set_read_timeout(Some(liveness.interval))?;
+                return Ok(stream);
+            }
             // What was understood and refused is refused the next time too.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData || Instant::now() + pause > deadline => {
-                return Err(error);
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(error),
+            Err(error) if start.elapsed() >= deadline => {
+                let cause = match error.kind() {
+                    io::ErrorKind::WouldBlock => "it does not answer".to_owned(),
+                    _ => error.to_string(),
+                };
+                let waited = perennial_types::format_duration(deadline);
+                return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {waited}: {cause}")));
             }
             Err(_) => {
                 std::thread::sleep(pause);
@@ -247,18 +280,21 @@ fn connect(greeting: &Greeting, address: &str, members: Option<&Members>) -> io:
     }
 }
 
-fn try_connect(greeting: &Greeting, address: &str, members: Option<&Members>) -> io::Result<Stream> {
-    let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
+fn try_connect(
+    greeting: &Greeting,
+    addresses: impl Iterator<Item = SocketAddr>,
+    members: Option<&Members>,
+    timeout: Duration,
+) -> io::Result<Stream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in addresses {
-        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+        match TcpStream::connect_timeout(&address, timeout) {
             Ok(socket) => {
                 prepare(&socket)?;
-                socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+                socket.set_read_timeout(Some(timeout))?;
                 let stream = Stream::connect(socket, members)?;
                 greeting.write(&mut &stream)?;
                 frame::read_welcome(&mut &stream)?;
-                stream.socket().set_read_timeout(None)?;
                 return Ok(stream);
             }
             Err(error) => last = error,
@@ -272,8 +308,6 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SOCKET_BUFFER_BYTES)?;
     rustix::net::sockopt::set_socket_recv_buffer_size(stream, SOCKET_BUFFER_BYTES)?;
-    // A peer whose machine has gone says nothing: probes find out.
-    rustix::net::sockopt::set_socket_keepalive(stream, true)?;
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use perennial_base::unix_ms;
 use perennial_base::{Backoff, boxed};
 use perennial_coordination::checkpoint::Snapshot;
-use perennial_coordination::execution_graph::Placement;
+use perennial_coordination::execution_graph::{Assignment, Placement};
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Intent, IntentKind, Job, Timer};
 use perennial_meta::{ArtifactRecord, Command, ExecutionRecord, MetaStore, Outcome, WriteError};
 use perennial_rpc::taskmanager::Action;
@@ -31,7 +31,7 @@ use tracing::{debug, info, warn};
 use crate::blobs::BlobHandle;
 use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse, Predecessors};
 use crate::masters::{JobMasterHandle, JobView, Mail};
-use crate::resource_manager::{Offer, ResourceManagerHandle};
+use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
 use crate::session::Sessions;
 use crate::settings::Checkpointing;
 use statistics::Statistics;
@@ -324,25 +324,30 @@ impl JobMaster {
         events
     }
 
+    fn accept_slot(&mut self, slot: GrantedSlot) -> Assignment {
+        self.places.insert(slot.assignment.taskmanager.clone(), Place::new(slot.host, slot.incarnation));
+        slot.assignment
+    }
+
     fn read_offer(&mut self) -> Vec<Event> {
         if !self.offers.has_changed().unwrap_or(false) {
             return Vec::new();
         }
         self.offers.mark_unchanged();
-        let (mut slots, mut missing) = (Vec::new(), None);
+        let (mut slots, mut relocated, mut missing) = (Vec::new(), None, None);
         self.offered.send_if_modified(|offer| {
-            (slots, missing) = (std::mem::take(&mut offer.granted), offer.missing.clone());
+            (slots, relocated, missing) =
+                (std::mem::take(&mut offer.granted), offer.relocated.take(), offer.missing.clone());
             false
         });
         let mut events = Vec::new();
         if !slots.is_empty() {
-            let mut assignments = Vec::with_capacity(slots.len());
-            for slot in slots {
-                let place = Place::new(slot.host, slot.incarnation);
-                self.places.insert(slot.assignment.taskmanager.clone(), place);
-                assignments.push(slot.assignment);
-            }
-            events.push(Event::SlotsGranted(assignments));
+            events.push(Event::SlotsGranted(slots.into_iter().map(|slot| self.accept_slot(slot)).collect()));
+        }
+        if let Some(moves) = relocated {
+            events.push(Event::SlotsRelocated(
+                moves.into_iter().map(|(old, new)| (old, self.accept_slot(new))).collect(),
+            ));
         }
         if let Some(text) = missing {
             debug!(reason = text, "job waits for slots");
@@ -363,6 +368,9 @@ impl JobMaster {
                 self.record_next();
             }
             Effect::RequestSlots(count) => self.resources.request(job, count, self.offered.clone()).await,
+            Effect::RelocateSlots { slots, faults } => {
+                self.resources.relocate(job, slots, faults, self.offered.clone()).await
+            }
             Effect::ReleaseSlot(slot) => self.resources.release_slot(job, slot).await,
             Effect::ReleaseSlotsOn(taskmanager) => self.resources.release_on(job, taskmanager).await,
             Effect::ReleaseSlots => self.resources.release(job).await,

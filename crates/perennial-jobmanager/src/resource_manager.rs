@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use perennial_coordination::attendance::Silences;
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::Event;
-use perennial_coordination::slot::Ledger;
+use perennial_coordination::slot::{Fault, Ledger};
 use perennial_rpc::dispatcher::TaskManagerSummary;
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{AllocationId, ClusterId, Incarnation, JobId, LeaderEpoch, TaskManagerId};
@@ -29,6 +29,8 @@ const INBOX_CAPACITY: usize = 1024;
 pub(crate) struct Offer {
     /// Slots the job has not taken out yet, each with the life and host of its TaskManager. At most as many as it needs.
     pub(crate) granted: Vec<GrantedSlot>,
+    /// The answer to a request for replacements that the job has not taken out yet: slots that it holds, each with the new one.
+    pub(crate) relocated: Option<Vec<(Assignment, GrantedSlot)>>,
     /// What is missing, for people, while it has to wait. The newest word holds.
     pub(crate) missing: Option<String>,
 }
@@ -45,6 +47,7 @@ enum Request {
     Register { session: Arc<Session>, done: oneshot::Sender<()> },
     Detached { taskmanager: TaskManagerId, number: u64 },
     Slots { job: JobId, count: u32, offers: watch::Sender<Offer> },
+    Relocate { job: JobId, slots: Vec<Assignment>, faults: Vec<Fault>, offers: watch::Sender<Offer> },
     ReleaseSlot { job: JobId, slot: Assignment },
     ReleaseOn { job: JobId, taskmanager: TaskManagerId },
     Release { job: JobId },
@@ -73,6 +76,17 @@ impl ResourceManagerHandle {
     /// Asks for so many slots instead of those asked for before. What comes of it is told through `offers`.
     pub(crate) async fn request(&self, job: JobId, count: u32, offers: watch::Sender<Offer>) {
         _ = self.inbox.send(Request::Slots { job, count, offers }).await;
+    }
+
+    /// Asks for replacements of held slots, so that none of `faults` affects them. The answer is told through `offers`.
+    pub(crate) async fn relocate(
+        &self,
+        job: JobId,
+        slots: Vec<Assignment>,
+        faults: Vec<Fault>,
+        offers: watch::Sender<Offer>,
+    ) {
+        _ = self.inbox.send(Request::Relocate { job, slots, faults, offers }).await;
     }
 
     /// Gives back one slot.
@@ -200,6 +214,10 @@ impl ResourceManager {
                 self.ledger.request(job, count);
                 self.grant();
             }
+            Request::Relocate { job, slots, faults, offers } => {
+                let moves = self.relocate(job, &slots, &faults);
+                offers.send_modify(|offer| offer.relocated = Some(moves));
+            }
             Request::ReleaseSlot { job, slot } => {
                 self.ledger.release_slot(job, &slot);
                 self.grant();
@@ -237,16 +255,30 @@ impl ResourceManager {
         self.grant();
     }
 
+    fn granted(&self, assignment: Assignment) -> Option<GrantedSlot> {
+        let session = &self.known.get(&assignment.taskmanager)?.session;
+        Some(GrantedSlot { assignment, incarnation: session.incarnation, host: session.host.clone() })
+    }
+
+    fn relocate(&mut self, job: JobId, slots: &[Assignment], faults: &[Fault]) -> Vec<(Assignment, GrantedSlot)> {
+        let moves = self.ledger.relocate(job, slots, faults, || {
+            self.promises += 1;
+            AllocationId::numbered(self.epoch, self.promises)
+        });
+        match moves.len() {
+            0 => warn!(job_id = %job, ?faults, "too few free slots to avoid a fault; the job restarts in its slots"),
+            slots => info!(job_id = %job, ?faults, slots, "slots of a job move to other TaskManagers to avoid a fault"),
+        }
+        moves.into_iter().filter_map(|(old, new)| Some((old, self.granted(new)?))).collect()
+    }
+
     /// Serves who can be served and tells the others what they wait for.
     fn grant(&mut self) {
         for grant in self.ledger.grant(|| {
             self.promises += 1;
             AllocationId::numbered(self.epoch, self.promises)
         }) {
-            let slots = grant.slots.into_iter().filter_map(|assignment| {
-                let session = &self.known.get(&assignment.taskmanager)?.session;
-                Some(GrantedSlot { assignment, incarnation: session.incarnation, host: session.host.clone() })
-            });
+            let slots: Vec<GrantedSlot> = grant.slots.into_iter().filter_map(|slot| self.granted(slot)).collect();
             if let Some(offers) = self.offers.remove(&grant.job) {
                 offers.send_modify(|offer| {
                     offer.granted.extend(slots);

@@ -21,6 +21,10 @@ const LIVES_MAX: usize = 16;
 /// Bytes that a TaskManager fetches in a second at the least, of the files that tasks start from.
 const FETCHED_PER_SECOND: u64 = 10 << 20;
 
+/// Id of the next command or inquiry, for all sessions. A TaskManager that registers again on its stream still answers commands of the
+/// session before, and such an answer must not be taken for that of another job's command.
+static NEXT_COMMAND: AtomicU64 = AtomicU64::new(1);
+
 /// Time that the files take which the cluster keeps and tasks of a deployment start from.
 fn fetch_time(action: &Action) -> Duration {
     let Action::Deploy(deploy) = action else { return Duration::ZERO };
@@ -49,7 +53,6 @@ pub(crate) struct Session {
     to: mpsc::Sender<ToTaskManager>,
     /// Commands without an answer, by their number.
     pending: Mutex<BTreeMap<u64, Pending>>,
-    next_command: AtomicU64,
     /// Who waits for what people want to know.
     inquiries: Mutex<BTreeMap<u64, oneshot::Sender<Finding>>>,
     started: Instant,
@@ -93,7 +96,6 @@ impl Session {
             broken: CancellationToken::new(),
             to,
             pending: Mutex::default(),
-            next_command: AtomicU64::new(1),
             inquiries: Mutex::default(),
             started: Instant::now(),
             heard_ms: AtomicU64::new(0),
@@ -114,7 +116,7 @@ impl Session {
 
     /// Asks about its process; `None` when it will not answer. An answer that nobody waits for any more is dropped.
     pub(crate) async fn ask(&self, inquiry: Inquiry) -> Option<Finding> {
-        let id = self.next_command.fetch_add(1, Ordering::Relaxed);
+        let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
         let (answer, found) = oneshot::channel();
         {
             let mut inquiries = self.inquiries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -295,7 +297,7 @@ impl Sessions {
         if to.is_superseded() {
             return;
         }
-        let id = to.next_command.fetch_add(1, Ordering::Relaxed);
+        let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
         let pending = Pending {
             job,
             kind,
@@ -305,5 +307,40 @@ impl Sessions {
         to.pending.lock().unwrap_or_else(PoisonError::into_inner).insert(id, pending);
         let fence = Fence { epoch: self.epoch, index };
         to.send(ToTaskManager::Command(Command { fence, id, job, action }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_rpc::taskmanager::Registration;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_from_before_a_new_registration_matches_no_command() {
+        let registration = Registration {
+            cluster: None,
+            id: TaskManagerId("tm-1".to_owned()),
+            incarnation: Incarnation::random(),
+            host: String::new(),
+            slots: 2,
+            target: String::new(),
+            pid: 1,
+            executors: Vec::new(),
+            hardware: Hardware::default(),
+            drained: false,
+            unfit: None,
+            carries_checkpoints: true,
+        };
+        let (stream, mut sent) = mpsc::channel(2);
+        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30));
+        let [old, new] = [1, 2].map(|number| Session::new(number, &registration, stream.clone()));
+        let [old_id, new_id] = [&old, &new].map(|session| {
+            sessions.command(session, 1, JobId::random(), Some(CommandKind::StopExecutor), Action::StopExecutor);
+            let Ok(ToTaskManager::Command(command)) = sent.try_recv() else { panic!("no command was sent") };
+            command.id
+        });
+        assert!(new.answered(old_id).is_none());
+        assert!(new.answered(new_id).is_some());
     }
 }

@@ -149,6 +149,8 @@ pub struct ExecutionReport {
     pub progress: Option<TaskProgress>,
     /// It failed because another executor of the job is gone or cannot be reached: an echo of something else.
     pub peer_lost: bool,
+    /// The TaskManager whose executor it could not reach; only with `peer_lost`.
+    pub unreachable: Option<TaskManagerId>,
     /// It failed for a reason that stays: whoever starts it again gets the same.
     pub unrecoverable: bool,
     /// When it was deployed, by its executor's clock, in milliseconds of the Unix epoch: a new leader shows the same.

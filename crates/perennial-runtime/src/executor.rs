@@ -160,7 +160,8 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
     let (events, heard) = channel();
     control::accept(control, events.clone()).map_err(ExecutorError::Thread)?;
     let members = Members::of_data(&config).map_err(ExecutorError::Security)?.map(Arc::new);
-    let network = Network::start(data, spec.job, spec.taskmanager.clone(), settings.writer.credit, members)
+    let timeout = config.get(&options::HEARTBEAT_TIMEOUT);
+    let network = Network::start(data, spec.job, spec.taskmanager.clone(), settings.writer.credit, members, timeout)
         .map_err(ExecutorError::Thread)?;
     let about = About {
         id: spec.job,

@@ -18,7 +18,8 @@ mod process;
 mod running;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,12 +29,13 @@ use perennial_rpc::taskmanager::{
 };
 use perennial_types::config::{Origin as ConfigOrigin, options};
 use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
+use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::artifacts::{Artifact, ArtifactCache};
+use crate::artifacts::{Artifact, ArtifactCache, FetchError};
 use crate::settings::Settings;
 pub(crate) use files::{ExecutorFiles, Record};
 use link::Link;
@@ -221,6 +223,16 @@ enum StartEnd {
     Left,
 }
 
+impl From<FetchError> for StartEnd {
+    fn from(error: FetchError) -> Self {
+        match error {
+            // The artifact may be lost, which must not cost other jobs their slots. This job tries another TaskManager next.
+            FetchError::Unavailable { .. } => Self::Failed(with_cause(&error)),
+            FetchError::Disk { .. } => Self::Unfit(with_cause(&error)),
+        }
+    }
+}
+
 impl<S: Sink> Supervisor<S> {
     /// A task for the executor of `job`; run it with [`run`](Self::run).
     pub(crate) fn new(
@@ -272,7 +284,7 @@ impl<S: Sink> Supervisor<S> {
         let begun = Instant::now();
         let fetch = self.cache.get(start.artifact, start.artifact_size, &jobmanagers);
         let artifact = tokio::select! {
-            fetched = fetch => fetched.map_err(|error| StartEnd::Unfit(with_cause(&error)))?,
+            fetched = fetch => fetched?,
             end = stopped(&mut self.orders, &self.leave) => return Err(end),
         };
         let config = self.settings.executor_config(start.config);
@@ -292,16 +304,15 @@ impl<S: Sink> Supervisor<S> {
             structural_hash: start.structural_hash,
             config,
         };
-        let failed = |error: std::io::Error| {
-            let cause = format!("executor of `{}` not started: {error}", start.artifact_name);
-            // An artifact for another processor is the job's fault. Directories, files and processes are ours.
-            let is_foreign = error.raw_os_error() == Some(rustix::io::Errno::NOEXEC.raw_os_error());
-            if is_foreign { StartEnd::Failed(cause) } else { StartEnd::Unfit(cause) }
-        };
+        let cause = |error: io::Error| format!("executor of `{}` not started: {error}", start.artifact_name);
+        let failed = |error| StartEnd::Unfit(cause(error));
         self.files.prepare(&spec).map_err(failed)?;
         let environment = process::environment(&spec.config);
         let spawned = Process::spawn(artifact.path(), &self.files.spec(), &self.files.stdout(), environment).await;
-        let process = spawned.map_err(failed)?;
+        let process = spawned.map_err(|error| match is_fault_of_job(&error, artifact.path()) {
+            true => StartEnd::Failed(cause(error)),
+            false => failed(error),
+        })?;
         let record = Record {
             job: self.job,
             pid: process.pid(),
@@ -369,6 +380,16 @@ impl<S: Sink> Supervisor<S> {
         if let Err(error) = perennial_base::spawn_blocking(move || files.clean()).await {
             warn!(job = %self.job, %error, "files of an executor not removed");
         }
+    }
+}
+
+/// Whether a process did not start because of its artifact or its environment variables, so that those of other jobs would.
+fn is_fault_of_job(error: &io::Error, artifact: &Path) -> bool {
+    match Errno::from_io_error(error) {
+        // The file exists, so what is missing is its dynamic loader.
+        Some(Errno::NOENT) => artifact.exists(),
+        Some(errno) => matches!(errno, Errno::NOEXEC | Errno::LIBBAD | Errno::TOOBIG),
+        None => error.kind() == io::ErrorKind::InvalidInput,
     }
 }
 

@@ -202,6 +202,7 @@ mod tests {
             failure: None,
             progress: None,
             peer_lost: false,
+            unreachable: None,
             unrecoverable: false,
             start_ms: None,
             checkpoints: Vec::new(),

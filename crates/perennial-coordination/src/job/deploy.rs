@@ -8,6 +8,7 @@ use perennial_types::{CheckpointId, ExceptionKind, ExecutionAttemptId, Execution
 use super::{Command, CommandKind, Effect, Job, Phase, Stage, Step};
 use crate::checkpoint::{self, StoredCheckpoint};
 use crate::execution_graph::Placement;
+use crate::slot::Fault;
 
 /// Executions by position of their executor.
 type PlacedExecutions = Vec<(ExecutionAttemptId, u32)>;
@@ -128,6 +129,7 @@ impl Job {
             CommandKind::StartExecutor => {
                 if self.stage(taskmanager) == Some(&Stage::Starting) {
                     self.set_stage(taskmanager, Stage::Empty);
+                    self.note_fault(Fault::TaskManager(taskmanager.clone()), now_ms);
                     let cause = format!("TaskManager {taskmanager} could not start the job's executor: {reason}");
                     self.refuse(taskmanager, |_, state| state == ExecutionState::Scheduled, &cause, now_ms, out);
                 }

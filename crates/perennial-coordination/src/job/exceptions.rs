@@ -74,7 +74,7 @@ impl Exceptions {
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) cause: String,
-    what: ExceptionKind,
+    pub(super) what: ExceptionKind,
     /// What the restart strategy is asked about.
     pub(super) kind: FailureKind,
     /// The tasks it hit, with where they were.

@@ -11,6 +11,7 @@ use perennial_types::{
 use super::Directory;
 use crate::checkpoint::{self, Snapshot, StoredCheckpoint};
 use crate::execution_graph::{Assignment, Placement};
+use crate::slot::Fault;
 
 /// Something that happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum Event {
     SlotsGranted(Vec<Assignment>),
     /// The slots asked for are not all there, with what is missing as a text for people.
     SlotsMissing(String),
+    /// The answer to [`Effect::RelocateSlots`]: slots of the job, each with the one that replaces it.
+    SlotsRelocated(Vec<(Assignment, Assignment)>),
     /// An intent is committed at this index of the metadata log.
     Recorded {
         /// Which.
@@ -136,6 +139,11 @@ pub enum Event {
         /// Why.
         reason: String,
     },
+    /// A TaskManager has become unfit and offers no slots. What runs there continues, but should not restart there.
+    TaskManagerWithdrawn {
+        /// Which.
+        taskmanager: TaskManagerId,
+    },
     /// An operator wants nothing to run on a TaskManager, which is well: its tasks go on elsewhere.
     TaskManagerDrained {
         /// Which.
@@ -170,6 +178,8 @@ pub struct ExecutionUpdate {
     pub failure: Option<String>,
     /// It failed because another executor of the job is gone or cannot be reached.
     pub peer_lost: bool,
+    /// The TaskManager whose executor it could not reach.
+    pub unreachable: Option<TaskManagerId>,
     /// It failed for a reason that stays: the job fails with it.
     pub unrecoverable: bool,
     /// What it has done in all; with a terminal state.
@@ -208,6 +218,13 @@ pub enum Effect {
     /// Ask for so many slots beside those held, instead of those asked for before; answered by [`Event::SlotsGranted`],
     /// until then by [`Event::SlotsMissing`]. None: ask for no more.
     RequestSlots(u32),
+    /// Ask for replacements of held slots, so that no fault affects them; answered at once by [`Event::SlotsRelocated`].
+    RelocateSlots {
+        /// The slots that tasks are about to restart in.
+        slots: Vec<Assignment>,
+        /// What they have to avoid.
+        faults: Vec<Fault>,
+    },
     /// Give back a slot.
     ReleaseSlot(Assignment),
     /// Give back the slots on one TaskManager.
@@ -258,7 +275,9 @@ impl Effect {
     pub fn starts_something(&self) -> bool {
         matches!(
             self,
-            Self::Send { command: Command::StartExecutor | Command::Deploy { .. }, .. } | Self::RequestSlots(1..)
+            Self::Send { command: Command::StartExecutor | Command::Deploy { .. }, .. }
+                | Self::RequestSlots(1..)
+                | Self::RelocateSlots { .. }
         )
     }
 }

@@ -27,6 +27,7 @@ impl Job {
             self.want_slots(self.slots_for_rescale(), true, out);
             return;
         }
+        self.release_replaced_slots(out);
         if self.has_spare_slots() {
             self.use_spare_slots();
         }
@@ -45,7 +46,7 @@ impl Job {
             missing => self.want_slots(missing, false, out),
         }
         let ready: Vec<usize> = self.regions.unplaced().difference(&short).copied().collect();
-        if ready.is_empty() {
+        if ready.is_empty() || self.waits_for_relocation(&ready, now_ms, out) {
             return;
         }
         let mut placements = Vec::new();
@@ -140,6 +141,7 @@ impl Job {
     /// Takes granted slots for those that are missing. What nobody needs any more goes back.
     pub(super) fn take_slots(&mut self, granted: Vec<Assignment>, out: &mut Vec<Effect>) {
         self.wanted = 0;
+        self.relocation.slots_granted();
         let mut granted = granted.into_iter();
         if self.phase == Phase::Active {
             for (slot, held) in self.slots.iter().zip(&mut self.held).filter(|(_, held)| held.is_none()) {

@@ -72,6 +72,7 @@ impl Job {
                 self.coordinate(checkpoint::Event::TaskFinished(attempt), out);
             }
             (ExecutionState::Failed, _) => {
+                self.note_faults_of(&update, now_ms);
                 let failure = self.failure_of(update);
                 self.fail_regions(&BTreeSet::from([region]), failure, now_ms, out);
             }

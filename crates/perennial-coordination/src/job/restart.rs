@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use perennial_types::{ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId};
+use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId};
 
 use super::exceptions::Failure;
 use super::{Command, Effect, Intent, Job, Outcome, Phase, Stage, Step, Timer};
@@ -80,6 +80,11 @@ impl Job {
             self.restart(&fresh, cause, Some(number), Duration::ZERO, now_ms, out);
             return;
         }
+        if let Some(number) = self.incident_of(&fresh, &failure) {
+            self.add_exception(number, &failure, now_ms);
+            self.restart(&fresh, cause, Some(number), self.strategy.remaining(now_ms), now_ms, out);
+            return;
+        }
         match self.strategy.decide(kind, now_ms) {
             Decision::Restart { after } => {
                 let number = self.open_exception(&failure, cause, now_ms);
@@ -87,6 +92,27 @@ impl Job {
             }
             Decision::Suppress { reason } => self.fail_for(&failure, format!("{cause}; {reason}"), now_ms, out),
         }
+    }
+
+    /// The entry of the loss that the job is recovering from, if this failure of `regions` is part of the same incident and costs no
+    /// further restart attempt. Machines that fail together are noticed one after the other.
+    fn incident_of(&self, regions: &[usize], failure: &Failure) -> Option<u64> {
+        let is_loss = |what| {
+            matches!(what, ExceptionKind::TaskManagerLost | ExceptionKind::ExecutorLost | ExceptionKind::ConnectionLost)
+        };
+        let newest = self.exceptions().last().filter(|newest| is_loss(newest.root.kind))?.number;
+        let is_hit = |region: usize| self.regions.exception(region) == Some(newest);
+        // Nothing that the job does can repeat these cases, so they need no limit and no back-off.
+        let belongs = |region: &usize| match self.regions.step(*region) {
+            Step::Running => !is_hit(*region),
+            // It was placed on a TaskManager that was gone already, and none of its tasks was deployed.
+            step => {
+                let is_undeployed = step == Step::Placing || self.regions.deploying().contains(region);
+                is_hit(*region) && is_undeployed && failure.what == ExceptionKind::TaskManagerLost
+            }
+        };
+        let lasts = || self.regions.all().any(|region| is_hit(region) && self.regions.step(region) != Step::Running);
+        (is_loss(failure.what) && regions.iter().all(belongs) && lasts()).then_some(newest)
     }
 
     /// Restarts regions because of an entry of the exception history.

@@ -6,7 +6,8 @@ use std::fmt;
 
 use perennial_types::{AllocationId, JobId, SlotIndex, TaskManagerId};
 
-use super::{Bin, spread};
+use super::relocation::{self, Counts};
+use super::{Bin, Fault, spread};
 use crate::execution_graph::Assignment;
 
 /// Slots promised to a job: as many as it asked for.
@@ -141,7 +142,7 @@ impl Ledger {
     pub fn grant(&mut self, mut allocation: impl FnMut() -> AllocationId) -> Vec<Grant> {
         let mut grants = Vec::new();
         for (job, need) in std::mem::take(&mut self.waiting) {
-            match self.take(job, need, &mut allocation) {
+            match self.take(job, need, self.registered.keys().cloned().collect(), &mut allocation) {
                 Some(slots) => grants.push(Grant { job, slots }),
                 None => self.waiting.push_back((job, need)),
             }
@@ -149,10 +150,37 @@ impl Ledger {
         grants
     }
 
-    fn take(&mut self, job: JobId, need: u32, mut allocation: impl FnMut() -> AllocationId) -> Option<Vec<Assignment>> {
-        let names: Vec<TaskManagerId> = self.registered.keys().cloned().collect();
-        let bins: Vec<Bin> =
-            self.registered.iter().map(|(id, total)| Bin { total: *total, used: total - self.free_on(id) }).collect();
+    /// Grants replacements for some of a job's `slots`, so that none of `faults` affects them: pairs of the old and the new one. Grants
+    /// nothing if that is impossible. The job holds the old slots until it releases them.
+    pub fn relocate(
+        &mut self,
+        job: JobId,
+        slots: &[Assignment],
+        faults: &[Fault],
+        allocation: impl FnMut() -> AllocationId,
+    ) -> Vec<(Assignment, Assignment)> {
+        let mut held = Counts::new();
+        slots.iter().for_each(|at| *held.entry(&at.taskmanager).or_default() += 1);
+        let free: Counts<'_> = self.registered.keys().map(|name| (name, self.free_on(name))).collect();
+        let Some(usable) = relocation::usable(&held, &free, faults) else { return Vec::new() };
+        let old: Vec<Assignment> = slots.iter().filter(|at| !usable.contains(&at.taskmanager)).cloned().collect();
+        let new = self.take(job, old.len() as u32, usable.into_iter().cloned().collect(), allocation);
+        old.into_iter().zip(new.unwrap_or_default()).collect()
+    }
+
+    /// Takes `need` slots on the TaskManagers `names`, or none.
+    fn take(
+        &mut self,
+        job: JobId,
+        need: u32,
+        names: Vec<TaskManagerId>,
+        mut allocation: impl FnMut() -> AllocationId,
+    ) -> Option<Vec<Assignment>> {
+        let bin = |name| {
+            let total = self.registered.get(name).copied().unwrap_or(0);
+            Bin { total, used: total - self.free_on(name) }
+        };
+        let bins: Vec<Bin> = names.iter().map(bin).collect();
         let mut slots = Vec::with_capacity(need as usize);
         for taskmanager in spread(need, &bins)?.into_iter().filter_map(|position| names.get(position)) {
             let held = self.holdings.entry(taskmanager.clone()).or_default();

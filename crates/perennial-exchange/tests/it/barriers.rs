@@ -173,7 +173,9 @@ fn a_watermark_comes_behind_what_was_pushed_and_replaces_one_that_waits() {
 fn network(job: JobId, name: &str) -> (Network, Peer) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let network = Network::start(listener, job, name.to_owned(), SETTINGS.credit, None).unwrap();
+    let network =
+        Network::start(listener, job, name.to_owned(), SETTINGS.credit, None, std::time::Duration::from_secs(60))
+            .unwrap();
     (network, Peer { name: name.to_owned(), address })
 }
 

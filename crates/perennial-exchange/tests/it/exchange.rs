@@ -278,7 +278,10 @@ fn network(job: JobId, name: &str, credit: u32) -> (Network, Peer) {
 fn network_with(job: JobId, name: &str, credit: u32, members: Option<Arc<Members>>) -> (Network, Peer) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    (Network::start(listener, job, name.to_owned(), credit, members).unwrap(), Peer { name: name.to_owned(), address })
+    (
+        Network::start(listener, job, name.to_owned(), credit, members, PATIENCE).unwrap(),
+        Peer { name: name.to_owned(), address },
+    )
 }
 
 fn key(producer: u32) -> ChannelKey {
@@ -307,7 +310,7 @@ fn neither_does_it_with_tls() {
 }
 
 /// What a process of a new cluster shows.
-fn certificate() -> Arc<Members> {
+pub(super) fn certificate() -> Arc<Members> {
     let dir = tempfile::tempdir().unwrap();
     let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut ca = CertificateParams::default();
@@ -413,7 +416,7 @@ fn a_lost_producer_fails_its_consumer_and_an_ended_one_does_not() {
 }
 
 fn greeting(job: JobId, from: &str, to: &str) -> Vec<u8> {
-    let mut bytes = b"PRNL\x05\0\0\0".to_vec();
+    let mut bytes = b"PRNL\x06\0\0\0".to_vec();
     bytes.extend(job.as_bytes());
     for name in [from, to] {
         bytes.extend((name.len() as u16).to_le_bytes());

@@ -77,6 +77,10 @@ impl Leader {
                 let taskmanager = session.taskmanager.clone();
                 self.masters.tell(job, Mail::Event(Event::TaskManagerDrained { taskmanager })).await;
             }
+            if session.unfit.is_some() {
+                let taskmanager = session.taskmanager.clone();
+                self.masters.tell(job, Mail::Event(Event::TaskManagerWithdrawn { taskmanager })).await;
+            }
             let event = Event::TaskManagerHere { taskmanager: session.taskmanager.clone(), executor };
             let checkpoint = told.get(&job).copied().unwrap_or_default();
             let here = Mail::Here { session: Arc::clone(&session), event, checkpoint };
@@ -306,9 +310,20 @@ impl Leader {
 }
 
 fn update(report: ExecutionReport) -> ExecutionUpdate {
-    let ExecutionReport { attempt, state, failure, progress, peer_lost, unrecoverable, start_ms, ended, .. } = report;
+    let ExecutionReport {
+        attempt,
+        state,
+        failure,
+        progress,
+        peer_lost,
+        unreachable,
+        unrecoverable,
+        start_ms,
+        ended,
+        ..
+    } = report;
     let (metrics, input_ended) = (progress.map(|progress| progress.metrics), ended);
-    ExecutionUpdate { attempt, state, failure, peer_lost, unrecoverable, metrics, start_ms, input_ended }
+    ExecutionUpdate { attempt, state, failure, peer_lost, unreachable, unrecoverable, metrics, start_ms, input_ended }
 }
 
 fn snapshot(taskmanager: TaskManagerId, report: CheckpointReport) -> Event {

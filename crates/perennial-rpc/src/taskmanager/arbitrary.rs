@@ -126,6 +126,7 @@ pub(crate) fn execution() -> impl Strategy<Value = ExecutionReport> {
                 failure,
                 progress,
                 peer_lost,
+                unreachable: peer_lost.then(|| TaskManagerId("tm-2".to_owned())),
                 unrecoverable,
                 start_ms,
                 checkpoints,

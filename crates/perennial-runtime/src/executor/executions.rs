@@ -8,7 +8,9 @@ use perennial_exchange::Peer;
 use perennial_rpc::taskmanager::{
     CheckpointReport, Deploy, ExecutionReport, ExecutorAddress, NotifyCheckpoint, TaskProgress,
 };
-use perennial_types::{CheckpointId, ExecutionAttemptId, ExecutionState, JobGraph, JobId, SlotIndex, TaskMetrics};
+use perennial_types::{
+    CheckpointId, ExecutionAttemptId, ExecutionState, JobGraph, JobId, SlotIndex, TaskManagerId, TaskMetrics,
+};
 
 use super::samples::{Samples, sample_slot};
 use super::stuck::Watch;
@@ -28,6 +30,8 @@ pub(super) struct Execution {
     pub(super) failure: Option<String>,
     /// Whether it failed because another executor is gone.
     pub(super) peer_lost: bool,
+    /// The TaskManager that it could not reach.
+    pub(super) unreachable: Option<TaskManagerId>,
     /// Whether it would fail again.
     pub(super) unrecoverable: bool,
     pub(super) samples: Samples,
@@ -69,6 +73,7 @@ impl Executions {
             input_ended,
             failure: None,
             peer_lost: false,
+            unreachable: None,
             unrecoverable: false,
             samples: Samples::of(task.builder.meters(), task.builder.clock()),
             cancelled,
@@ -113,6 +118,7 @@ impl Executions {
             failure,
             progress,
             peer_lost: execution.peer_lost,
+            unreachable: execution.unreachable.clone(),
             unrecoverable: execution.unrecoverable,
             start_ms: Some(execution.start_ms),
             checkpoints: execution.checkpoints.clone(),

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use perennial_exchange::{Barrier, Guarantee, Network};
+use perennial_exchange::{Barrier, ExchangeError, Guarantee, Network};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, NotifyCheckpoint, TriggerCheckpoint};
 use perennial_state::Places;
-use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, error_chain};
+use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, TaskManagerId, error_chain};
 
 use super::checkpoints::Checkpoints;
 use super::executions::Executions;
@@ -161,6 +161,9 @@ impl TaskExecutor {
             execution.state = state;
         }
         execution.peer_lost = matches!(error, Some(TaskError::Exchange { .. }));
+        if let Some(TaskError::Exchange { peer, reason }) = error {
+            execution.unreachable = ExchangeError::unreachable(peer, reason).map(|name| TaskManagerId(name.to_owned()));
+        }
         execution.unrecoverable = error.as_ref().is_some_and(TaskError::is_unrecoverable);
         execution.failure = error.as_ref().map(|error| match panics::take_elsewhere() {
             Some(panic) => format!("{}; before that {panic}", error_chain(error)),

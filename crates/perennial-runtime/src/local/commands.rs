@@ -64,11 +64,29 @@ pub(super) fn event(taskmanager: TaskManagerId, said: FromExecutor) -> Option<Ev
     Some(match said {
         FromExecutor::Execution(report) => {
             let ExecutionReport {
-                attempt, state, failure, progress, peer_lost, unrecoverable, start_ms, ended, ..
+                attempt,
+                state,
+                failure,
+                progress,
+                peer_lost,
+                unreachable,
+                unrecoverable,
+                start_ms,
+                ended,
+                ..
             } = report;
             let (metrics, input_ended) = (progress.map(|progress| progress.metrics), ended);
-            let update =
-                ExecutionUpdate { attempt, state, failure, peer_lost, unrecoverable, metrics, start_ms, input_ended };
+            let update = ExecutionUpdate {
+                attempt,
+                state,
+                failure,
+                peer_lost,
+                unreachable,
+                unrecoverable,
+                metrics,
+                start_ms,
+                input_ended,
+            };
             Event::Execution { taskmanager, update }
         }
         FromExecutor::Checkpoint(CheckpointReport { attempt, checkpoint, result, .. }) => {

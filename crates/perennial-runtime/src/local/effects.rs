@@ -20,6 +20,7 @@ impl JobMaster {
                 let granted = (0..count).map(|_| self.free_slot()).collect();
                 self.next.push_back(job::Event::SlotsGranted(granted));
             }
+            Effect::RelocateSlots { .. } => self.next.push_back(job::Event::SlotsRelocated(Vec::new())),
             Effect::ReleaseSlot(slot) => _ = self.slots.remove(&slot.slot),
             Effect::Send { taskmanager, command, .. } => self.command(taskmanager, command),
             // Only of a TaskManager that is not connected.

@@ -76,6 +76,7 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
                 failure,
                 progress: None,
                 peer_lost: false,
+                unreachable: None,
                 unrecoverable: false,
                 start_ms: None,
                 checkpoints: Vec::new(),

@@ -51,7 +51,17 @@ pub(super) fn record(status: JobStatus, executions: Vec<Recovered>) -> Record {
 pub(super) fn update(attempt: ExecutionAttemptId, state: ExecutionState) -> ExecutionUpdate {
     let failure = (state == ExecutionState::Failed).then(|| "out of luck".to_owned());
     let (peer_lost, unrecoverable, input_ended) = (false, false, false);
-    ExecutionUpdate { attempt, state, failure, peer_lost, unrecoverable, metrics: None, start_ms: None, input_ended }
+    ExecutionUpdate {
+        attempt,
+        state,
+        failure,
+        peer_lost,
+        unreachable: None,
+        unrecoverable,
+        metrics: None,
+        start_ms: None,
+        input_ended,
+    }
 }
 
 /// Losses restart at once, then after 1 s, 1.5 s; failed tasks fail the job.
@@ -169,6 +179,9 @@ pub(super) fn text(effect: &Effect) -> String {
         },
         Effect::Record(Intent::End { status, .. }) => format!("record {status}"),
         Effect::RequestSlots(count) => format!("want {count}"),
+        Effect::RelocateSlots { slots, .. } => {
+            format!("relocate{}", slots.iter().map(|at| format!(" {}", at.taskmanager)).collect::<String>())
+        }
         Effect::ReleaseSlot(slot) => format!("release {} on {}", slot.slot, slot.taskmanager),
         Effect::ReleaseSlotsOn(at) => format!("release {at}"),
         Effect::ReleaseSlots => "release".to_owned(),

@@ -133,9 +133,8 @@ fn two_regions_that_one_loss_hits_restart_together_and_count_once() {
 fn regions_restart_side_by_side() {
     let mut f = Fixture::running(Apart, losses_only());
     assert_eq!(f.lose_executor("a"), ["record RESTARTING", "place a"]);
-    assert_eq!(f.lose_executor("b"), ["record failures", "timer Restart 1000 ms"]);
+    assert_eq!(f.lose_executor("b"), ["place b"], "it is the same incident");
     assert_eq!(f.recorded(IntentKind::Placement, 40), ["a@40: start"]);
-    assert_eq!(f.apply(Event::TimerFired(Timer::Restart(1))), ["place b"]);
     assert_eq!(f.recorded(IntentKind::Placement, 41), ["b@41: start"]);
     assert_eq!(f.ready("b"), ["b@41: deploy #1"]);
     assert!(f.report("b", 1, ExecutionState::Running).is_empty());
@@ -151,18 +150,13 @@ fn what_is_lost_on_its_way_back_starts_over() {
     f.lose("a");
     f.report("b", 1, ExecutionState::Canceled);
     f.apply(Event::SlotsGranted(vec![at("c", 2)]));
-    assert_eq!(
-        f.lose("c"),
-        ["release c", "record failures", "timer Restart 1000 ms"],
-        "before its placement was committed"
-    );
+    assert_eq!(f.lose("c"), ["release c", "want 1", "timer Slots"], "before its placement was committed");
     assert!(f.recorded(IntentKind::Placement, 40).is_empty(), "nobody is told to run what has no place any more");
-    assert_eq!(f.apply(Event::TimerFired(Timer::Restart(1))), ["want 1", "timer Slots"]);
     assert_eq!(f.attempts(), [2, 2]);
     assert_eq!(f.apply(Event::SlotsGranted(vec![at("d", 0)])), ["place d b"]);
     f.recorded(IntentKind::Placement, 41);
     f.now_ms += 1000;
-    assert_eq!(f.refused("d", CommandKind::StartExecutor), ["record failures", "timer Restart 1500 ms"]);
+    assert_eq!(f.refused("d", CommandKind::StartExecutor), ["record failures", "timer Restart 1000 ms"]);
     assert_eq!(f.job.status(), JobStatus::Restarting);
 }
 

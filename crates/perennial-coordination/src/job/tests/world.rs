@@ -16,9 +16,9 @@ use proptest::prelude::*;
 
 use super::fixture::*;
 use crate::checkpoint::{self, CheckpointRecord, Snapshot, StoredCheckpoint};
-use crate::execution_graph::{Placement, Recovered};
+use crate::execution_graph::{Assignment, Placement, Recovered};
 use crate::job::*;
-use crate::slot::Ledger;
+use crate::slot::{Fault, Ledger};
 
 const JOB: JobId = JobId::from_bytes([7; 16]);
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -47,6 +47,10 @@ enum Act {
     GiveUp(usize),
     /// A task fails.
     Fail(usize, bool),
+    /// A task fails because it cannot reach the next TaskManager.
+    Cut(usize),
+    /// A TaskManager becomes unfit.
+    Withdraw(usize),
     /// The input of a task ends: from now on it waits for a checkpoint.
     EndInput(usize),
     /// Another leader takes over.
@@ -85,6 +89,8 @@ fn act() -> impl Strategy<Value = Act> {
         1 => tm().prop_map(Act::GiveUp),
         2 => tm().prop_map(Act::EndInput),
         2 => (tm(), any::<bool>()).prop_map(|(tm, peer_lost)| Act::Fail(tm, peer_lost)),
+        2 => tm().prop_map(Act::Cut),
+        1 => tm().prop_map(Act::Withdraw),
         1 => Just(Act::TakeOver),
         1 => Just(Act::EndReconciliation),
         12 => tm().prop_map(Act::Ack),
@@ -189,6 +195,8 @@ struct World {
     tms: Vec<Tm>,
     ledger: Ledger,
     allocations: u128,
+    /// The request for replacements that the ledger has not served yet.
+    relocation: Option<(Vec<Assignment>, Vec<Fault>)>,
     on_its_way: VecDeque<Intent>,
     log: Log,
     waits: VecDeque<u32>,
@@ -271,6 +279,7 @@ impl World {
             tms: (0..3).map(|_| Tm { connected: true, ..Tm::default() }).collect(),
             ledger: Ledger::default(),
             allocations: 0,
+            relocation: None,
             on_its_way: VecDeque::new(),
             log,
             waits: VecDeque::new(),
@@ -316,6 +325,7 @@ impl World {
                 self.on_its_way.push_back(intent);
             }
             Effect::RequestSlots(count) => self.ledger.request(JOB, count),
+            Effect::RelocateSlots { slots, faults } => self.relocation = Some((slots, faults)),
             Effect::ReleaseSlot(slot) => self.ledger.release_slot(JOB, &slot),
             Effect::ReleaseSlotsOn(name) => {
                 self.ledger.release_on(JOB, &name);
@@ -642,6 +652,13 @@ impl World {
     }
 
     fn grant(&mut self) {
+        if let Some((slots, faults)) = self.relocation.take() {
+            let moves = self.ledger.relocate(JOB, &slots, &faults, || {
+                self.allocations += 1;
+                AllocationId::from_bytes(self.allocations.to_be_bytes())
+            });
+            self.tell(Event::SlotsRelocated(moves));
+        }
         let allocations = &mut self.allocations;
         let grants = self.ledger.grant(|| {
             *allocations += 1;
@@ -712,6 +729,11 @@ impl World {
                 task.state = ExecutionState::Failed;
                 ExecutionUpdate { peer_lost, ..update(task) }
             }),
+            Act::Cut(at) => self.change(at, |task, update| {
+                task.state = ExecutionState::Failed;
+                ExecutionUpdate { peer_lost: true, unreachable: Some(tm(NAMES[(at + 1) % 3])), ..update(task) }
+            }),
+            Act::Withdraw(at) => self.tell(Event::TaskManagerWithdrawn { taskmanager: tm(NAMES[at]) }),
             Act::EndInput(at) => self.change(at, |task, update| {
                 task.input_ended = true;
                 update(task)
@@ -796,6 +818,7 @@ impl World {
     }
 
     fn take_over(&mut self) {
+        self.relocation = None;
         if self.log.status.is_globally_terminal() {
             return;
         }
@@ -870,7 +893,7 @@ impl World {
             self.grant();
             let said = |tm: &Tm| tm.commands.is_empty() && tm.events.is_empty() && tm.starting == 0;
             let quiet = self.tms.iter().all(|tm| said(tm) && tm.asked.is_empty());
-            if quiet && self.on_its_way.is_empty() && self.writes.is_empty() {
+            if quiet && self.on_its_way.is_empty() && self.writes.is_empty() && self.relocation.is_none() {
                 if self.waits.is_empty() {
                     return;
                 }

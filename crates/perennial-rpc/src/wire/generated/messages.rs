@@ -347,6 +347,8 @@ pub struct ExecutionReport {
     pub ended: bool,
     #[prost(bool, tag = "11")]
     pub unrecoverable: bool,
+    #[prost(string, optional, tag = "12")]
+    pub unreachable: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskProgress {
