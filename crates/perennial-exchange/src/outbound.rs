@@ -49,6 +49,8 @@ struct State {
     /// Channels that have neither ended nor been closed.
     channels: HashMap<u32, Arc<Credit>>,
     next_channel: u32,
+    /// Whether a producer has finished. It is not told of a failure any more.
+    has_ended_channel: bool,
     failure: Option<ExchangeError>,
 }
 
@@ -159,7 +161,13 @@ impl Outbound {
 
     /// The writer thread.
     fn run(self: &Arc<Self>, greeting: &Greeting, address: &str, members: Option<&Members>) -> io::Result<()> {
-        let stream = Arc::new(connect(greeting, address, members, self.liveness)?);
+        let stream = loop {
+            match connect(greeting, address, members, self.liveness) {
+                // No task would report the failure, and the consumers would wait for the queued ends forever.
+                Err(error) if error.kind() == io::ErrorKind::TimedOut && self.lock().has_only_ended_channels() => {}
+                connected => break Arc::new(connected?),
+            }
+        };
         let reading = (Arc::clone(self), Arc::clone(&stream));
         std::thread::Builder::new().name(format!("credit-{}", greeting.to)).spawn(move || {
             let (outbound, stream) = reading;
@@ -240,6 +248,10 @@ impl Outbound {
 }
 
 impl State {
+    fn has_only_ended_channels(&self) -> bool {
+        self.has_ended_channel && self.channels.is_empty()
+    }
+
     fn keep(&mut self, frame: Vec<u8>) {
         if self.spare.len() < SPARE_BUFFERS_MAX {
             self.spare.push(frame);
@@ -342,7 +354,9 @@ impl RemoteSender {
     fn close(&mut self, kind: Kind) {
         if std::mem::take(&mut self.open) {
             self.outbound.send(self.channel, 0, kind, &mut |_| {});
-            self.outbound.lock().channels.remove(&self.channel);
+            let mut state = self.outbound.lock();
+            state.channels.remove(&self.channel);
+            state.has_ended_channel |= kind == Kind::End;
         }
     }
 }

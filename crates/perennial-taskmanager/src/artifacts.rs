@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use perennial_base::spawn_blocking;
-use perennial_rpc::artifact::{ArtifactBytes, ArtifactClient, ArtifactGateway};
+use perennial_rpc::artifact::{ArtifactBytes, ArtifactClient, ArtifactGateway, GetArtifactError};
+use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport;
 use perennial_types::ArtifactDigest;
 use sha2::{Digest, Sha256};
@@ -32,6 +33,8 @@ pub(crate) enum FetchError {
         digest: ArtifactDigest,
         /// `address: reason; address: reason`.
         reasons: String,
+        /// Whether a JobManager lacks it or has a damaged copy. If not, only the transfers to this machine failed.
+        is_missing: bool,
     },
     /// It cannot be written here.
     #[error("cannot keep artifact {digest} in {}", dir.display())]
@@ -157,6 +160,7 @@ impl ArtifactCache {
     ) -> Result<(), FetchError> {
         let disk = |source| FetchError::Disk { digest, dir: self.dir.clone(), source };
         let mut reasons = Vec::new();
+        let mut is_missing = false;
         for address in jobmanagers {
             let started = SystemTime::now();
             let partial = path.with_extension(PARTIAL);
@@ -173,7 +177,11 @@ impl ArtifactCache {
                     remove(&partial);
                     return Err(disk(error));
                 }
-                Ok(Err(Refused::Peer(reason))) => reasons.push(format!("{address}: {reason}")),
+                Ok(Err(Refused::Peer(reason))) => {
+                    is_missing = true;
+                    reasons.push(format!("{address}: {reason}"));
+                }
+                Ok(Err(Refused::Transfer(reason))) => reasons.push(format!("{address}: {reason}")),
                 Err(_) => reasons.push(format!("{address}: not complete after {} s", FETCH_TIMEOUT.as_secs())),
             }
             remove(&partial);
@@ -181,7 +189,7 @@ impl ArtifactCache {
         if jobmanagers.is_empty() {
             reasons.push("no JobManager is known".to_owned());
         }
-        Err(FetchError::Unavailable { digest, reasons: reasons.join("; ") })
+        Err(FetchError::Unavailable { digest, reasons: reasons.join("; "), is_missing })
     }
 
     /// Removes unused artifacts, the longest unused first, until they fit.
@@ -236,15 +244,22 @@ pub(crate) fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
 pub(crate) enum Refused {
     /// Ask another.
     Peer(String),
+    /// The connection failed. Ask another.
+    Transfer(String),
     /// Asking another does not help.
     Disk(io::Error),
 }
 
 /// Writes an artifact from one JobManager to a file, durably, and checks that it is the one that was asked for.
 async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path) -> Result<(), Refused> {
-    let channel = transport::member(address).map_err(|error| Refused::Peer(error.to_string()))?;
+    let channel = transport::member(address).map_err(|error| Refused::Transfer(error.to_string()))?;
     let client = ArtifactClient::new(channel, address);
-    let content = client.get(digest).await.map_err(|error| Refused::Peer(error.to_string()))?;
+    let content = client.get(digest).await.map_err(|error| match error {
+        GetArtifactError::NotFound { .. } | GetArtifactError::Unavailable(Unavailable::Store { .. }) => {
+            Refused::Peer(error.to_string())
+        }
+        GetArtifactError::Unavailable(_) => Refused::Transfer(error.to_string()),
+    })?;
     if content.size != size {
         return Err(Refused::Peer(format!("offers {} bytes instead of {size}", content.size)));
     }
@@ -261,7 +276,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
     let mut hash = Sha256::new();
     let mut written = 0;
     while let Some(chunk) = bytes.next().await {
-        let chunk = chunk.map_err(|error| Refused::Peer(error.to_string()))?;
+        let chunk = chunk.map_err(|error| Refused::Transfer(error.to_string()))?;
         written += chunk.len() as u64;
         if written > size {
             return Err(Refused::Peer(format!("sent more than {size} bytes")));
@@ -343,5 +358,16 @@ mod tests {
         assert!(!tmp.path().join("x.partial").exists());
         let error = cache.get(digest, 4, &[]).await.unwrap_err().to_string();
         assert_eq!(error, format!("cannot fetch artifact {digest}: no JobManager is known"));
+    }
+
+    #[tokio::test]
+    async fn an_artifact_is_not_missing_because_its_transfer_failed() {
+        let tmp = tempfile::tempdir().unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || listener.incoming().for_each(drop));
+        let cache = ArtifactCache::open(tmp.path().to_owned(), 4);
+        let error = cache.get(ArtifactDigest::from_bytes([1; 32]), 4, &[address]).await.unwrap_err();
+        assert!(matches!(error, FetchError::Unavailable { is_missing: false, .. }), "{error}");
     }
 }

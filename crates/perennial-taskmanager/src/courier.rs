@@ -413,7 +413,9 @@ impl Courier {
             match written {
                 Ok(_) => return fs::rename(&partial, path).map(|()| 1).map_err(disk),
                 Err(Refused::Disk(error)) => return Err(disk(error)),
-                Err(Refused::Peer(reason)) => reasons.push(format!("{jobmanager}: {reason}")),
+                Err(Refused::Peer(reason) | Refused::Transfer(reason)) => {
+                    reasons.push(format!("{jobmanager}: {reason}"))
+                }
             }
         }
         Err(format!("no JobManager gives the file {}: {}", blob.digest, reasons.join("; ")))

@@ -226,9 +226,9 @@ enum StartEnd {
 impl From<FetchError> for StartEnd {
     fn from(error: FetchError) -> Self {
         match error {
-            // The artifact may be lost, which must not cost other jobs their slots. This job tries another TaskManager next.
-            FetchError::Unavailable { .. } => Self::Failed(with_cause(&error)),
-            FetchError::Disk { .. } => Self::Unfit(with_cause(&error)),
+            // A lost artifact must not cost other jobs their slots.
+            FetchError::Unavailable { is_missing: true, .. } => Self::Failed(with_cause(&error)),
+            FetchError::Unavailable { .. } | FetchError::Disk { .. } => Self::Unfit(with_cause(&error)),
         }
     }
 }

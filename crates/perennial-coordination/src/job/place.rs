@@ -23,11 +23,11 @@ impl Job {
 
     /// Places every region that has all its slots, and asks for those that others lack.
     pub(super) fn place(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
+        self.release_replaced_slots(out);
         if self.regions.unplaced().is_empty() || self.is_stopping_for_rescale() || !self.has_directory() {
             self.want_slots(self.slots_for_rescale(), true, out);
             return;
         }
-        self.release_replaced_slots(out);
         if self.has_spare_slots() {
             self.use_spare_slots();
         }

@@ -106,7 +106,9 @@ impl Job {
     /// Finds the slots that an earlier leader had replaced and not released yet.
     pub(super) fn recover_replaced_slots(&mut self, lost: &BTreeSet<AllocationId>) {
         let held: BTreeSet<AllocationId> = self.held.iter().flatten().map(|at| at.allocation).collect();
-        let others = self.slots_in_use().filter(|at| !held.contains(&at.allocation) && !lost.contains(&at.allocation));
+        // The log also holds the slots of finished tasks for the job.
+        let placed = self.executions.executions().filter_map(|(_, execution)| execution.assignment());
+        let others = placed.filter(|at| !held.contains(&at.allocation) && !lost.contains(&at.allocation));
         let others: BTreeMap<AllocationId, Assignment> = others.map(|at| (at.allocation, at.clone())).collect();
         self.relocation.replaced = others.into_values().collect();
     }

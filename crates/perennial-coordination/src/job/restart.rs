@@ -80,7 +80,7 @@ impl Job {
             self.restart(&fresh, cause, Some(number), Duration::ZERO, now_ms, out);
             return;
         }
-        if let Some(number) = self.incident_of(&fresh, &failure) {
+        if let Some(number) = self.incident_of(&fresh, &failure).filter(|_| self.strategy.suppresses(kind).is_none()) {
             self.add_exception(number, &failure, now_ms);
             self.restart(&fresh, cause, Some(number), self.strategy.remaining(now_ms), now_ms, out);
             return;

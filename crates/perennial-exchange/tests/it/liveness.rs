@@ -2,13 +2,16 @@
 
 #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "helpers of tests")]
 
+use std::cell::RefCell;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use perennial_exchange::{ChannelKey, ExchangeError, Gate, Network, Peer, RemoteSender, Room, Signal};
+use perennial_exchange::{
+    ChannelKey, Element, ExchangeError, Gate, Network, OutChannel, Peer, RemoteSender, Room, Signal,
+};
 use perennial_security::Members;
 use perennial_types::JobId;
 
@@ -117,4 +120,25 @@ fn a_peer_that_never_answers_is_unreachable() {
     let (_sender, room) = open(&a, &silent);
     wait_for("the failure", || room.failure().is_some());
     assert_eq!(unreachable(room.failure().unwrap()), Some("b"), "{:?}", room.failure());
+}
+
+#[test]
+fn the_end_of_a_finished_producer_arrives_after_an_outage() {
+    let job = JobId::random();
+    let (a, _) = network(job, "a", None);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    OutChannel::Remote(open(&a, &listener).0).end();
+    // The first attempt takes the whole timeout. A second one shows that the sender has not given up.
+    listener.set_nonblocking(true).unwrap();
+    let attempts = RefCell::new(Vec::new());
+    wait_for("another attempt", || {
+        attempts.borrow_mut().extend(listener.accept());
+        attempts.borrow().len() > 1
+    });
+    drop(attempts);
+    listener.set_nonblocking(false).unwrap();
+    let b = Network::start(listener, job, "b".to_owned(), 2, None, Duration::from_secs(2)).unwrap();
+    let gate = Arc::new(Gate::new(1));
+    b.register_input(KEY, Arc::clone(&gate), 0);
+    wait_for("the end", || matches!(gate.take(), Some((_, Element::End))));
 }

@@ -106,3 +106,18 @@ fn a_restart_on_a_machine_that_is_gone_already_costs_no_attempt() {
     f.lose("d");
     assert_eq!(f.job.status(), JobStatus::Failing);
 }
+
+#[test]
+fn a_job_that_must_not_restart_fails_for_a_loss_during_another_incident() {
+    let mut f = Fixture::new(Apart, RestartStrategy::new(Policy::Never, RestartMemory::default(), 1));
+    f.apply(Event::Start);
+    f.apply(Event::SlotsGranted(slots()));
+    // Nothing ran yet, so this loss is no restart.
+    f.lose("a");
+    f.recorded(IntentKind::Placement, 20);
+    f.recorded(IntentKind::Deployment, 20);
+    f.ready("b");
+    f.report("b", 1, ExecutionState::Running);
+    f.lose_executor("b");
+    assert!(matches!(f.job.status(), JobStatus::Failing | JobStatus::Failed), "{:?}", f.job.status());
+}
