@@ -41,8 +41,15 @@ impl Labels {
     /// These and one more. What is not a letter, a digit, a colon or an underscore becomes an underscore in its value, as in Flink.
     #[must_use]
     pub fn with(&self, name: &str, value: impl Display) -> Self {
+        self.with_exact(name, &replaced(&value.to_string()))
+    }
+
+    /// These and one more, whose value stays as it is: for names that a user passes to a command.
+    #[must_use]
+    pub fn with_exact(&self, name: &str, value: &str) -> Self {
         let comma = if self.0.is_empty() { "" } else { "," };
-        Self(format!("{}{comma}{name}=\"{}\"", self.0, replaced(&value.to_string())))
+        let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        Self(format!("{}{comma}{name}=\"{value}\"", self.0))
     }
 }
 

@@ -128,7 +128,7 @@ impl JobManagerMetrics {
             if let Some(round_trip) = self.meta.round_trip(member.id) {
                 let help = "Network round trip to another JobManager that answers.";
                 let (labels, seconds) =
-                    (none.with("member", member.name), MetricValue::Number(round_trip.as_secs_f64()));
+                    (none.with_exact("member", &member.name), MetricValue::Number(round_trip.as_secs_f64()));
                 all.add_own("raft_round_trip_seconds", help, Kind::Gauge, &labels, seconds);
             }
         }
@@ -152,12 +152,12 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
     for (kind, name, verdict) in ReasonKind::ALL {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
         let severity = if verdict == Verdict::Healthy { "warning" } else { verdict.as_str() };
-        let labels = none.with("kind", name).with("severity", severity);
+        let labels = none.with_exact("kind", name).with("severity", severity);
         let help = "Reasons and warnings of this kind in the verdict.";
         all.add_own("health_reasons", help, Kind::Gauge, &labels, MetricValue::count(count as u64));
     }
     for member in &health.members {
-        let labels = none.with("member", &member.name);
+        let labels = none.with_exact("member", &member.name);
         let help = "1 if this JobManager answers the leader and keeps up with it.";
         all.add_own("member_healthy", help, Kind::Gauge, &labels, MetricValue::Flag(member.fault.is_none()));
     }
