@@ -25,7 +25,7 @@ use crate::marker::MarkerFile;
 use crate::store::MetaStore;
 
 /// Log entries between snapshots, and kept behind one: few, so that members fall out of the log.
-const SNAPSHOT_ENTRIES: u64 = 120;
+pub(super) const SNAPSHOT_ENTRIES: u64 = 120;
 const ENTRIES_KEPT: u64 = 150;
 
 /// A JobManager.

@@ -9,6 +9,7 @@ use perennial_types::JobManagerId;
 
 use super::*;
 use crate::network::SnapshotHeader;
+use crate::sim::member::SNAPSHOT_ENTRIES;
 use crate::store::MetaStore;
 
 /// Seeds of a group of three and of one of five.
@@ -148,8 +149,10 @@ fn a_leader_serves_while_its_followers_wait_for_their_disks() {
 fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
     let (mut world, leader) = World::elected(THREE, 0, true);
     let follower = (leader + 1) % world.members.len();
-    world.members[follower].disk.set_log_sync(Duration::from_millis(SLOW_SYNC_MS));
     let (store, disk) = (world.store(leader), world.members[follower].disk.clone());
+    // A leader sends only a few appends ahead of a follower's disk, so the disk turns slow just before the snapshot.
+    assert!(world.pass(HEAL_MS, |_| store.standing().last_log + 10 >= SNAPSHOT_ENTRIES), "{}", world.standing());
+    disk.set_log_sync(Duration::from_millis(SLOW_SYNC_MS));
     // The snapshot has entries that the follower knows to be committed, and has not synced.
     let is_ahead_of_disk = |world: &World| {
         let index = store.standing().snapshot;
