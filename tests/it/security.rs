@@ -171,7 +171,8 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
     // Made while the cluster runs: it is known at once.
     let operator = create("operator")?;
     let binary = cluster.binary().display().to_string();
-    let run = ["run", "-d", "-D", "sink.password=CLASSIFIED", "--job-classname", "idle", &binary];
+    let run =
+        ["run", "-d", "-D", "security.ssl.rest.truststore-password=CLASSIFIED", "--job-classname", "idle", &binary];
     let copy = dir.path().join("metadata");
     let (list, save) = (["list"], ["snapshot", "save", text(&copy)]);
     wait_for("a leader", LIMIT, || {
