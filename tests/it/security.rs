@@ -193,7 +193,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
         let code = if expect.is_empty() { 0 } else { 4 };
         ensure!(output.status.code() == Some(code) && all(&output).contains(expect), "{args:?}: {}", all(&output));
     }
-    let listed = cluster.cli(&["list", "-q"]).env("PERENNIAL_TOKEN", &viewer).output()?;
+    let listed = cluster.cli(&["list", "-o", "name"]).env("PERENNIAL_TOKEN", &viewer).output()?;
     let job: JobId = String::from_utf8(listed.stdout)?.trim().parse()?;
     let overview = format!("[\"{job}\",null]");
     for (method, fields) in [("GetJob", &[&job.as_bytes()[..]][..]), ("GetAnswer", &[b"Overview", overview.as_bytes()])]
