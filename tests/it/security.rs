@@ -40,7 +40,7 @@ fn call(address: &str, method: &str, fields: &[&[u8]], token: &str) -> Result<St
     let message: Vec<u8> = fields.iter().zip(1..).flat_map(field).collect();
     let head = format!(
         "POST /perennial.v1.Dispatcher/{method} HTTP/1.0\r\nauthorization: Bearer {token}\r\n\
-         content-type: application/grpc\r\ncontent-length: {}\r\n\r\n",
+         content-type: application/grpc-web\r\ncontent-length: {}\r\n\r\n",
         5 + message.len()
     );
     let mut stream = TcpStream::connect(address)?;
