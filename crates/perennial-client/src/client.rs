@@ -10,6 +10,7 @@ use bytes::Bytes;
 use perennial_base::{Backoff, BoxFuture, Patience};
 use perennial_rpc::artifact::{ArtifactClient, PutArtifactError};
 use perennial_rpc::blob::BlobClient;
+use perennial_rpc::dispatcher::query::ClusterHealth;
 use perennial_rpc::dispatcher::{
     Answer, CancelJobError, ClusterStatus, DispatcherClient, DispatcherGateway, DisposeSavepointError, JobSummaries,
     Query, RequestSnapshotError, RescaleJobError, SubmitJob, SubmitJobError, TakeSnapshot, Unavailable,
@@ -342,6 +343,10 @@ impl DispatcherGateway for Client {
     async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         let first = self.watch_once(job).await?;
         Ok(first.map(|first| follow::follow(self.clone(), job, first)))
+    }
+
+    async fn health(&self) -> Result<Option<ClusterHealth>, Unavailable> {
+        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.health().await }).await
     }
 
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {

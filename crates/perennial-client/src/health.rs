@@ -35,7 +35,7 @@ pub fn assess<'a>(
         if cluster.leader.is_none() {
             return Ok(without_leader(cluster, &replies.await));
         }
-        match gateway.ask(query::Health).await? {
+        match gateway.health().await? {
             Some(health) => Ok(health),
             None => of_older_leader(gateway, cluster, replies.await, heartbeat_timeout).await,
         }

@@ -19,6 +19,7 @@ use crate::{Symptoms, first_line, span};
 
 /// How a member replied when it was asked for its status.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub enum Reply {
     /// With its view of the group.
     Status(Box<ClusterStatus>),

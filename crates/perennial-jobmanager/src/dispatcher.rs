@@ -132,15 +132,9 @@ impl Local {
         })
     }
 
-    /// Answers what only a leader can, which this member is.
-    async fn answer_as(&self, leader: &Leader, query: Query) -> Result<Answer, Unavailable> {
-        match query {
-            Query::Health(_) => {
-                let replies = self.peers.current().await;
-                Ok(Answer::Health(Some(health::assess(self, leader, replies).await?)))
-            }
-            query => leader.answer(query).await,
-        }
+    /// The verdict of this member as the leader.
+    async fn health(&self, leader: &Leader) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        health::assess(self, leader, self.peers.current().await).await.map(Some)
     }
 
     /// Looks at this process, which reads files.
@@ -397,6 +391,14 @@ impl DispatcherGateway for DispatcherHandle {
         .await
     }
 
+    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        self.at_leader(
+            |leader| async move { self.local.health(&leader).await },
+            |client| async move { client.health().await },
+        )
+        .await
+    }
+
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
         if let Some(answer) = self.local.answer(&query) {
             return answer;
@@ -413,7 +415,7 @@ impl DispatcherGateway for DispatcherHandle {
         self.at_leader(
             |leader| {
                 let query = query.clone();
-                async move { self.local.answer_as(&leader, query).await }
+                async move { leader.answer(query).await }
             },
             |client| {
                 let query = query.clone();
@@ -459,6 +461,10 @@ impl DispatcherGateway for LeaderOnly {
         lead_here(&self.role).await?.watch(job).await
     }
 
+    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        self.local.health(&*lead_here(&self.role).await?).await
+    }
+
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
         if let Some(answer) = self.local.answer(&query) {
             return answer;
@@ -468,7 +474,7 @@ impl DispatcherGateway for LeaderOnly {
                 Some(member) if member.id == self.local.this => self.local.look(inquiry).await,
                 _ => Ok(Answer::Inspect(None)),
             },
-            query => self.local.answer_as(&*lead_here(&self.role).await?, query).await,
+            query => lead_here(&self.role).await?.answer(query).await,
         }
     }
 }

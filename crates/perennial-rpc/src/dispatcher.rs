@@ -61,6 +61,11 @@ pub trait DispatcherGateway: Send + Sync + 'static {
     /// Answers a question; [`Ask::ask`] gives the answer its type.
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable>;
 
+    /// The health of the cluster; `None` if the asked member or the leader is of a release that does not know it.
+    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        Ok(None)
+    }
+
     /// Follows one job; `None` when there is no such job.
     async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable>;
 }

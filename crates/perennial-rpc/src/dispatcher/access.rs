@@ -50,7 +50,6 @@ fn needed(query: &Query) -> Role {
         | Query::Tasks(_)
         | Query::History(_)
         | Query::Stored(_)
-        | Query::Health(_)
         | Query::Leaders(_) => Role::Viewer,
     }
 }
@@ -70,7 +69,6 @@ mod tests {
         ("History", "[JOB, null]", Role::Viewer),
         ("Stored", "null", Role::Viewer),
         ("Leaders", "JOB", Role::Viewer),
-        ("Health", "null", Role::Viewer),
     ];
 
     #[test]

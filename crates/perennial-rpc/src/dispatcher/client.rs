@@ -157,26 +157,29 @@ impl DispatcherClient {
     }
 
     async fn ask_by_json(&self, query: &Query) -> Result<Answer, Unavailable> {
-        use pb::get_answer_response::Result as Response;
         let (question, asked) = query.to_json().map_err(|error| self.unreachable(error))?;
+        let json = self.get_answer(question, asked, matches!(query, Query::Stored(_))).await?;
+        Answer::from_json(question, &json).map_err(|error| self.unreachable(error))
+    }
+
+    /// The answer as JSON. If the question `is_optional`, a release that does not know it gives `null`.
+    async fn get_answer(&self, question: &str, asked: Vec<u8>, is_optional: bool) -> Result<Vec<u8>, Unavailable> {
+        use pb::get_answer_response::Result as Response;
         let request = pb::GetAnswerRequest { question: question.to_owned(), asked: asked.into() };
         let call = async {
             match self.client.get_answer(request).await {
                 // An older release does not know the query. As an error, it would be retried until the caller's timeout.
-                Err(status)
-                    if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented)
-                        && matches!(query, Query::Health(_) | Query::Stored(_)) =>
-                {
+                Err(status) if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) && is_optional => {
                     Ok(tonic::Response::new(None))
                 }
                 response => response.map(|response| response.map(Some)),
             }
         };
         let Some(response) = self.answer(call).await? else {
-            return Answer::from_json(question, b"null").map_err(|error| self.unreachable(error));
+            return Ok(b"null".to_vec());
         };
         match response.result {
-            Some(Response::Answer(json)) => Answer::from_json(question, &json).map_err(|error| self.unreachable(error)),
+            Some(Response::Answer(json)) => Ok(json.into()),
             Some(Response::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
             None => Err(self.unreachable(WireError::missing("get_answer.result"))),
         }
@@ -243,6 +246,11 @@ impl DispatcherGateway for DispatcherClient {
         Ok(Some(Box::pin(
             tokio_stream::once(Ok(first)).chain(responses.filter_map(move |message| read(message).transpose())),
         )))
+    }
+
+    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        let json = self.get_answer(query::HEALTH, b"null".to_vec(), true).await?;
+        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
     }
 
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {

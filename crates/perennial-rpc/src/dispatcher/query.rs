@@ -1,7 +1,7 @@
 //! What can be asked of a cluster.
 //!
-//! A question is a value with the type of its answer. A member passes a question on without knowing which one it is, so a new
-//! question is a line here and an answer at the leader.
+//! A question is a value with the type of its answer. A member passes a question on without knowing which one it is. [`Query`] and
+//! [`Answer`] are released and exhaustive, so a new question is a provided method instead, like [`DispatcherGateway::health`].
 
 mod activity;
 mod explain;
@@ -34,6 +34,9 @@ pub use leaders::LeaderChange;
 pub use load::{Load, StateSize};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
 pub use stored::{StoredAt, StoredFiles};
+
+/// The name under which [`DispatcherGateway::health`] travels among the questions.
+pub(super) const HEALTH: &str = "Health";
 
 /// A checkpoint or savepoint whose files are there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,8 +200,6 @@ questions! {
         Stored -> Option<StoredFiles>;
         /// Who has begun to lead while this job lived, the oldest first. Answered by the asked member from what it has applied.
         Leaders(JobId) -> Vec<LeaderChange>;
-        /// The health of the cluster; `None` if the asked member or the leader is of a release without this query.
-        Health -> Option<ClusterHealth>;
     }
 }
 

@@ -236,6 +236,16 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         use pb::get_answer_response::Result as Answer;
         let role = request.extensions().get().copied();
         let pb::GetAnswerRequest { question, asked } = request.into_inner();
+        // Every role that may call this method may read it.
+        if question == query::HEALTH {
+            let answer = match self.gateway.health().await {
+                Ok(health) => Answer::Answer(
+                    serde_json::to_vec(&health).map_err(|error| Status::internal(error.to_string()))?.into(),
+                ),
+                Err(error) => Answer::Unavailable(error.into()),
+            };
+            return Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }));
+        }
         let query = Query::from_json(&question, &asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
         authorize(role, &question, &query)?;
         let answer = match self.gateway.answer(query).await {

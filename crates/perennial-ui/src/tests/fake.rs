@@ -235,7 +235,6 @@ impl DispatcherGateway for Fake {
             Query::Exceptions(_) => Answer::Exceptions(Some(Vec::new())),
             Query::Snapshot(_) => Answer::Snapshot(None),
             // As an older leader does, so that pages derive the verdict from the other answers.
-            Query::Health(_) => Answer::Health(None),
             Query::Stored(_) => Answer::Stored(None),
             Query::Job(query::Job(job)) => Answer::Job(self.details(job)),
             Query::Checkpoints(_) => Answer::Checkpoints(None),
