@@ -29,7 +29,8 @@ pub(crate) fn record(input: &DeriveInput) -> Result<TokenStream> {
         }
     };
     let shape = shape::of(input)?;
-    Ok(implement(input, &format_ident!("Record"), quote!(#body #texts #shape)))
+    let heap_bytes = heap_bytes(&input.data);
+    Ok(implement(input, &format_ident!("Record"), quote!(#body #texts #shape #heap_bytes)))
 }
 
 /// Implementation of `Key`.
@@ -94,6 +95,31 @@ fn owned_texts<'a>(fields: impl Iterator<Item = &'a syn::Field>) -> TokenStream 
             #(#sums)*
             texts
         };
+    }
+}
+
+/// The method `heap_bytes`: the sum over the fields.
+fn heap_bytes(data: &Data) -> TokenStream {
+    let private = private();
+    let arm = |path: TokenStream, fields: &Fields| {
+        let pattern = pattern(fields);
+        let parts = bindings(fields).into_iter().zip(fields).map(|(binding, syn::Field { ty, .. })| {
+            quote_spanned! {ty.span()=> <#ty as #private::Record>::heap_bytes(#binding) }
+        });
+        quote!(#path #pattern => 0 #(+ #parts)*,)
+    };
+    let arms = match data {
+        Data::Struct(data) => arm(quote!(Self), &data.fields),
+        Data::Enum(data) if !data.variants.is_empty() => {
+            data.variants.iter().map(|syn::Variant { ident, fields, .. }| arm(quote!(Self::#ident), fields)).collect()
+        }
+        Data::Enum(_) | Data::Union(_) => return TokenStream::new(),
+    };
+    quote! {
+        #[inline]
+        fn heap_bytes(&self) -> usize {
+            match self { #arms }
+        }
     }
 }
 

@@ -17,6 +17,8 @@ mod directory;
 mod error_chain;
 mod exception;
 mod fence;
+#[doc(hidden)]
+pub mod heap;
 mod id;
 mod job_graph;
 mod key_group;

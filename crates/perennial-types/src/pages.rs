@@ -11,6 +11,7 @@
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
+use crate::heap::{ARC_HEADER, allocation};
 use crate::record::take;
 use crate::{DecodeError, Key, Record};
 
@@ -50,6 +51,10 @@ pub struct Page(pub Arc<[u8]>);
 
 impl Record for Page {
     const FIXED_BYTES: Option<usize> = None;
+
+    fn heap_bytes(&self) -> usize {
+        allocation(ARC_HEADER + self.0.len())
+    }
 
     fn encode(&self, out: &mut Vec<u8>) {
         encode_bytes(&self.0, out);

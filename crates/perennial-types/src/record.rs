@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::layout::{Shape, Types, type_name};
+use crate::heap::{ARC_HEADER, allocation};
+use crate::layout::{Shape, Types, encoded, type_name};
 use crate::pages::StatePart;
 
 #[cfg(feature = "serde")]
@@ -84,6 +85,14 @@ pub trait Record: Clone + Send + Sync + 'static {
             Some(size) => Shape::Fixed(name, size),
             None => Shape::Unknown(name),
         }
+    }
+
+    /// The heap memory that the value owns, including spare capacity, for the state memory budget.
+    ///
+    /// `#[derive(Record)]` adds up the fields, and a manual implementation should do the same. The default assumes twice the encoded size.
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        if std::mem::needs_drop::<Self>() { 2 * encoded(self).len() } else { 0 }
     }
 
     /// Writes the encoding of a fixed type over `out`, which is [`Record::FIXED_BYTES`] long.
@@ -340,13 +349,19 @@ fn as_text(bytes: &[u8]) -> Result<&str, DecodeError> {
 }
 
 macro_rules! text {
-    ($($type:ty, owned: $owned:expr;)*) => { $(
+    ($($type:ty, owned: $owned:expr, allocated: $allocated:expr;)*) => { $(
         impl Record for $type {
             const FIXED_BYTES: Option<usize> = None;
             const OWNED_TEXTS: Option<usize> = $owned;
 
             fn shape(_: &mut Types) -> Shape {
                 Shape::Text
+            }
+
+            #[inline]
+            fn heap_bytes(&self) -> usize {
+                let allocated: fn(&$type) -> usize = $allocated;
+                allocation(allocated(self))
             }
 
             #[inline]
@@ -365,14 +380,14 @@ macro_rules! text {
     )* };
 }
 text! {
-    String, owned: Some(1);
-    Box<str>, owned: Some(1);
+    String, owned: Some(1), allocated: String::capacity;
+    Box<str>, owned: Some(1), allocated: |x| x.len();
     // A copy would share its memory with no other record.
-    Arc<str>, owned: None;
+    Arc<str>, owned: None, allocated: |x| ARC_HEADER + x.len();
 }
 // It is chosen for texts that lie in the record itself.
 #[cfg(feature = "compact_str")]
-text! { compact_str::CompactString, owned: Some(0); }
+text! { compact_str::CompactString, owned: Some(0), allocated: |x| if x.is_heap_allocated() { x.capacity() } else { 0 }; }
 
 /// Java's `31 * hash + next`, the way hashes of fields become the hash of the whole. For `#[derive(Key)]`.
 #[doc(hidden)]
@@ -424,6 +439,11 @@ macro_rules! tuple {
             #[inline]
             fn state_parts(&mut self, _each: &mut dyn FnMut(&mut dyn StatePart)) {
                 $(self.$field.state_parts(_each);)*
+            }
+
+            #[inline]
+            fn heap_bytes(&self) -> usize {
+                0 $(+ self.$field.heap_bytes())*
             }
 
             #[inline(always)]
@@ -512,7 +532,6 @@ mod tests {
     fn compact_text_is_stored_as_a_string_is() {
         use compact_str::CompactString;
 
-        use crate::layout::encoded;
         assert_eq!(CompactString::shape(&mut Types::default()), Shape::Text);
         for text in ["", "wörld", "a text of more than twenty-four bytes"].map(str::to_owned) {
             let compact = CompactString::from(&text);

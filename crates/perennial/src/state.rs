@@ -130,6 +130,10 @@ macro_rules! stored_as_content {
                 Option::<T>::shape(types)
             }
 
+            fn heap_bytes(&self) -> usize {
+                self.0.heap_bytes()
+            }
+
             fn encode(&self, out: &mut Vec<u8>) {
                 self.0.encode(out);
             }

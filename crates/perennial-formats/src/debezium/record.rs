@@ -24,6 +24,10 @@ impl<T: Record> Record for Debezium<T> {
     fn shape(types: &mut Types) -> Shape {
         <(Option<T>, Option<T>, DebeziumOp, DebeziumSource, Option<i64>)>::shape(types)
     }
+
+    fn heap_bytes(&self) -> usize {
+        self.before.heap_bytes() + self.after.heap_bytes() + self.source.heap_bytes()
+    }
 }
 
 impl Record for DebeziumSource {
@@ -43,6 +47,10 @@ impl Record for DebeziumSource {
 
     fn shape(types: &mut Types) -> Shape {
         <(Option<String>, Option<String>, Option<String>, Option<i64>)>::shape(types)
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.db.heap_bytes() + self.schema.heap_bytes() + self.table.heap_bytes()
     }
 }
 

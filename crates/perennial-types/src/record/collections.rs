@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
 use super::{DecodeError, Key, Record, combine, encode_count, take};
+use crate::heap::{ARC_HEADER, allocation, btree, hash_table, owned_by};
 use crate::layout::{Shape, Types};
 
 impl<T: Record> Record for Vec<T> {
@@ -12,6 +13,10 @@ impl<T: Record> Record for Vec<T> {
 
     fn shape(types: &mut Types) -> Shape {
         Shape::List(Box::new(T::shape(types)))
+    }
+
+    fn heap_bytes(&self) -> usize {
+        allocation(self.capacity() * size_of::<T>()) + owned_by(self)
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -48,6 +53,10 @@ impl<T: Record> Record for Option<T> {
         Shape::Option(Box::new(T::shape(types)))
     }
 
+    fn heap_bytes(&self) -> usize {
+        owned_by(self)
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         self.is_some().encode(out);
         if let Some(value) = self {
@@ -68,13 +77,17 @@ impl<T: Key> Key for Option<T> {
 
 /// Pointers travel as what they point to.
 macro_rules! pointer {
-    ($($pointer:ident),*) => { $(
+    ($($pointer:ident, header: $header:expr;)*) => { $(
         impl<T: Record> Record for $pointer<T> {
             const FIXED_BYTES: Option<usize> = T::FIXED_BYTES;
             const OWNED_TEXTS: Option<usize> = None;
 
             fn shape(types: &mut Types) -> Shape {
                 T::shape(types)
+            }
+
+            fn heap_bytes(&self) -> usize {
+                allocation($header + size_of::<T>()) + T::heap_bytes(self)
             }
 
             fn encode(&self, out: &mut Vec<u8>) {
@@ -87,16 +100,25 @@ macro_rules! pointer {
         }
     )* };
 }
-pointer!(Box, Arc);
+pointer! {
+    Box, header: 0;
+    // A shared value counts for each owner, which gets its own copy from the disk.
+    Arc, header: ARC_HEADER;
+}
 
 /// Values one after the other behind their count.
 macro_rules! sequence {
-    ($(($($parameters:tt)*) $type:ty, $shape:ident;)*) => { $(
+    ($(($($parameters:tt)*) $type:ty, $shape:ident, $allocated:expr;)*) => { $(
         impl<$($parameters)*> Record for $type {
             const FIXED_BYTES: Option<usize> = None;
 
             fn shape(types: &mut Types) -> Shape {
                 Shape::$shape(Box::new(T::shape(types)))
+            }
+
+            fn heap_bytes(&self) -> usize {
+                let allocated: fn(&Self) -> usize = $allocated;
+                allocated(self) + owned_by(self)
             }
 
             fn encode(&self, out: &mut Vec<u8>) {
@@ -111,19 +133,25 @@ macro_rules! sequence {
     )* };
 }
 sequence! {
-    (T: Record) VecDeque<T>, List;
-    (T: Record + Ord) BTreeSet<T>, Set;
-    (T: Record + Eq + Hash, S: BuildHasher + Default + Clone + Send + Sync + 'static) HashSet<T, S>, Set;
+    (T: Record) VecDeque<T>, List, |x| allocation(x.capacity() * size_of::<T>());
+    (T: Record + Ord) BTreeSet<T>, Set, |x| btree(x.len(), size_of::<T>());
+    (T: Record + Eq + Hash, S: BuildHasher + Default + Clone + Send + Sync + 'static) HashSet<T, S>, Set,
+        |x| hash_table(x.capacity(), size_of::<T>());
 }
 
 /// Keys with their values behind their count.
 macro_rules! map {
-    ($(($($parameters:tt)*) $type:ty;)*) => { $(
+    ($(($($parameters:tt)*) $type:ty, $allocated:expr;)*) => { $(
         impl<$($parameters)*> Record for $type {
             const FIXED_BYTES: Option<usize> = None;
 
             fn shape(types: &mut Types) -> Shape {
                 Shape::Map(Box::new((K::shape(types), V::shape(types))))
+            }
+
+            fn heap_bytes(&self) -> usize {
+                let allocated: fn(&Self) -> usize = $allocated;
+                allocated(self) + owned_by(self.keys()) + owned_by(self.values())
             }
 
             fn encode(&self, out: &mut Vec<u8>) {
@@ -141,8 +169,9 @@ macro_rules! map {
     )* };
 }
 map! {
-    (K: Record + Ord, V: Record) BTreeMap<K, V>;
-    (K: Record + Eq + Hash, V: Record, S: BuildHasher + Default + Clone + Send + Sync + 'static) HashMap<K, V, S>;
+    (K: Record + Ord, V: Record) BTreeMap<K, V>, |x| btree(x.len(), size_of::<K>() + size_of::<V>());
+    (K: Record + Eq + Hash, V: Record, S: BuildHasher + Default + Clone + Send + Sync + 'static) HashMap<K, V, S>,
+        |x| hash_table(x.capacity(), size_of::<(K, V)>());
 }
 
 impl<T: Record, const N: usize> Record for [T; N] {
@@ -153,6 +182,10 @@ impl<T: Record, const N: usize> Record for [T; N] {
 
     fn shape(types: &mut Types) -> Shape {
         Shape::Array(Box::new(T::shape(types)), N)
+    }
+
+    fn heap_bytes(&self) -> usize {
+        owned_by(self)
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

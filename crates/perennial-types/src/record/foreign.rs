@@ -63,6 +63,10 @@ mod of_bytes {
             Vec::<u8>::shape(types)
         }
 
+        fn heap_bytes(&self) -> usize {
+            crate::heap::allocation(self.len())
+        }
+
         fn encode(&self, out: &mut Vec<u8>) {
             encode_count(self.len(), out);
             out.extend_from_slice(self);
@@ -212,6 +216,16 @@ mod of_serde {
 
         fn shape(_: &mut Types) -> Shape {
             Shape::Serde
+        }
+
+        fn heap_bytes(&self) -> usize {
+            if !std::mem::needs_drop::<T>() {
+                return 0;
+            }
+            let bytes = packed(&self.0);
+            let mut deserializer = rmp_serde::Deserializer::from_read_ref(&bytes);
+            crate::heap::deserialized::heap_bytes::<T>(&mut deserializer)
+                .map_or(2 * bytes.len(), |seen| seen.max(bytes.len()))
         }
 
         fn encode(&self, out: &mut Vec<u8>) {

@@ -166,6 +166,10 @@ impl<T: Record> Record for ListState<T> {
         Vec::<T>::shape(types)
     }
 
+    fn heap_bytes(&self) -> usize {
+        self.values.heap_bytes() + self.paged().map_or(0, |paged| size_of::<Front<T>>() + paged.pages.heap_bytes())
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         if let Some(paged) = self.paged() {
             let Some(list) = paged.pages.at_rest() else { return paged.join(&self.values).encode(out) };

@@ -73,7 +73,12 @@ impl<K: Ord, V> MapState<K, V> {
 
     /// Removes a key and gives its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        self.around_mut(key, Some(false)).remove(key)
+        let value = self.around_mut(key, Some(false)).remove(key);
+        if self.whole.is_empty() {
+            // Frees the root node, which `heap_bytes` cannot see.
+            self.whole.clear();
+        }
+        value
     }
 
     /// Whether the key has a value.
@@ -187,6 +192,14 @@ impl<K: Ord + Record, V: Record> Record for MapState<K, V> {
 
     fn shape(types: &mut Types) -> Shape {
         BTreeMap::<K, V>::shape(types)
+    }
+
+    fn heap_bytes(&self) -> usize {
+        match &self.paged {
+            Some(paged) => paged.heap_bytes(),
+            None if self.whole.is_empty() => 0,
+            None => self.whole.heap_bytes(),
+        }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -140,6 +140,12 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
         filled.shrink_to(16);
     }
 
+    /// The memory of its page index.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let places = self.loaded.capacity() * size_of::<OnceLock<Box<Loaded<K, V>>>>();
+        size_of::<Self>() + places + self.pages.heap_bytes() + self.bounds.heap_bytes()
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         if let Some(list) = self.pages.at_rest() {
             let mut notes = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use perennial_types::heap::{ARC_HEADER, allocation};
 use perennial_types::layout::decoded;
 use perennial_types::pages::{Page, PageCall, PageId, PageList, PageReader};
 use perennial_types::{Record, error_chain};
@@ -32,6 +33,10 @@ impl OwnPages {
 
     pub(super) fn len(&self) -> usize {
         self.list.numbers.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        allocation(ARC_HEADER + size_of::<PageList>()) + self.list.numbers.heap_bytes()
     }
 
     pub(super) fn numbers_mut(&mut self) -> &mut Vec<u64> {
