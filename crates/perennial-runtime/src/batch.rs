@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use perennial_state::Budget;
 
+use crate::TaskError;
+
 /// Bytes of records that fit the innermost caches all the way down a chain.
 const CACHED_BYTES: usize = 64 << 10;
 
@@ -31,6 +33,20 @@ pub(crate) fn batch_records<T>(most: usize) -> usize {
     CACHED_BYTES.checked_div(bytes).map_or(most, |fit| fit.max(RECORDS_MIN).min(most))
 }
 
+/// Pushes a batch in parts of at most so many records, because the state of all its keys would not fit into memory together.
+#[cold]
+pub(crate) fn push_in_parts<T>(
+    batch: &mut Vec<T>,
+    records: usize,
+    push: &mut dyn FnMut(&mut Vec<T>) -> Result<(), TaskError>,
+) -> Result<(), TaskError> {
+    let mut rest = batch.drain(..);
+    while rest.len() > 0 {
+        push(&mut rest.by_ref().take(records).collect())?;
+    }
+    Ok(())
+}
+
 /// How many records a task's exchanges put into a batch.
 ///
 /// After a restore each record may cost its consumer a round trip to the checkpoint. So the first batches are small, and the first
@@ -46,6 +62,11 @@ pub(crate) struct BatchLimit {
 impl BatchLimit {
     pub(crate) fn new(budget: Option<Arc<Budget>>, is_restored: bool) -> Self {
         Self { budget, has_spilled: false, is_restored, records: usize::MAX }
+    }
+
+    /// Whether state of the slot was on disk at the last [`change`](Self::change).
+    pub(crate) fn has_spilled(&self) -> bool {
+        self.has_spilled
     }
 
     /// The new limit of a task that has sent so many records, if the limit changes.

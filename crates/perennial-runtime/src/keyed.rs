@@ -5,6 +5,7 @@ use perennial_state::{KeySelector, KeyedStore};
 use perennial_types::layout::{StateLayout, kept};
 use perennial_types::{Key, Record};
 
+use crate::batch::push_in_parts;
 use crate::{ChainEvent, Output, StateContext, TaskError, cancellation, pacing};
 
 /// Name of the state that holds the value of each key.
@@ -74,6 +75,9 @@ where
     O: Send + 'static,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
+        if batch.len() > self.state.batch_max() {
+            return push_in_parts(batch, self.state.batch_max(), &mut |part| self.push(part));
+        }
         let Self { selector, init, fold, emit, state, out, next, .. } = self;
         pacing::as_overhead(|| state.begin(batch, selector))?;
         out.reserve(batch.len());

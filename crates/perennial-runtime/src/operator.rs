@@ -138,6 +138,8 @@ pub enum ChainEvent<'a> {
     Time(i64),
     /// Operators that stopped at the end of a time slice continue, those nearest to the tail first.
     Resume,
+    /// Comes at regular intervals once state is on disk, also without records and checkpoints: stores collect their garbage.
+    Maintenance,
     /// The last event: the last checkpoint is complete, or none is to be waited for. What would have waited for a checkpoint is done now,
     /// durably. It comes after [`Output::finish`], or without it when the job was stopped with a savepoint: then another run goes on
     /// from there, and nothing is emitted.
@@ -157,6 +159,7 @@ impl ChainEvent<'_> {
             Self::Snapshot(writer) => writer.keyed(of, name, store),
             Self::Sweep(sweeping) => sweeping.more |= store.sweep(sweeping.until),
             Self::Completed(_) => store.tidy()?,
+            Self::Maintenance => store.collect_garbage()?,
             Self::End => store.retire(),
             _ => {}
         }

@@ -350,6 +350,7 @@ impl SlotThread {
                         writers,
                         out_channels,
                         batch_limit,
+                        next_maintenance: None,
                         threads,
                         room,
                         held,

@@ -15,8 +15,8 @@ use perennial_types::{ByteSize, Configuration, SlotIndex};
 /// Time that stores have to come down to a lower budget.
 const SETTLING: Duration = Duration::from_secs(10);
 
-/// State that is less than this part of the resident memory is not to blame.
-const BLAMED_PART: u64 = 8;
+/// State that is less than this part of the resident memory is not to blame. The estimate for a manual `Record` may be far too low.
+const BLAMED_PART: u64 = 32;
 
 pub(crate) struct StateMemory {
     spec: StateSpec,

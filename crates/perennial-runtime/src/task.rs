@@ -37,6 +37,9 @@ const POLL_TIME: Duration = Duration::from_millis(1);
 /// their own way over it.
 const SWEPT_POLL_TIME: Duration = Duration::from_micros(750);
 
+/// Time between two [`ChainEvent::Maintenance`]. Freeing disk space takes about ten of them.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What a poll of a task came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Polled {
@@ -83,6 +86,8 @@ pub(crate) struct Task {
     /// Channels of all its writers.
     pub(crate) out_channels: u32,
     pub(crate) batch_limit: BatchLimit,
+    /// None while all state of its slot is in memory.
+    pub(crate) next_maintenance: Option<Instant>,
     /// Ends of the chain that run on their own. They are dropped behind `head`, from which they hear that nothing comes.
     pub(crate) threads: Vec<ChainThread>,
     pub(crate) room: Arc<Room>,
@@ -167,6 +172,8 @@ impl Task {
         }
         // Reading follows in the same poll: beside a slow task the clock is due at every poll, and the input would starve.
         let mut worked = self.tell_time(&mut now)?;
+        self.limit_batches();
+        self.maintain(&mut now)?;
         if self.is_held() {
             self.pacer.throttled(now);
             self.meters.waits(Wait::Lookup, now);
@@ -174,7 +181,6 @@ impl Task {
         }
         // A channel that waits for the barriers of the others is not read.
         self.input_was_read |= !self.checkpointing.is_aligning() && !self.is_paused() && !self.is_unfinished;
-        self.limit_batches();
         for _ in 0..SLICES_PER_POLL {
             if self.is_spent() {
                 return self.finish(now);
@@ -272,6 +278,16 @@ impl Task {
         Ok(true)
     }
 
+    fn maintain(&mut self, now: &mut Instant) -> Result<(), TaskError> {
+        if self.batch_limit.has_spilled() && self.next_maintenance.is_none_or(|due| due <= *now) && !self.clock.stands()
+        {
+            self.head.control(&mut ChainEvent::Maintenance)?;
+            *now = Instant::now();
+            self.next_maintenance = Some(*now + MAINTENANCE_INTERVAL);
+        }
+        Ok(())
+    }
+
     fn limit_batches(&mut self) {
         if let Some(records) = self.batch_limit.change(self.meters.counters().records_out.load(Ordering::Relaxed)) {
             for writer in &self.writers {
@@ -292,11 +308,12 @@ impl Task {
 
     /// When the task has to be polled again though nothing arrives.
     fn earliest(&self, source: Option<Instant>, now: Instant) -> Option<Instant> {
-        let Some(due) = self.clock.due() else { return source };
-        let left = u64::try_from(due.saturating_sub(self.clock.now_ms())).unwrap_or_default();
-        // Beyond what the clock of the system can say is never.
-        let due = now.checked_add(Duration::from_millis(left));
-        [source, due].into_iter().flatten().min()
+        let due = self.clock.due().and_then(|due| {
+            let left = u64::try_from(due.saturating_sub(self.clock.now_ms())).unwrap_or_default();
+            // Beyond what the clock of the system can say is never.
+            now.checked_add(Duration::from_millis(left))
+        });
+        [source, due, self.next_maintenance].into_iter().flatten().min()
     }
 
     /// Whether nothing is left to work on. While a checkpoint is being aligned the chain is not finished: those who have sent their

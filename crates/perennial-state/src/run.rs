@@ -18,6 +18,7 @@ mod checkpoint;
 mod cursor;
 mod file;
 mod filter;
+mod sample;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -36,6 +37,7 @@ pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
 use file::RunFile;
 use filter::Filter;
+pub(crate) use sample::{LiveEntry, SAMPLED_BYTES, sample_live};
 pub(crate) use search::{Each, Search};
 pub(crate) use write::{RunShape, RunSizes, RunWriter};
 
@@ -165,6 +167,12 @@ impl Run {
             rest = later;
         }
         Ok(None)
+    }
+
+    /// The blocks of the key groups that count.
+    fn own_blocks(&self) -> Range<usize> {
+        let first = self.ranks.partition_point(|rank| rank.group().0 < self.groups.first);
+        first..self.ranks.partition_point(|rank| rank.group().0 <= self.groups.last)
     }
 
     /// Where some blocks lie in the file.

@@ -8,6 +8,7 @@
 //! spilled   [ table ] ◄── [ old ] ◄── runs       once the budget does not let the table grow: spilled.rs
 //! ```
 
+mod garbage;
 mod generation;
 mod runs;
 mod scan;
@@ -17,16 +18,17 @@ mod spilled;
 mod tests;
 
 use std::borrow::Borrow;
+use std::mem::needs_drop;
 use std::time::Instant;
 
-use perennial_types::{Key, Record};
+use perennial_types::{Key, Record, murmur};
 
 use crate::background::{Background, Patience, drop_aside};
 use crate::budget::Account;
 use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
 pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge};
 pub use scan::ScanCursor;
-use sizes::Sizes;
+use sizes::{Sizes, is_large};
 pub(crate) use spilled::decode;
 use spilled::{Means, Spilled};
 
@@ -50,8 +52,20 @@ const MOVED_PER_RECORD: usize = 8;
 /// Records after which a store looks at its budget, and at the work beside it.
 const LOOK_EVERY: usize = 1024;
 
+/// The keys of a batch may take an eighth of the share, and this much in any case.
+const BATCH_BYTES_MIN: u64 = 1 << 20;
+
+/// Fewest records of a batch, and between two looks.
+const RECORDS_MIN: usize = 4;
+
 /// New keys are many when one in so many records has one.
 const MANY_NEW_KEYS: usize = 8;
+
+/// The generations get what the largest value leaves, but at least half of the share.
+fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>) -> Means<'a> {
+    let share = account.share();
+    Means { home: &account.home, share: share - sizes.outlier_bytes.min(share / 2), owned_bytes: sizes.owned_bytes }
+}
 
 /// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
 /// such call. Only these calls read files, and fail.
@@ -60,11 +74,14 @@ pub struct KeyedStore<K, V> {
     behind: Behind<K, V>,
     /// Keys that may come before the next look.
     credit: usize,
+    /// The credit at the last look.
+    granted: usize,
+    batch_max: usize,
     /// Entries of the table at the last look.
     last_len: usize,
     /// Whether many keys came to the table before the last look.
     has_new_keys: bool,
-    sizes: Sizes,
+    sizes: Sizes<K>,
     account: Account,
 }
 
@@ -81,14 +98,34 @@ enum Behind<K, V> {
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// An empty store.
     pub fn new(home: &StateHome) -> Self {
-        let (table, sizes, account) = (KeyedTable::new(), Sizes::default(), Account::open(home));
-        Self { table, behind: Behind::Nothing, credit: 0, last_len: 0, has_new_keys: false, sizes, account }
+        let (table, sizes, account) = (KeyedTable::new(), Sizes::new(), Account::open(home));
+        Self {
+            table,
+            behind: Behind::Nothing,
+            credit: 0,
+            granted: 0,
+            batch_max: usize::MAX,
+            last_len: 0,
+            has_new_keys: false,
+            sizes,
+            account,
+        }
+    }
+
+    /// Most records that [`begin`](Self::begin) should get, because the values of all their keys are in memory together.
+    #[inline]
+    pub fn batch_max(&self) -> usize {
+        self.batch_max
     }
 
     /// Has the keys of these records at hand.
     #[inline]
     pub fn begin<T, S: KeySelector<T, Key = K>>(&mut self, batch: &[T], selector: &S) -> Result<(), StateFileError> {
-        self.make_room(batch.len())?;
+        self.make_room(batch.len(), |sizes| {
+            // A fixed position would never meet a key that comes at regular intervals.
+            let position = murmur(sizes.records() as u32) as usize % batch.len().max(1);
+            batch.get(position).inspect(|record| sizes.will_use(selector.key(record).borrow()));
+        })?;
         self.table.prefetch(batch, selector, self.has_new_keys);
         if self.is_table() {
             return Ok(());
@@ -100,7 +137,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Has one key at hand.
     #[inline]
     pub fn load(&mut self, key: &K) -> Result<(), StateFileError> {
-        self.make_room(1)?;
+        self.make_room(1, |sizes| sizes.will_use(key))?;
         if self.is_table() {
             return Ok(());
         }
@@ -150,7 +187,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Sets the value of a key, or removes the key, without reading what it had. The key need not be at hand.
     pub fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError> {
-        self.make_room(1)?;
+        self.make_room(1, |sizes| sizes.will_use(&key))?;
         match &mut self.behind {
             Behind::Smaller(smaller, _) => drop(smaller.remove(&key)),
             Behind::Spilled(spilled) => {
@@ -179,7 +216,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         match self.behind {
             Behind::Nothing if table.saturating_add(bytes) < unspilled_max(share) => self.table.reserve(room),
             Behind::Spilled(_) if self.table.is_empty() => {
-                let owned_bytes = if std::mem::needs_drop::<(K, V)>() { bytes / entries.max(1) } else { 0 };
+                let owned_bytes = if needs_drop::<(K, V)>() { bytes / entries.max(1) } else { 0 };
                 let means = Means { home: &self.account.home, share, owned_bytes };
                 self.table.reserve(room.min(means.generation::<K, V>()));
             }
@@ -308,9 +345,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.look(0)
     }
 
+    /// [Tidies](Self::tidy), and compacts runs that are mostly garbage. That takes several calls, and no records.
+    pub fn collect_garbage(&mut self) -> Result<(), StateFileError> {
+        self.tidy()?;
+        let Behind::Spilled(spilled) = &mut self.behind else { return Ok(()) };
+        spilled.collect_garbage(&self.table, means(&self.account, &self.sizes))
+    }
+
     /// Values have become much smaller than the store has learnt.
     pub(crate) fn forget_sizes(&mut self) {
-        self.sizes.forget();
+        self.sizes.invalidate();
     }
 
     /// Whether the table has all entries.
@@ -339,17 +383,25 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Brings the wanted keys from the runs to the table.
     fn fetch(&mut self) -> Result<(), StateFileError> {
-        let Self { table, behind: Behind::Spilled(spilled), account, .. } = self else { return Ok(()) };
+        let Self { table, behind: Behind::Spilled(spilled), account, sizes, .. } = self else { return Ok(()) };
+        let share = account.share();
         spilled.runs.fetch(&account.home.meter, &mut |key, value| {
-            table.insert(decode::<K, V, K>(key)?, decode::<K, V, V>(value)?);
+            let key = decode::<K, V, K>(key)?;
+            if needs_drop::<V>() && is_large(value.len() as u64, share) {
+                sizes.add_large(key.clone());
+            }
+            table.insert(key, decode::<K, V, V>(value)?);
             Ok(())
         })
     }
 
     #[inline(always)]
-    fn make_room(&mut self, keys: usize) -> Result<(), StateFileError> {
+    fn make_room(&mut self, keys: usize, name_a_key: impl FnOnce(&mut Sizes<K>)) -> Result<(), StateFileError> {
         if self.credit < keys {
             self.look(keys)?;
+            if needs_drop::<(K, V)>() {
+                name_a_key(&mut self.sizes);
+            }
         }
         self.credit -= keys;
         Ok(())
@@ -359,12 +411,15 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     #[inline(never)]
     fn look(&mut self, wanted: usize) -> Result<(), StateFileError> {
         let share = self.account.share();
-        let step = self.sizes.records_within(share).min(LOOK_EVERY).max(wanted);
-        self.sizes.follow(&self.table, if wanted > 0 { step } else { 0 }, share);
-        let owned_bytes = self.sizes.owned_bytes;
+        let headroom = match self.behind {
+            Behind::Spilled(_) => 0,
+            _ => unspilled_max(share).saturating_sub(self.memory_bytes() + self.sizes.copied_bytes()),
+        };
+        let records = std::mem::take(&mut self.granted).saturating_sub(self.credit);
+        self.sizes.follow(&self.table, records, share, headroom);
         let room = match &mut self.behind {
             Behind::Spilled(spilled) => {
-                spilled.make_room(&mut self.table, wanted, Means { home: &self.account.home, share, owned_bytes })?
+                spilled.make_room(&mut self.table, wanted, means(&self.account, &self.sizes))?
             }
             _ => match self.grow(wanted, share)? {
                 Some(room) => room,
@@ -374,7 +429,19 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 }
             },
         };
+        if self.table.is_empty() {
+            self.sizes.invalidate();
+        }
+        // A record may load a whole value from the disk.
+        let loaded = if matches!(self.behind, Behind::Spilled(_)) { self.sizes.owned_bytes } else { 0 };
+        let per_record = self.sizes.growth.max(loaded) + KeyedTable::<K, V>::BUCKET_BYTES as u64;
+        let fitting = (share / 8).max(BATCH_BYTES_MIN) / per_record;
+        self.batch_max = usize::try_from(fitting).unwrap_or(usize::MAX).max(RECORDS_MIN);
+        // Little is known of the first records.
+        let step = (share / 32 / per_record).min(self.sizes.records() / 4).min(LOOK_EVERY as u64) as usize;
+        let step = step.max(RECORDS_MIN).max(wanted);
         self.credit = room.min(step).max(wanted);
+        self.granted = self.credit;
         self.has_new_keys = self.table.len().saturating_sub(self.last_len) > step / MANY_NEW_KEYS;
         self.last_len = self.table.len();
         let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.sizes().disk_bytes } else { 0 };
@@ -385,11 +452,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn memory_bytes(&self) -> u64 {
         let owned_bytes = self.sizes.owned_bytes;
         self.table.bytes(owned_bytes)
+            + self.sizes.outlier_bytes
             + match &self.behind {
                 Behind::Nothing => 0,
                 Behind::Larger(_) => 2 * self.table.bytes(0),
                 Behind::Smaller(smaller, _) => smaller.bytes(owned_bytes),
-                Behind::Spilled(spilled) => spilled.memory_bytes(owned_bytes),
+                Behind::Spilled(spilled) => spilled.memory_bytes(),
             }
     }
 
@@ -398,9 +466,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
         let last_part = last_part(len, len.saturating_sub(self.last_len));
         match &mut self.behind {
-            Behind::Nothing if len > 0 && bytes + self.sizes.copied_bytes > unspilled_max(share) => return Ok(None),
+            Behind::Nothing if len > 0 && bytes + self.sizes.copied_bytes() > unspilled_max(share) => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
-            Behind::Nothing if len < PIECES_MIN => return Ok(Some(usize::MAX)),
+            Behind::Nothing if len < PIECES_MIN => {
+                let can_double = len == 0 || bytes + 2 * self.table.bytes(0) <= share;
+                return Ok(if can_double { Some(usize::MAX) } else { (room >= wanted).then_some(room) });
+            }
             Behind::Nothing if wanted > 0 && room < wanted + last_part => {
                 let entries = (len + wanted) / 2 * 3;
                 if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
@@ -440,11 +511,13 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 smaller.move_to(&mut self.table, next, usize::MAX);
             }
             self.account.spill();
-            let (home, share) = (&self.account.home, self.account.share());
-            let most = Means { home, share, owned_bytes: self.sizes.owned_bytes }.generation::<K, V>();
+            let most = means(&self.account, &self.sizes).generation::<K, V>();
             // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
             let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { most / 2 });
-            self.behind = Behind::Spilled(Box::new(Spilled::new(std::mem::replace(&mut self.table, young))));
+            self.behind = Behind::Spilled(Box::new(Spilled::new(
+                std::mem::replace(&mut self.table, young),
+                self.sizes.owned_bytes,
+            )));
             self.credit = 0;
         }
         if let Behind::Spilled(spilled) = &mut self.behind { Some(spilled) } else { None }

@@ -249,10 +249,10 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     /// The entries of some buckets behind this one, which goes round as they are taken.
-    pub(crate) fn some_entries(&self, bucket: &mut usize) -> impl Iterator<Item = &(K, V)> {
+    pub(crate) fn some_entries(&self, bucket: &mut usize, buckets_max: usize) -> impl Iterator<Item = &(K, V)> {
         let buckets = self.entries.num_buckets();
-        (0..buckets.min(1 << 12)).filter_map(move |_| {
-            *bucket = (*bucket + 1) % buckets;
+        (0..buckets.min(buckets_max)).filter_map(move |_| {
+            *bucket = (*bucket + 1) & (buckets - 1);
             self.bucket(*bucket)
         })
     }

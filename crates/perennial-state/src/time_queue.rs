@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use perennial_types::Key;
+use perennial_types::heap::owned_by;
 
 use crate::background::{Background, Patience};
 use crate::budget::Account;
@@ -23,6 +24,9 @@ const STALE_MIN: usize = 1024;
 
 /// Entries after which a queue looks at its budget.
 const LOOK_EVERY: usize = 256;
+
+/// Keys whose heap memory is taken for that of all.
+const SAMPLED_KEYS: usize = 16;
 
 /// Memory of a time with its list, without the keys.
 const TIME_BYTES: u64 = 96;
@@ -148,12 +152,10 @@ impl<K: Key> TimeQueue<K> {
 
     fn look(&mut self) -> Result<(), StateFileError> {
         self.restored.as_mut().map_or(Ok(()), |restored| restored.look())?;
-        let mut key = Vec::new();
-        if std::mem::needs_drop::<K>() {
-            self.newest.last_key_value().and_then(|(_, keys)| keys.back()).inspect(|last| last.encode(&mut key));
-        }
+        let last_keys = self.newest.values().rev().flat_map(|keys| keys.iter().rev()).take(SAMPLED_KEYS);
+        let key_bytes = owned_by(last_keys) / self.in_memory.clamp(1, SAMPLED_KEYS);
         // Lists have room to spare.
-        let each = (size_of::<K>() * 3 / 2 + 2 * key.len()) as u64;
+        let each = (size_of::<K>() * 3 / 2 + key_bytes) as u64;
         let per_time = TIME_BYTES + LIST_MIN * size_of::<K>() as u64;
         let bytes = self.in_memory as u64 * each + self.newest.len() as u64 * per_time;
         // As much again may be on its way to the disk. The files take some memory, too.

@@ -11,6 +11,7 @@ use super::keyed_context::{KeyContext, KeyState};
 use super::keyed_core::KeyedCore;
 use super::keyed_timed::KeyedInput;
 use super::ttl::StateTtlConfig;
+use crate::batch::push_in_parts;
 use crate::head::TwoInputs;
 use crate::timers::Timer;
 use crate::{ChainEvent, Output, RuntimeContext, StateContext, TaskClock, TaskError, UserError};
@@ -208,6 +209,9 @@ where
     U: Send,
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
+        if batch.len() > self.core.batch_max() {
+            return push_in_parts(batch, self.core.batch_max(), &mut |part| self.push1(part));
+        }
         let Self { core, input, broadcast, function, .. } = self;
         core.begin(batch, input.selector())?;
         input.each(batch, |record, selector, timestamp| {

@@ -57,6 +57,11 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         Ok(core)
     }
 
+    /// Most records that [`begin`](Self::begin) should get.
+    pub(super) fn batch_max(&self) -> usize {
+        self.table.batch_max()
+    }
+
     /// A batch begins: all that belongs to its keys is at hand from now on.
     pub(super) fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
         pacing::as_overhead(|| {

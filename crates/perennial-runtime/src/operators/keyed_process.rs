@@ -4,7 +4,7 @@ use perennial_state::{KeySelector, KeyedStore, Pages};
 use perennial_types::Record;
 
 use super::collector::{Collector, SideOutputs, collect_each};
-use crate::batch::flush_records;
+use crate::batch::{flush_records, push_in_parts};
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError, cancellation, pacing};
 
 /// Calls `process` for each record with the state of its key, and `end` for each key when the input has ended.
@@ -55,6 +55,9 @@ where
     E: FnMut(&Sel::Key, &S, &mut Collector<'_, U>) -> Result<(), UserError> + Send,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
+        if batch.len() > self.state.batch_max() {
+            return push_in_parts(batch, self.state.batch_max(), &mut |part| self.push(part));
+        }
         let Self { of: StateContext { name, .. }, selector, init, process, state, pages, results, sides, next, .. } =
             self;
         pacing::as_overhead(|| state.begin(batch, selector))?;

@@ -9,6 +9,7 @@ use super::collector::{Collector, SideOutputs};
 use super::keyed_context::{KeyContext, KeyState};
 use super::keyed_core::KeyedCore;
 use super::ttl::StateTtlConfig;
+use crate::batch::push_in_parts;
 use crate::head::TwoInputs;
 use crate::timers::Timer;
 use crate::{ChainEvent, Output, RuntimeContext, StateContext, TaskClock, TaskError, Timestamps, UserError};
@@ -152,6 +153,9 @@ where
     U: Send,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
+        if batch.len() > self.core.batch_max() {
+            return push_in_parts(batch, self.core.batch_max(), &mut |part| self.push(part));
+        }
         let Self { core, input, function } = self;
         core.begin(batch, input.selector())?;
         input.each(batch, |record, selector, timestamp| {
@@ -207,6 +211,9 @@ where
     U: Send,
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
+        if batch.len() > self.core.batch_max() {
+            return push_in_parts(batch, self.core.batch_max(), &mut |part| self.push1(part));
+        }
         let Self { core, first, function, .. } = self;
         core.begin(batch, first.selector())?;
         first.each(batch, |record, selector, timestamp| {
@@ -218,6 +225,9 @@ where
     }
 
     fn push2(&mut self, batch: &mut Vec<B>) -> Result<(), TaskError> {
+        if batch.len() > self.core.batch_max() {
+            return push_in_parts(batch, self.core.batch_max(), &mut |part| self.push2(part));
+        }
         let Self { core, second, function, .. } = self;
         core.begin(batch, second.selector())?;
         second.each(batch, |record, selector, timestamp| {

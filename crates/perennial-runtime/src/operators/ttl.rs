@@ -188,8 +188,12 @@ impl<K: Key> Ttl<K> {
     }
 
     fn ask_for_time(&mut self) -> Result<(), TaskError> {
-        if let Some(due) = if self.queue.has_unread()? { Some(self.now_ms) } else { self.queue.first() } {
-            self.clock.wake_at(due.max(self.now_ms.saturating_add(SWEEP_PAUSE_MS)));
+        let after_pause = self.now_ms.saturating_add(SWEEP_PAUSE_MS);
+        if self.queue.has_unread()? {
+            self.clock.wake_at(after_pause);
+        } else if let Some(due) = self.queue.first() {
+            // With a pause after each sweep, an idle task would need hours to remove a large state.
+            self.clock.wake_at(if due <= self.now_ms { self.now_ms.saturating_add(1) } else { due.max(after_pause) });
         }
         Ok(())
     }

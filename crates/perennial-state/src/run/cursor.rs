@@ -30,10 +30,9 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// A cursor in front of the first entry.
     pub(crate) fn new(run: Arc<Run>) -> Self {
-        let first = run.ranks.partition_point(|rank| rank.group().0 < run.groups.first);
-        let end = run.ranks.partition_point(|rank| rank.group().0 <= run.groups.last);
+        let blocks = run.own_blocks();
         let (buffer, at) = (Vec::new(), Located::default());
-        Self { run, blocks: first..end, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at }
+        Self { run, blocks, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at }
     }
 
     /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks.

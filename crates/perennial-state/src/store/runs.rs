@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use super::garbage::{Cleanup, Garbage, SizeInMemory};
 use crate::background::{Background, Patience, drop_aside};
 use crate::run::{Each, Merged, RunShape, RunSizes, RunWriter, Search, entries_of};
 use crate::{Run, StateFileError, StateHome, StateMeter};
@@ -75,6 +76,7 @@ pub(super) struct Runs {
     eviction: Option<(Promised, Background<Written>)>,
     /// In the order of their runs.
     merges: Vec<Merge>,
+    garbage: Garbage,
     /// The keys for the next [`fetch`](Self::fetch).
     pub(super) search: Search,
 }
@@ -137,22 +139,37 @@ impl Runs {
             return Ok(());
         }
         let sizes: Vec<u64> = self.list.iter().skip(unmerged).map(|run| run.bytes()).collect();
-        let plan = |times| {
-            let first = unmerged + first_to_merge(&sizes, times)?;
-            let runs = self.list.get(first..)?;
-            let shape = RunShape::within(memory, self.sizes(), RunSizes::of(runs));
-            Some((first, runs.to_vec(), shape, shape.filter_bytes(entries_of(runs.iter().map(Arc::as_ref)) as u64)))
+        let plan = |times| Some(unmerged + first_to_merge(&sizes, times)?);
+        let first = match plan(JOINS_TIMES) {
+            Some(first) if self.shape_of_merge(first, memory).1 == 0 => plan(JOINS_TIMES_UNFILTERED),
+            first => first,
         };
-        let planned = match plan(JOINS_TIMES) {
-            Some((.., 0)) => plan(JOINS_TIMES_UNFILTERED),
-            planned => planned,
-        };
-        let Some((first, runs, shape, filter_bytes)) = planned else { return Ok(()) };
+        first.map_or(Ok(()), |first| self.start_merge(first, home, memory))
+    }
+
+    /// How to get rid of garbage, if there is much and no work is under way that may remove it.
+    pub(super) fn cleanup(&mut self, size_in_memory: SizeInMemory<'_>) -> Result<Option<Cleanup>, StateFileError> {
+        if self.merges.is_empty() { self.garbage.assess(&self.list, size_in_memory) } else { Ok(None) }
+    }
+
+    /// The shape of the run that replaces those from `first` on, and the bytes of its filter.
+    fn shape_of_merge(&self, first: usize, memory: u64) -> (RunShape, u64) {
+        let runs = self.list.get(first..).unwrap_or_default();
+        let shape = RunShape::within(memory, self.sizes(), RunSizes::of(runs));
+        (shape, shape.filter_bytes(entries_of(runs.iter().map(Arc::as_ref)) as u64))
+    }
+
+    /// Merges the runs from `first` on. None of them may be in another merge.
+    pub(super) fn start_merge(&mut self, first: usize, home: &StateHome, memory: u64) -> Result<(), StateFileError> {
+        let runs = self.list.get(first..).unwrap_or_default().to_vec();
+        let (shape, filter_bytes) = self.shape_of_merge(first, memory);
         // A merge that waits for a file would keep its copy going after the task has ended.
         if self.list.len() < RUNS_MAX && runs.iter().any(|run| run.is_under_way()) {
             return Ok(());
         }
         let (count, entries, home) = (runs.len(), entries_of(runs.iter().map(Arc::as_ref)), home.clone());
+        // A few large values are as much work as many small ones.
+        let effort = entries.max(usize::try_from(RunSizes::of(&runs).disk_bytes >> 10).unwrap_or(usize::MAX));
         let work = move |stop: &AtomicBool| {
             let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
             let mut merged = Merged::new(&runs);
@@ -164,7 +181,7 @@ impl Runs {
             }
             writer.finish().map_err(StateFileError::Write)
         };
-        let result = Background::start_stoppable(entries, work).map_err(StateFileError::Write)?;
+        let result = Background::start_stoppable(effort, work).map_err(StateFileError::Write)?;
         self.merges.push(Merge { first, count, filter_bytes, result });
         Ok(())
     }
@@ -180,6 +197,7 @@ impl Runs {
             let patience = std::mem::replace(&mut patience, Patience::NONE);
             let Some(run) = self.merges.get_mut(number).and_then(|merge| merge.result.take(patience)) else { continue };
             let (Merge { first, count, .. }, before) = (self.merges.remove(number), self.list.len());
+            self.garbage = Garbage::default();
             let run = Some(run?).filter(|run| run.entries() > 0).map(Arc::new);
             let merged: Vec<Arc<Run>> = self.list.splice(first..first + count, run).collect();
             self.merges.iter_mut().skip(number).for_each(|newer| newer.first -= before - self.list.len());

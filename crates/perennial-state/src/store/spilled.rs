@@ -10,8 +10,10 @@
 
 use std::sync::Arc;
 
+use perennial_types::layout::encoded;
 use perennial_types::{Key, Record, key_group};
 
+use super::garbage::Cleanup;
 use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
 use crate::background::{Background, Patience, drop_aside};
@@ -48,7 +50,9 @@ impl Means<'_> {
     }
 
     /// Bytes that two such generations leave to indexes and filters.
-    fn for_runs(self, entries: usize, table_bytes: u64) -> u64 {
+    fn for_runs<K: Key, V: Record>(self) -> u64 {
+        let entries = self.generation::<K, V>();
+        let table_bytes = KeyedTable::<K, V>::bytes_for(entries);
         let generations = 2 * table_bytes + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
         // The rest is for the buffers of merges and checkpoints.
         self.share.saturating_sub(generations).max(self.share / 3) / 3 * 2
@@ -64,10 +68,20 @@ enum Old<K, V> {
     Spare(Background<KeyedTable<K, V>>, u64),
 }
 
+/// The newest generation that is to be written without waiting for more records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flush {
+    Young,
+    Old,
+}
+
 pub(super) struct Spilled<K, V> {
     /// Keys that were removed while the young table was young. Runs may still have them.
     pub(super) gone: KeyedTable<K, ()>,
     old: Old<K, V>,
+    /// Mean bytes that an entry of the old generation owns.
+    old_owned_bytes: u64,
+    flush: Option<Flush>,
     pub(super) runs: Runs,
     /// Entries have left memory since the last snapshot, so the next one cannot build on it.
     has_evicted: bool,
@@ -75,9 +89,9 @@ pub(super) struct Spilled<K, V> {
 
 impl<K: Key, V: Record> Spilled<K, V> {
     /// What a store has had in memory is its old generation.
-    pub(super) fn new(table: KeyedTable<K, V>) -> Self {
+    pub(super) fn new(table: KeyedTable<K, V>, old_owned_bytes: u64) -> Self {
         let old = Old::Kept(Generation { table, gone: KeyedTable::new() });
-        Self { gone: KeyedTable::new(), old, runs: Runs::default(), has_evicted: true }
+        Self { gone: KeyedTable::new(), old, old_owned_bytes, flush: None, runs: Runs::default(), has_evicted: true }
     }
 
     pub(super) fn old(&self) -> Option<&Generation<K, V>> {
@@ -89,8 +103,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     /// Bytes in memory beside the young table.
-    pub(super) fn memory_bytes(&self, owned_bytes: u64) -> u64 {
-        let old = self.old().map_or(0, |old| old.table.bytes(owned_bytes) + old.gone.bytes(0));
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let old = self.old().map_or(0, |old| old.table.bytes(self.old_owned_bytes) + old.gone.bytes(0));
         let spare = if let Old::Spare(_, bytes) = self.old { bytes } else { 0 };
         old + spare + self.gone.bytes(0) + self.runs.sizes().memory_bytes
     }
@@ -103,13 +117,15 @@ impl<K: Key, V: Record> Spilled<K, V> {
         means: Means<'_>,
     ) -> Result<usize, StateFileError> {
         let most = means.generation::<K, V>();
-        let for_runs = means.for_runs(most, KeyedTable::<K, V>::bytes_for(most));
+        let for_runs = means.for_runs::<K, V>();
         let mut has_turned = false;
         loop {
             let used = young.len() + self.gone.len();
             let room = most.saturating_sub(used).min(young.room());
             let is_full = !has_turned && used > 0 && (room < wanted || used > most);
             let whole = most.min(young.capacity());
+            let old_max = Means { owned_bytes: self.old_owned_bytes, ..means }.generation::<K, V>();
+            let old_max = old_max + old_max / 4;
             let patience = |room, scarce| match is_full {
                 true => Patience::Endless,
                 false if wanted > 0 => Patience::with_room(room, scarce),
@@ -117,7 +133,9 @@ impl<K: Key, V: Record> Spilled<K, V> {
             };
             match &mut self.old {
                 Old::Kept(old) => {
-                    let is_due = (used > 0 && room <= whole / 3) || old.table.len() + old.gone.len() > most + most / 4;
+                    let is_due = (used > 0 && room <= whole / 3)
+                        || old.table.len() + old.gone.len() > old_max
+                        || self.flush.is_some();
                     // A snapshot that is under way is finished at once only when there is no other way.
                     let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
                     // The batch at hand takes its keys back first. Else keys that every batch uses would be written for each batch.
@@ -127,25 +145,26 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     self.evict(means, for_runs)?;
                 }
                 Old::Evicted(old) => {
-                    let is_oversized = old.table.len() > most + most / 4;
+                    let is_oversized = old.table.len() > old_max;
                     // An oversized table takes longer to write than the young one takes to fill.
                     let room_to_wait = if is_oversized { 0 } else { room.saturating_sub(whole / LAST_PART) };
                     let has_evicted = self.runs.has_evicted(patience(room_to_wait, whole / 4))?;
-                    if !has_evicted || !(is_full || room <= whole / LAST_PART || is_oversized || !old.table.suits(most))
-                    {
+                    let is_needed = is_full || room <= whole / LAST_PART || self.flush.is_some();
+                    if !has_evicted || !(is_needed || is_oversized || !old.table.suits(most)) {
                         break;
                     }
-                    self.recycle(most, means.owned_bytes)?;
+                    self.flush.take_if(|flush| *flush == Flush::Old);
+                    self.recycle(most)?;
                 }
                 Old::Spare(spare, bytes) => {
-                    if let Some(table) = spare.peek(patience(room, whole / LAST_PART)) {
-                        *bytes = table.bytes(0);
-                    }
-                    if !is_full {
+                    let ready = spare.peek(patience(room, whole / LAST_PART)).inspect(|table| *bytes = table.bytes(0));
+                    if !(is_full || ready.is_some() && self.flush.is_some()) {
                         break;
                     }
                     let table = std::mem::replace(young, spare.take(Patience::NONE).unwrap_or_default());
                     self.old = Old::Kept(Generation { table, gone: std::mem::take(&mut self.gone) });
+                    self.old_owned_bytes = means.owned_bytes;
+                    self.flush = self.flush.map(|_| Flush::Old);
                     has_turned = true;
                 }
             }
@@ -153,6 +172,28 @@ impl<K: Key, V: Record> Spilled<K, V> {
         self.runs.merge(means.home, for_runs)?;
         young.reserve(wanted);
         Ok(most.saturating_sub(young.len() + self.gone.len()).min(young.room()).max(wanted))
+    }
+
+    /// Begins to free the disk space of removed and replaced values, if that is most of it. [`make_room`](Self::make_room) continues.
+    pub(super) fn collect_garbage(&mut self, young: &KeyedTable<K, V>, means: Means<'_>) -> Result<(), StateFileError> {
+        if self.flush.is_some() {
+            return Ok(());
+        }
+        let mut generations = vec![(young, &self.gone)];
+        if let Old::Kept(old) = &self.old {
+            generations.push((&old.table, &old.gone));
+        }
+        let size_in_memory = |encoded_key: &[u8]| {
+            let key = decode::<K, V, K>(encoded_key)?;
+            let size = |value: &V| encoded_key.len() + encoded(value).len();
+            Ok(generations.iter().find_map(|(table, gone)| table.get(&key).map(size).or(gone.get(&key).map(|()| 0))))
+        };
+        match self.runs.cleanup(&size_in_memory)? {
+            Some(Cleanup::Compact) => self.runs.start_merge(0, means.home, means.for_runs::<K, V>())?,
+            Some(Cleanup::Flush) => self.flush = Some(Flush::Young),
+            None => {}
+        }
+        Ok(())
     }
 
     fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
@@ -167,11 +208,11 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     /// Makes a table for so many entries, of the old one if that has the size.
-    fn recycle(&mut self, entries: usize, owned_bytes: u64) -> Result<(), StateFileError> {
+    fn recycle(&mut self, entries: usize) -> Result<(), StateFileError> {
         let placeholder = Old::Kept(Generation { table: KeyedTable::new(), gone: KeyedTable::new() });
         let Old::Evicted(old) = std::mem::replace(&mut self.old, placeholder) else { return Ok(()) };
         let size = old.table.len().max(entries);
-        let bytes = old.table.bytes(owned_bytes).max(KeyedTable::<K, V>::bytes_for(entries));
+        let bytes = old.table.bytes(self.old_owned_bytes).max(KeyedTable::<K, V>::bytes_for(entries));
         let work = move || {
             let mut table = Arc::into_inner(old).map(|old| old.table).filter(|table| table.suits(entries));
             table.iter_mut().for_each(KeyedTable::clear);

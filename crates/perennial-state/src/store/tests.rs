@@ -50,6 +50,7 @@ enum Op {
     Set(u64, Option<u64>),
     Freeze,
     Sweep,
+    CollectGarbage,
     HalveBudget,
 }
 
@@ -61,6 +62,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         3 => (key, any::<Option<u32>>()).prop_map(|(key, value)| Op::Set(key, value.map(u64::from))),
         3 => Just(Op::Freeze),
         2 => Just(Op::Sweep),
+        3 => Just(Op::CollectGarbage),
         1 => Just(Op::HalveBudget),
     ];
     prop::collection::vec(op, 1..25)
@@ -99,6 +101,7 @@ proptest! {
                 }
                 Op::Freeze => frozen.push((store.freeze(Freeze::Base), model.clone())),
                 Op::Sweep => drop(store.sweep(Instant::now())),
+                Op::CollectGarbage => store.collect_garbage().unwrap(),
                 Op::HalveBudget if home.budget.used() > 400_000 => {
                     home.budget.halve();
                     store.tidy().unwrap();
@@ -142,7 +145,7 @@ fn texts_count_against_the_budget() {
     assert_eq!(all(&store).len(), words.len());
 }
 
-/// Large values are seldom encoded to learn their size.
+/// Large values are seldom measured.
 #[test]
 fn a_few_values_that_grow_are_noticed_before_they_outgrow_the_budget() {
     for (keys, step) in [(3, 16), (100, 16), (3, 200)] {
@@ -152,13 +155,13 @@ fn a_few_values_that_grow_are_noticed_before_they_outgrow_the_budget() {
             store.load(&key).unwrap();
             store.get_or_insert_with(&key, Vec::new).extend(std::iter::repeat_n(0, step));
             bytes += step;
-            // Each byte counts twice.
+            // Capacities double.
             assert!(bytes < 55_000_000, "{keys} values grow by {step} bytes");
         }
     }
 }
 
-/// Each byte counts twice in the table, and three times more in the copies.
+/// Its capacity counts once in the table, and three times more in the copies.
 #[test]
 fn a_single_large_value_spills_while_its_copies_fit() {
     let (mut store, mut bytes) = (KeyedStore::<u64, Vec<u8>>::new(&StateHome::alone(10_000_000)), 0);
@@ -267,4 +270,87 @@ fn a_disk_that_takes_nothing_is_named_with_the_way_out() {
     let mut store = KeyedStore::new(&home);
     let error = (0..1000u64).try_for_each(|key| store.set(key, Some(key))).unwrap_err().to_string();
     assert!(error.contains("/proc/nowhere") && error.contains("taskmanager.memory.managed.size"), "{error}");
+}
+
+/// The most heap memory that the entries in memory own, while `change` gets each number with the value of its key.
+fn peak_heap<V: Record + Default>(budget: u64, count: u64, key_of: fn(&u64) -> u64, change: fn(u64, &mut V)) -> u64 {
+    let mut store = KeyedStore::<u64, V>::new(&StateHome::alone(budget));
+    let selector = ByOwned::new(key_of);
+    let mut peak = 0;
+    for (number, batch) in Vec::from_iter(0..count).chunks(100).enumerate() {
+        store.begin(batch, &selector).unwrap();
+        batch.iter().for_each(|record| change(*record, store.entry(record, &selector, |_| V::default()).1));
+        if number % 8 == 0 {
+            peak = store.versions().0.map(|(_, value)| value.heap_bytes() as u64).sum::<u64>().max(peak);
+        }
+    }
+    peak
+}
+
+#[test]
+fn the_budget_holds_however_memory_relates_to_the_encoding() {
+    const BUDGET: u64 = 8 << 20;
+    type Map = std::collections::BTreeMap<String, String>;
+    let peaks = [
+        peak_heap(BUDGET, 60_000, |n| *n, |n, map: &mut Map| drop(map.insert(n.to_string(), n.to_string()))),
+        peak_heap(BUDGET, 60_000, |n| *n, |_, list: &mut Vec<u64>| list.reserve(100)),
+        peak_heap(BUDGET, 60_000, |n| *n, |_, row: &mut Vec<Option<String>>| row.resize(40, None)),
+        peak_heap(BUDGET, 200_000, |n| *n, |n, rare: &mut Vec<u8>| rare.reserve(if n % 100 == 7 { 20_000 } else { 9 })),
+        peak_heap(BUDGET, 90_000, |n| *n, |n, late: &mut Vec<u8>| late.reserve(if n > 70_000 { 2000 } else { 9 })),
+    ];
+    assert!(peaks.iter().all(|peak| (BUDGET / 4..BUDGET + BUDGET / 4).contains(peak)), "{peaks:?}");
+}
+
+#[test]
+fn one_growing_key_among_many_is_noticed() {
+    let mut store = KeyedStore::<u64, Vec<String>>::new(&StateHome::alone(32 << 20));
+    (0..100_000).for_each(|key| store.set(key, Some(Vec::new())).unwrap());
+    while store.unspilled().is_some() {
+        store.load(&7).unwrap();
+        let list = store.get_mut(&7).unwrap();
+        list.push("x".repeat(200));
+        assert!(list.len() < 60_000);
+    }
+}
+
+#[test]
+fn a_table_of_few_wide_entries_does_not_double_beyond_the_budget() {
+    let mut store = KeyedStore::<u64, [u64; 128]>::new(&StateHome::alone(5 << 20));
+    for key in 0..10_000 {
+        store.set(key, Some([key; 128])).unwrap();
+        assert!(store.table.bytes(0) < 5 << 20);
+    }
+}
+
+#[test]
+fn batches_are_smaller_where_values_are_large() {
+    let mut store = KeyedStore::new(&StateHome::alone(16 << 20));
+    (0..400u64).for_each(|key| store.set(key, Some(vec![0u8; 64 << 10])).unwrap());
+    assert!((8..=40).contains(&store.batch_max()), "{}", store.batch_max());
+}
+
+#[test]
+fn removed_and_emptied_values_leave_the_disk_without_further_records() {
+    for (kept_every, replacement) in [(u64::MAX, None), (20, None), (20, Some(Vec::new()))] {
+        let home = StateHome::alone(4 << 20);
+        let mut store = KeyedStore::new(&home);
+        let mut model = HashMap::new();
+        (1..=10_000u64).for_each(|key| store.set(key, Some(vec![1u8; 1000])).unwrap());
+        for key in 1..=10_000 {
+            if key % kept_every == 0 {
+                model.insert(key, vec![1; 1000]);
+            } else {
+                store.set(key, replacement.clone()).unwrap();
+                model.extend(replacement.clone().map(|value| (key, value)));
+            }
+        }
+        let live: u64 = model.values().map(|value| 20 + value.len() as u64).sum();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while home.meter.disk_bytes.load(Ordering::Relaxed) > 4 * live {
+            assert!(Instant::now() < deadline, "{:?} for {live} live bytes", home.meter);
+            store.collect_garbage().unwrap();
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        assert!(all(&store) == model);
+    }
 }

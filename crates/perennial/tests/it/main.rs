@@ -10,6 +10,7 @@ mod async_wait;
 mod back_pressure;
 mod broadcast;
 mod derive;
+mod disk_space;
 mod joins;
 mod large_collections;
 mod large_windows;
