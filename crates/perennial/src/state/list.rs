@@ -3,21 +3,25 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use perennial_types::heap::owned_by;
 use perennial_types::layout::{Shape, Types};
 use perennial_types::pages::{PageCall, PageList, StatePart};
 use perennial_types::{DecodeError, Record};
 
-use super::pages::{OwnPages, WHOLE_MAX, cut};
+use super::pages::{OwnPages, PAGED_LEN_MIN, WHOLE_MAX, cut};
 
 /// The values behind the pages go into pages of their own when they are more.
 const TAIL_MAX: usize = WHOLE_MAX / 16;
+
+/// Memory of a whole list, or of the values behind its pages. They are read and written with each use of a key that is on disk.
+const UNPAGED_BYTES_MAX: usize = 8 << 10;
 
 /// A page of a list is written once, and read with all others.
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 } else { 16 << 10 };
 
 /// A list. Flink's `ListState`.
 ///
-/// Where an operator's state is larger than its memory, a list of more than 4,096 values lies in pages. [`add`](Self::add) then reads
+/// Where an operator's state is larger than its memory, a list of more than about 8 KiB is stored in pages. [`add`](Self::add) then reads
 /// none of them, [`for_each`](Self::for_each) one at a time, and [`get`](Self::get) makes the list whole again.
 pub struct ListState<T> {
     /// All values, or those behind the pages.
@@ -109,7 +113,7 @@ impl<T> ListState<T> {
 
     /// Replaces all values.
     pub fn update(&mut self, values: Vec<T>) {
-        let is_large = self.front.is_some() && values.len() > WHOLE_MAX;
+        let is_large = self.front.is_some() && values.len() >= PAGED_LEN_MIN;
         *self = Self { front: is_large.then(|| Box::new(Front::Joined(values.len()))), values };
     }
 
@@ -199,16 +203,19 @@ impl<T: Record> StatePart for ListState<T> {
 
     fn end(&mut self, call: &mut dyn PageCall) {
         let len = self.tail().len();
+        // The last value stands for all, so that a call costs the same for any length.
+        let is_heavy = len * (size_of::<T>() + owned_by(self.values.last())) > UNPAGED_BYTES_MAX;
         match self.front.as_deref_mut() {
             Some(Front::Paged(Paged { pages, .. })) => {
                 if !pages.keep(call) {
                     self.get_mut();
-                } else if len > TAIL_MAX {
+                } else if len > TAIL_MAX || is_heavy {
                     append(pages, &std::mem::take(&mut self.values), call);
                 }
             }
-            _ if len <= WHOLE_MAX => self.front = None,
+            _ if len < PAGED_LEN_MIN => self.front = None,
             Some(Front::Joined(joined)) if len < 2 * *joined => *joined = len.min(*joined),
+            _ if len <= WHOLE_MAX && !is_heavy => self.front = None,
             _ => {
                 let mut pages = OwnPages::new(call.new_list());
                 append(&mut pages, &self.values, call);

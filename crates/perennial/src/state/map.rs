@@ -8,14 +8,17 @@ use perennial_types::pages::{PageCall, PageList, StatePart};
 use perennial_types::{DecodeError, Record};
 
 use super::paged_map::PagedMap;
-use super::pages::WHOLE_MAX;
+use super::pages::{PAGED_LEN_MIN, WHOLE_MAX};
 
 /// A map in pages is made whole again when it has fewer entries.
-const PAGED_MIN: usize = WHOLE_MAX / 8;
+const PAGED_MIN: usize = PAGED_LEN_MIN / 4;
+
+/// Memory of a whole map. It is read and written with each use of a key that is on disk.
+const WHOLE_BYTES_MAX: usize = 32 << 10;
 
 /// A map, in the order of its keys. Flink's `MapState`.
 ///
-/// Where an operator's state is larger than its memory, a map of more than 4,096 entries lies in pages. A call of a function then costs what it
+/// Where an operator's state is larger than its memory, a map of more than about 32 KiB is stored in pages. A call of a function then costs what it
 /// touches.
 pub struct MapState<K, V> {
     /// Empty while the map is in pages.
@@ -231,7 +234,12 @@ impl<K: Ord + Record, V: Record> StatePart for MapState<K, V> {
             }
             *self = Self::of(paged.to_whole());
         }
-        if self.whole.len() > WHOLE_MAX {
+        let len = self.whole.len();
+        // The last entry stands for all, so that a call costs the same for any length.
+        let is_heavy = |(key, value): (&K, &V)| {
+            len * (size_of::<(K, V)>() + key.heap_bytes() + value.heap_bytes()) > WHOLE_BYTES_MAX
+        };
+        if len > WHOLE_MAX || (len >= PAGED_LEN_MIN && self.whole.last_key_value().is_some_and(is_heavy)) {
             self.paged = Some(Box::new(PagedMap::of(&std::mem::take(&mut self.whole), call)));
         }
     }

@@ -13,6 +13,9 @@ use super::pages::{OwnPages, cut};
 /// A `put` reads and writes one page, so pages are small.
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1 << 10 };
 
+/// The pages of a huge map have a byte for so many pages, so that its index, which stays in memory, grows with the square root of its size.
+const PAGES_PER_BYTE: usize = 16;
+
 pub(super) struct PagedMap<K, V> {
     pub(super) pages: OwnPages,
     pub(super) len: usize,
@@ -112,7 +115,7 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
     pub(super) fn of(entries: &BTreeMap<K, V>, call: &mut dyn PageCall) -> Self {
         let mut list = call.new_list();
         let first = call.write(None, &[]);
-        let (bounds, others) = write(first, entries, call);
+        let (bounds, others) = write(first, entries, PAGE_BYTES_MAX, call);
         list.numbers = [vec![first], others].concat();
         Self::new(list, entries.len(), bounds)
     }
@@ -131,7 +134,8 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
                 self.bounds.remove(at.saturating_sub(1));
                 self.loaded.remove(at);
             } else {
-                let (bounds, others) = write(number, &loaded.entries, call);
+                let page_bytes = PAGE_BYTES_MAX.max(numbers.len() / PAGES_PER_BYTE);
+                let (bounds, others) = write(number, &loaded.entries, page_bytes, call);
                 self.loaded.splice(at + 1..at + 1, places(others.len()));
                 self.bounds.splice(at..at, bounds);
                 numbers.splice(at + 1..at + 1, others);
@@ -177,9 +181,14 @@ fn encode_entry<K: Record, V: Record>((key, value): (&K, &V), out: &mut Vec<u8>)
 }
 
 /// Writes entries as the page with this number, and as more pages if they are too many. Returns where these begin, and their numbers.
-fn write<K: Record, V: Record>(number: u64, entries: &BTreeMap<K, V>, call: &mut dyn PageCall) -> (Vec<K>, Vec<u64>) {
+fn write<K: Record, V: Record>(
+    number: u64,
+    entries: &BTreeMap<K, V>,
+    page_bytes: usize,
+    call: &mut dyn PageCall,
+) -> (Vec<K>, Vec<u64>) {
     let (mut bounds, mut numbers, mut first) = (Vec::new(), Vec::new(), Some(number));
-    cut(entries.iter(), encode_entry, PAGE_BYTES_MAX, |(key, _), page| match first.take() {
+    cut(entries.iter(), encode_entry, page_bytes, |(key, _), page| match first.take() {
         Some(number) => _ = call.write(Some(number), page),
         None => {
             bounds.push(key.clone());

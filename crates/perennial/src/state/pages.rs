@@ -10,6 +10,9 @@ use perennial_types::{Record, error_chain};
 /// A collection goes into pages when it has more elements.
 pub(super) const WHOLE_MAX: usize = if cfg!(test) { 32 } else { 4096 };
 
+/// A collection with fewer elements is never paged.
+pub(super) const PAGED_LEN_MIN: usize = 16;
+
 /// Elements for so many full pages are encoded at a time, so a large collection is never in memory twice.
 const PAGES_AT_ONCE: usize = if cfg!(test) { 2 } else { 64 };
 
