@@ -44,9 +44,9 @@ impl Budget {
         self.spilled_accounts.load(Relaxed) > 0
     }
 
-    /// Whether a snapshot of all stores would fit beside them.
+    /// Whether a snapshot of all stores would fit beside them, also if they grow while it is written.
     pub(crate) fn has_room_for_snapshot(&self) -> bool {
-        !self.has_spilled() && self.used() <= self.limit() / 2
+        !self.has_spilled() && self.used() <= self.limit() / 4
     }
 
     /// Bytes that the stores take, by their own estimates.

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 
-use perennial_types::{DecodeError, Key, KeyGroup, MaxParallelism, Record, key_group};
+use perennial_types::{DecodeError, Key, KeyGroup, MaxParallelism, Record, fixed_or_zero, key_group};
 
 use crate::format::packing;
 use crate::spool::{Held, Spool};
@@ -88,20 +88,13 @@ impl Chunk {
         Piece { entries, bytes, payload: Held::new(payload, spool), ends: Held::new(ends.into_flattened(), spool) }
     }
 
-    /// Appends some entries, at most so many, whose sizes are these when they are fixed. Returns whether it is full now.
+    /// Appends some entries of a fixed size above zero, at most so many. Returns whether it is full now.
     ///
     /// Room for all of them is made at once, so that each is a few straight stores.
     #[inline]
     fn extend<'e, K: Key, V: Record>(&mut self, at_most: usize, entries: impl Iterator<Item = &'e (K, V)>) -> bool {
-        let (key_bytes, size) = match (K::FIXED_BYTES, V::FIXED_BYTES) {
-            (Some(key), Some(value)) if key + value > 0 => (key, key + value),
-            // Also those without any bytes: they are counted by their ends.
-            _ => {
-                let mut full = false;
-                entries.for_each(|(key, value)| full = self.push(None, key, |out| value.encode(out)));
-                return full;
-            }
-        };
+        let key_bytes = fixed_or_zero(K::FIXED_BYTES);
+        let size = key_bytes + fixed_or_zero(V::FIXED_BYTES);
         let mut end = self.bytes.len();
         self.bytes.resize(end + at_most * size, 0);
         let space = self.bytes.get_mut(end..).unwrap_or_default().chunks_exact_mut(size);
@@ -321,7 +314,8 @@ impl Outlet {
         at_most: usize,
         entries: impl Iterator<Item = &'e (K, V)>,
     ) -> usize {
-        if !self.common.is_empty() {
+        // Values of any size are handed on one by one, so that a chunk stays small.
+        if !self.common.is_empty() || self.fixed.is_none() {
             return entries.map(|(key, value)| self.push(key, value)).sum();
         }
         let before = self.open.bytes.len();

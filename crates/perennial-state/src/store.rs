@@ -58,6 +58,9 @@ const BATCH_BYTES_MIN: u64 = 1 << 20;
 /// Fewest records of a batch, and between two looks.
 const RECORDS_MIN: usize = 4;
 
+/// Values of this mean size are likely to have collections that are large enough for pages.
+const PAGED_MEAN_BYTES: u64 = 2 << 10;
+
 /// New keys are many when one in so many records has one.
 const MANY_NEW_KEYS: usize = 8;
 
@@ -413,7 +416,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let share = self.account.share();
         let headroom = match self.behind {
             Behind::Spilled(_) => 0,
-            _ => unspilled_max(share).saturating_sub(self.memory_bytes() + self.sizes.copied_bytes()),
+            _ => unspilled_max(share).saturating_sub(self.memory_bytes() + self.spill_reserve(share)),
         };
         let records = std::mem::take(&mut self.granted).saturating_sub(self.credit);
         self.sizes.follow(&self.table, records, share, headroom);
@@ -461,12 +464,20 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
     }
 
+    /// Memory for the copies of values that are made when the store spills: encodings, and the first pages of collections.
+    fn spill_reserve(&self, share: u64) -> u64 {
+        let will_page = V::STATE_PARTS > 0 && self.sizes.owned_bytes > PAGED_MEAN_BYTES;
+        self.sizes.copied_bytes().max(if will_page { share / 4 } else { 0 })
+    }
+
     /// Makes room in memory for so many keys, and returns for how many there is room. None says that the share does not allow it.
     fn grow(&mut self, wanted: usize, share: u64) -> Result<Option<usize>, StateFileError> {
         let (len, room, bytes) = (self.table.len(), self.table.room(), self.memory_bytes());
         let last_part = last_part(len, len.saturating_sub(self.last_len));
+        let needed = bytes + self.spill_reserve(share);
         match &mut self.behind {
-            Behind::Nothing if len > 0 && bytes + self.sizes.copied_bytes() > unspilled_max(share) => return Ok(None),
+            Behind::Nothing if len > 0 && needed > unspilled_max(share) => return Ok(None),
+            _ if self.sizes.growth > 0 && len > 0 && needed > share => return Ok(None),
             // A small table grows by itself when its keys come. Most records have keys that it knows.
             Behind::Nothing if len < PIECES_MIN => {
                 let can_double = len == 0 || bytes + 2 * self.table.bytes(0) <= share;
@@ -474,7 +485,9 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             Behind::Nothing if wanted > 0 && room < wanted + last_part => {
                 let entries = (len + wanted) / 2 * 3;
-                if bytes + KeyedTable::<K, V>::bytes_for(entries) > share {
+                // About a quarter more keys come until the smaller table is freed.
+                let meanwhile = len as u64 / 4 * self.sizes.owned_bytes;
+                if bytes + meanwhile + KeyedTable::<K, V>::bytes_for(entries) > share {
                     // The table is used up before state goes to disk.
                     return Ok((room >= wanted + len / 32).then_some(room));
                 }
@@ -513,7 +526,9 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             self.account.spill();
             let most = means(&self.account, &self.sizes).generation::<K, V>();
             // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
-            let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { most / 2 });
+            // A table without heap memory stops at a power of two, and so leaves more.
+            let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };
+            let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { entries });
             self.behind = Behind::Spilled(Box::new(Spilled::new(
                 std::mem::replace(&mut self.table, young),
                 self.sizes.owned_bytes,
