@@ -7,6 +7,7 @@
 
 mod count;
 mod restore;
+mod shapes;
 mod timers;
 
 use std::process::{Command, ExitCode, Stdio};
@@ -78,6 +79,11 @@ enum Other {
         #[arg(long)]
         checkpoint_interval: Option<u64>,
     },
+    /// Peak memory for twelve shapes of state, with checkpoints.
+    Shapes,
+    /// Runs the job of one shape in this process. Sizes are in MiB.
+    #[command(hide = true)]
+    Shape { shape: shapes::Shape, state: u64, budget: Option<u64> },
     /// Carries out a plan in this process, and prints what it has seen.
     #[command(hide = true)]
     Carry { plan: String },
@@ -114,6 +120,11 @@ fn main() -> Result<ExitCode> {
         Some(Other::Restore { timers }) => restore::run(cli.budget, cli.keys(), *timers)?,
         Some(Other::Timers { keys }) => timers::run(cli.budget, *keys)?,
         Some(Other::Endurance { minutes, checkpoint_interval }) => endure(&cli, *minutes, *checkpoint_interval)?,
+        Some(Other::Shapes) => shapes::run(cli.budget, cli.times)?,
+        Some(Other::Shape { shape, state, budget }) => {
+            println!("{}", serde_json::to_string(&shapes::run_job(*shape, *state, *budget)?)?);
+            return Ok(ExitCode::SUCCESS);
+        }
         Some(Other::Carry { plan }) => {
             println!("{}", serde_json::to_string(&count::run(&serde_json::from_str(plan)?)?)?);
             return Ok(ExitCode::SUCCESS);
@@ -196,7 +207,11 @@ fn measure(plan: &Plan) -> Result<Seen> {
 
 /// Memory of this process without its program.
 fn resident_bytes() -> Option<u64> {
+    status_bytes("RssAnon:")
+}
+
+fn status_bytes(field: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kilobytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next())?;
+    let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next())?;
     Some(kilobytes.parse::<u64>().ok()? << 10)
 }
