@@ -12,6 +12,11 @@ use std::time::Duration;
 /// Work on fewer entries is done at once: a thread would take longer to start.
 pub(crate) const ASIDE_MIN: usize = 1 << 12;
 
+/// The work on entries with so many bytes, as a number of small entries.
+pub(crate) fn effort(entries: usize, bytes: u64) -> usize {
+    entries.max(usize::try_from(bytes >> 10).unwrap_or(usize::MAX))
+}
+
 /// Work beside a task has a third of the task's weight, so the kernel leaves the task a core of its own where it can.
 const NICENESS: i32 = 5;
 

@@ -67,7 +67,8 @@ const MANY_NEW_KEYS: usize = 8;
 /// The generations get what the largest value leaves, but at least half of the share.
 fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>) -> Means<'a> {
     let share = account.share();
-    Means { home: &account.home, share: share - sizes.outlier_bytes.min(share / 2), owned_bytes: sizes.owned_bytes }
+    let Sizes { owned_bytes, outlier_bytes, .. } = *sizes;
+    Means { home: &account.home, share: share - outlier_bytes.min(share / 2), owned_bytes, outlier_bytes }
 }
 
 /// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
@@ -220,7 +221,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Nothing if table.saturating_add(bytes) < unspilled_max(share) => self.table.reserve(room),
             Behind::Spilled(_) if self.table.is_empty() => {
                 let owned_bytes = if needs_drop::<(K, V)>() { bytes / entries.max(1) } else { 0 };
-                let means = Means { home: &self.account.home, share, owned_bytes };
+                let means = Means { home: &self.account.home, share, owned_bytes, outlier_bytes: 0 };
                 self.table.reserve(room.min(means.generation::<K, V>()));
             }
             _ => return,
@@ -524,15 +525,13 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 smaller.move_to(&mut self.table, next, usize::MAX);
             }
             self.account.spill();
-            let most = means(&self.account, &self.sizes).generation::<K, V>();
+            let means = means(&self.account, &self.sizes);
+            let most = means.generation::<K, V>();
             // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
             // A table without heap memory stops at a power of two, and so leaves more.
             let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };
             let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { entries });
-            self.behind = Behind::Spilled(Box::new(Spilled::new(
-                std::mem::replace(&mut self.table, young),
-                self.sizes.owned_bytes,
-            )));
+            self.behind = Behind::Spilled(Box::new(Spilled::new(std::mem::replace(&mut self.table, young), means)));
             self.credit = 0;
         }
         if let Behind::Spilled(spilled) = &mut self.behind { Some(spilled) } else { None }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::garbage::{Cleanup, Garbage, SizeInMemory};
-use crate::background::{Background, Patience, drop_aside};
+use crate::background::{Background, Patience, drop_aside, effort};
 use crate::run::{Each, Merged, RunShape, RunSizes, RunWriter, Search, entries_of};
 use crate::{Run, StateFileError, StateHome, StateMeter};
 
@@ -168,8 +168,7 @@ impl Runs {
             return Ok(());
         }
         let (count, entries, home) = (runs.len(), entries_of(runs.iter().map(Arc::as_ref)), home.clone());
-        // A few large values are as much work as many small ones.
-        let effort = entries.max(usize::try_from(RunSizes::of(&runs).disk_bytes >> 10).unwrap_or(usize::MAX));
+        let effort = effort(entries, RunSizes::of(&runs).disk_bytes);
         let work = move |stop: &AtomicBool| {
             let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
             let mut merged = Merged::new(&runs);
@@ -202,7 +201,7 @@ impl Runs {
             let merged: Vec<Arc<Run>> = self.list.splice(first..first + count, run).collect();
             self.merges.iter_mut().skip(number).for_each(|newer| newer.first -= before - self.list.len());
             // It takes long to remove a large file.
-            drop_aside(entries_of(merged.iter().map(Arc::as_ref)), merged);
+            drop_aside(effort(entries_of(merged.iter().map(Arc::as_ref)), RunSizes::of(&merged).disk_bytes), merged);
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use perennial_types::{Key, Record, key_group};
 use super::garbage::Cleanup;
 use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
-use crate::background::{Background, Patience, drop_aside};
+use crate::background::{Background, Patience, drop_aside, effort};
 use crate::memory::release_freed;
 use crate::run::{RunShape, RunSizes};
 use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
@@ -33,6 +33,7 @@ pub(super) struct Means<'a> {
     pub(super) home: &'a StateHome,
     pub(super) share: u64,
     pub(super) owned_bytes: u64,
+    pub(super) outlier_bytes: u64,
 }
 
 impl Means<'_> {
@@ -81,6 +82,8 @@ pub(super) struct Spilled<K, V> {
     old: Old<K, V>,
     /// Mean bytes that an entry of the old generation owns.
     old_owned_bytes: u64,
+    /// Bytes of its largest entry, if that is large and has not returned to the young table.
+    old_outlier_bytes: u64,
     flush: Option<Flush>,
     pub(super) runs: Runs,
     /// Entries have left memory since the last snapshot, so the next one cannot build on it.
@@ -89,9 +92,17 @@ pub(super) struct Spilled<K, V> {
 
 impl<K: Key, V: Record> Spilled<K, V> {
     /// What a store has had in memory is its old generation.
-    pub(super) fn new(table: KeyedTable<K, V>, old_owned_bytes: u64) -> Self {
+    pub(super) fn new(table: KeyedTable<K, V>, means: Means<'_>) -> Self {
         let old = Old::Kept(Generation { table, gone: KeyedTable::new() });
-        Self { gone: KeyedTable::new(), old, old_owned_bytes, flush: None, runs: Runs::default(), has_evicted: true }
+        Self {
+            gone: KeyedTable::new(),
+            old,
+            old_owned_bytes: means.owned_bytes,
+            old_outlier_bytes: means.outlier_bytes,
+            flush: None,
+            runs: Runs::default(),
+            has_evicted: true,
+        }
     }
 
     pub(super) fn old(&self) -> Option<&Generation<K, V>> {
@@ -104,7 +115,9 @@ impl<K: Key, V: Record> Spilled<K, V> {
 
     /// Bytes in memory beside the young table.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let old = self.old().map_or(0, |old| old.table.bytes(self.old_owned_bytes) + old.gone.bytes(0));
+        let old = self
+            .old()
+            .map_or(0, |old| old.table.bytes(self.old_owned_bytes) + self.old_outlier_bytes + old.gone.bytes(0));
         let spare = if let Old::Spare(_, bytes) = self.old { bytes } else { 0 };
         old + spare + self.gone.bytes(0) + self.runs.sizes().memory_bytes
     }
@@ -118,6 +131,9 @@ impl<K: Key, V: Record> Spilled<K, V> {
     ) -> Result<usize, StateFileError> {
         let most = means.generation::<K, V>();
         let for_runs = means.for_runs::<K, V>();
+        if matches!(self.old, Old::Kept(_)) && means.outlier_bytes >= self.old_outlier_bytes {
+            self.old_outlier_bytes = 0;
+        }
         let mut has_turned = false;
         loop {
             let used = young.len() + self.gone.len();
@@ -125,7 +141,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
             let is_full = !has_turned && used > 0 && (room < wanted || used > most);
             let whole = most.min(young.capacity());
             let old_max = Means { owned_bytes: self.old_owned_bytes, ..means }.generation::<K, V>();
-            let old_max = old_max + old_max / 4;
+            let has_cold_giant = used > 0 && self.old_outlier_bytes > means.share / 6;
+            let old_max = if has_cold_giant { 0 } else { old_max + old_max / 4 };
             let patience = |room, scarce| match is_full {
                 true => Patience::Endless,
                 false if wanted > 0 => Patience::with_room(room, scarce),
@@ -164,6 +181,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     let table = std::mem::replace(young, spare.take(Patience::NONE).unwrap_or_default());
                     self.old = Old::Kept(Generation { table, gone: std::mem::take(&mut self.gone) });
                     self.old_owned_bytes = means.owned_bytes;
+                    self.old_outlier_bytes = means.outlier_bytes;
                     self.flush = self.flush.map(|_| Flush::Old);
                     has_turned = true;
                 }
@@ -204,7 +222,9 @@ impl<K: Key, V: Record> Spilled<K, V> {
         (self.old, self.has_evicted) = (Old::Evicted(Arc::clone(&old)), true);
         let (home, shape) = (means.home.clone(), RunShape::within(for_runs, self.runs.sizes(), RunSizes::of(&[])));
         let at_once = usize::try_from(means.share / 8 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
-        self.runs.evict(old.table.len() + old.gone.len(), Box::new(move || old.write(&home, shape, at_once)))
+        let bytes = old.table.len() as u64 * self.old_owned_bytes + self.old_outlier_bytes;
+        self.runs
+            .evict(effort(old.table.len() + old.gone.len(), bytes), Box::new(move || old.write(&home, shape, at_once)))
     }
 
     /// Makes a table for so many entries, of the old one if that has the size.

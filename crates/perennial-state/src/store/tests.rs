@@ -354,3 +354,13 @@ fn removed_and_emptied_values_leave_the_disk_without_further_records() {
         assert!(all(&store) == model);
     }
 }
+
+#[test]
+fn a_giant_value_that_is_no_longer_used_leaves_memory() {
+    let home = StateHome::alone(8 << 20);
+    let mut store = KeyedStore::new(&home);
+    store.set(0u64, Some(vec![0u8; 3 << 20])).unwrap();
+    (0..100).for_each(|_| store.set(1, Some(Vec::new())).unwrap());
+    assert!(home.meter.disk_bytes.load(Ordering::Relaxed) > 3 << 20);
+    assert_eq!(store.versions().0.count(), 1);
+}

@@ -204,18 +204,18 @@ impl<T: Record> StatePart for ListState<T> {
     fn end(&mut self, call: &mut dyn PageCall) {
         let len = self.tail().len();
         // The last value stands for all, so that a call costs the same for any length.
-        let is_heavy = len * (size_of::<T>() + owned_by(self.values.last())) > UNPAGED_BYTES_MAX;
+        let is_heavy = || len * (size_of::<T>() + owned_by(self.values.last())) > UNPAGED_BYTES_MAX;
         match self.front.as_deref_mut() {
             Some(Front::Paged(Paged { pages, .. })) => {
                 if !pages.keep(call) {
                     self.get_mut();
-                } else if len > TAIL_MAX || is_heavy {
+                } else if len > TAIL_MAX || is_heavy() {
                     append(pages, &std::mem::take(&mut self.values), call);
                 }
             }
             _ if len < PAGED_LEN_MIN => self.front = None,
             Some(Front::Joined(joined)) if len < 2 * *joined => *joined = len.min(*joined),
-            _ if len <= WHOLE_MAX && !is_heavy => self.front = None,
+            _ if len <= WHOLE_MAX && !is_heavy() => self.front = None,
             _ => {
                 let mut pages = OwnPages::new(call.new_list());
                 append(&mut pages, &self.values, call);
