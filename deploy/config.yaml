@@ -488,7 +488,7 @@
 # Takes a list such as `a,b,c`.
 # taskmanager.jobmanagers: ~
 
-# Memory for keyed state as a fraction of the memory of the container or machine. 0 means the default.
+# Memory for keyed state as a fraction of the TaskManager's total memory. 0 means the default.
 # Takes a number such as `1.5`, not negative.
 # taskmanager.memory.managed.fraction: 0.8
 
@@ -496,6 +496,11 @@
 # fraction applies.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.managed.size: ~
+
+# Total memory of a TaskManager and its executors, if less than that of the container or machine. It sizes the memory
+# for state and is not a hard limit. 0 means unset.
+# Takes a size such as `32 kb`, `64 mb`, `1 g`.
+# taskmanager.memory.process.size: ~
 
 # Maximum size of a batch between tasks.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.

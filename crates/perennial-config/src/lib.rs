@@ -304,6 +304,8 @@ fn means_nothing(key: &str, origin: &Origin) -> String {
 /// The option that a key of a job means here, and its value as it has to be: none where it is one of Flink's that means nothing.
 pub fn translated<'a>(key: &str, value: &'a str) -> Option<(&'static str, Cow<'a, str>)> {
     match flink::meaning(key) {
+        // Flink's users pass it with jobs, where it has no effect. Jobs built with earlier releases would reject it.
+        flink::Meaning::Option(today) if today == options::PROCESS_MEMORY_SIZE.key => None,
         flink::Meaning::Option(today) => Some((today, flink::value(today, value))),
         flink::Meaning::BuiltIn(_) | flink::Meaning::Nothing | flink::Meaning::Unknown => None,
     }

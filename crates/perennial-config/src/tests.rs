@@ -303,3 +303,9 @@ fn flinks_options_that_mean_nothing_here_are_told_and_ignored() {
     );
     assert_eq!(loaded.config.overrides().len(), 1);
 }
+
+#[test]
+fn the_process_size_is_read_but_not_passed_to_jobs() {
+    assert!(from_file("taskmanager.memory.process.size: 1728m").unwrap().warnings.is_empty());
+    assert_eq!(translated("taskmanager.memory.process.size", "1728m"), None);
+}

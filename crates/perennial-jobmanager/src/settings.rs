@@ -56,6 +56,8 @@ impl Settings {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let mut cluster_options = config.overrides();
         cluster_options.retain(|key, _| !key.starts_with(STORE_OPTIONS));
+        // Each TaskManager has its own. An older one would pass it to executors that reject it.
+        cluster_options.remove(options::PROCESS_MEMORY_SIZE.key);
         Self {
             patience: Patience {
                 slots: config.get(&options::SLOT_REQUEST_TIMEOUT),

@@ -17,7 +17,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 const EXECUTOR_KEYS: [&str; 5] = ["taskmanager.", "executor.", "execution.buffer-timeout.", "heartbeat.", "s3."];
 
 /// Options that executors get as a [`StateSpec`].
-const MANAGED_KEYS: &str = "taskmanager.memory.managed.";
+const MEMORY_KEYS: [&str; 2] = ["taskmanager.memory.managed.", "taskmanager.memory.process."];
 
 /// Options that executors have from the TaskManager alone: a job does not say whom they believe, and files lie elsewhere on
 /// other machines.
@@ -58,8 +58,8 @@ pub(crate) struct Settings {
     pub(crate) start_timeout: Duration,
     /// `taskmanager.artifact-cache.max-size`, in bytes.
     pub(crate) artifact_cache_bytes_max: u64,
-    /// Memory of the container or machine, and the part of it that is for state.
-    memory_bytes: u64,
+    /// Total memory of the TaskManager, and the part of it that is for state.
+    pub(crate) memory_bytes: u64,
     pub(crate) managed_bytes: u64,
     /// Options that executors get below those of their job.
     executor_config: BTreeMap<String, String>,
@@ -75,7 +75,7 @@ impl Settings {
         };
         let data_port_told = config.get(&options::TASKMANAGER_DATA_PORT);
         let ours = |key: &str| EXECUTOR_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_about_security(key);
-        let memory_bytes = Some(memory::available()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+        let memory_bytes = total_bytes(config, memory::available());
         Self {
             memory_bytes,
             managed_bytes: managed_bytes(config, memory_bytes),
@@ -111,7 +111,7 @@ impl Settings {
     pub(crate) fn executor_config(&self, job: BTreeMap<String, String>) -> BTreeMap<String, String> {
         let mut config = self.executor_config.clone();
         config.extend(job.into_iter().filter(|(key, _)| !is_about_security(key)));
-        config.retain(|key, _| !key.starts_with(MANAGED_KEYS));
+        config.retain(|key, _| !MEMORY_KEYS.iter().any(|prefix| key.starts_with(prefix)));
         config
     }
 
@@ -124,6 +124,12 @@ impl Settings {
             resident_bytes: self.memory_bytes.max(self.managed_bytes) / slots,
         }
     }
+}
+
+/// `available` is 0 if the system does not report it.
+fn total_bytes(config: &Configuration, available: u64) -> u64 {
+    let configured = config.get(&options::PROCESS_MEMORY_SIZE).map(|size| size.0);
+    configured.into_iter().chain([available]).filter(|bytes| *bytes > 0).min().unwrap_or(u64::MAX)
 }
 
 /// Flink's users set the size or the fraction to 0 for state that is all in memory. Here the default comes closest to that.
@@ -266,5 +272,16 @@ mod tests {
         assert_eq!(settings.host, "here");
         assert!(settings.executor_config.contains_key("taskmanager.memory.segment-size"));
         assert!(!settings.executor_config.contains_key("parallelism.default"));
+    }
+
+    #[tokio::test]
+    async fn the_process_size_bounds_the_memory_for_state() {
+        let config = config(&[("taskmanager.memory.process.size", "10m"), ("taskmanager.numberOfTaskSlots", "2")]);
+        assert_eq!([0, 1 << 20, 1 << 30].map(|available| total_bytes(&config, available) >> 20), [10, 1, 10]);
+        let settings = Settings::read(&config).await;
+        let spec = settings.state_spec(PathBuf::new());
+        assert_eq!((spec.managed_bytes, spec.resident_bytes), (4 << 20, 5 << 20));
+        let passed = settings.executor_config(config.overrides());
+        assert!(!passed.contains_key("taskmanager.memory.process.size"), "released executors reject it");
     }
 }

@@ -1,6 +1,6 @@
 //! Whether the kernel ended a process for want of memory. It sends SIGKILL without a word, but counts.
 //!
-//! Counted for the control group of this TaskManager, which its executors share, or for the whole machine where there is none.
+//! Counted for the control group of this TaskManager, which its executors share, or for the whole machine without cgroup v2.
 
 use std::fs;
 use std::path::PathBuf;
@@ -44,19 +44,25 @@ impl MemoryWatch {
         if self.count() <= old {
             return "the kernel's OOM killer has ended no process meanwhile".to_owned();
         }
-        let limit = match self.group.as_deref().and_then(memory::limit) {
-            Some((limit, file)) => format!("the limit is {}, {}", ByteSize(limit), file.display()),
-            None => match memory::of_machine() {
-                Some(bytes) => format!("the machine has {}", ByteSize(bytes)),
-                None => "the limit is not known".to_owned(),
-            },
-        };
+        let limit = self.describe_limit(memory::of_machine());
         format!("out of memory: the kernel's OOM killer ended it; {limit}")
     }
 
+    fn describe_limit(&self, machine: Option<u64>) -> String {
+        // cgroup v1 reports "unlimited" as a huge number.
+        let limit = self.group.as_deref().and_then(memory::limit);
+        match limit.filter(|(limit, _)| machine.is_none_or(|machine| *limit < machine)) {
+            Some((limit, file)) => format!("the limit is {}, {}", ByteSize(limit), file.display()),
+            None => match machine {
+                Some(bytes) => format!("the machine has {}", ByteSize(bytes)),
+                None => "the limit is not known".to_owned(),
+            },
+        }
+    }
+
     fn count(&self) -> u64 {
-        let file =
-            self.group.as_ref().map_or_else(|| PathBuf::from("/proc/vmstat"), |group| group.join("memory.events"));
+        let mut events = self.group.iter().flat_map(|group| group.ancestors()).map(|group| group.join("memory.events"));
+        let file = events.find(|file| file.is_file()).unwrap_or_else(|| PathBuf::from("/proc/vmstat"));
         oom_kills(&fs::read_to_string(file).unwrap_or_default())
     }
 }
@@ -96,5 +102,14 @@ mod tests {
         assert!(watch.explain().starts_with("out of memory"), "it may be on its way out");
         (1..LOOKS).for_each(|_| watch.look());
         assert!(watch.explain().contains("has ended no process"));
+    }
+
+    #[test]
+    fn a_v1_container_is_named_unless_the_machine_is_smaller() {
+        let group = tempfile::tempdir().unwrap();
+        fs::write(group.path().join("memory.limit_in_bytes"), "314572800\n").unwrap();
+        let watch = MemoryWatch::of(Some(group.path().to_owned()));
+        assert!(watch.describe_limit(Some(24 << 30)).starts_with("the limit is 300 mb, "));
+        assert_eq!(watch.describe_limit(Some(200 << 20)), "the machine has 200 mb");
     }
 }

@@ -45,6 +45,7 @@ impl Owner {
     pub(super) fn sample_processes(&mut self) {
         let executors = self.executors.values().filter_map(|executor| Some(executor.measured.as_ref()?.pid));
         self.process = self.meter.sample(executors.chain([std::process::id()]), Instant::now());
+        self.process.memory_bytes = self.process.memory_bytes.min(self.settings.memory_bytes);
     }
 
     pub(super) fn measure(&self) -> Measured {

@@ -146,11 +146,14 @@ options! {
     // --- data plane
     BUFFER_TIMEOUT: Duration = "execution.buffer-timeout.interval", "5 ms",
         "Maximum time that a record waits in a batch that is not full. 0 sends every batch at once.";
+    PROCESS_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.process.size", "",
+        "Total memory of a TaskManager and its executors, if less than that of the container or machine. It sizes the \
+         memory for state and is not a hard limit. 0 means unset.";
     MANAGED_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.managed.size", "",
         "Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset \
          or 0, the fraction applies.";
     MANAGED_MEMORY_FRACTION: f64 = "taskmanager.memory.managed.fraction", "0.8",
-        "Memory for keyed state as a fraction of the memory of the container or machine. 0 means the default.";
+        "Memory for keyed state as a fraction of the TaskManager's total memory. 0 means the default.";
     NETWORK_SEGMENT_SIZE: ByteSize = "taskmanager.memory.segment-size", "64 kb",
         "Maximum size of a batch between tasks.";
     NETWORK_BUFFERS_PER_CHANNEL: NonZeroU32 = "taskmanager.network.memory.buffers-per-channel", "8",
