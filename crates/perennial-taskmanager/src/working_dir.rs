@@ -87,6 +87,13 @@ impl WorkingDir {
         DirBuilder::new().recursive(true).mode(0o700).create(&state).map_err(unusable(&state))?;
         let path = path.canonicalize().map_err(unusable(&path))?;
         let lock = lock(&path)?;
+        if is_memory_backed(&path) {
+            tracing::warn!(
+                "working directory {} is on tmpfs or ramfs, so state that spills there still uses memory; \
+                 set `process.working-dir` to a directory on a disk",
+                path.display()
+            );
+        }
         let id_file = path.join("resource-id");
         let id = match (&settings.resource_id, fs::read_to_string(&id_file)) {
             (None, Ok(kept)) if !kept.trim().is_empty() => kept.trim().to_owned(),
@@ -201,6 +208,12 @@ pub(crate) fn socket_for(path: PathBuf) -> PathBuf {
     std::env::temp_dir().join(format!("perennial-{:016x}.socket", hash.finish()))
 }
 
+fn is_memory_backed(path: &Path) -> bool {
+    // TMPFS_MAGIC and RAMFS_MAGIC of linux/magic.h.
+    const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+    rustix::fs::statfs(path).is_ok_and(|system| IN_MEMORY.contains(&(system.f_type as u32)))
+}
+
 #[cfg(test)]
 mod tests {
     use perennial_types::Configuration;
@@ -269,5 +282,12 @@ mod tests {
         let settings = settings(&[("process.working-dir", file.to_str().unwrap())]).await;
         let error = WorkingDir::open(&settings).unwrap_err().to_string();
         assert!(error.contains(file.to_str().unwrap()) && error.contains("process.working-dir"), "{error}");
+    }
+
+    #[test]
+    fn tmpfs_is_detected() {
+        let mounts = fs::read_to_string("/proc/mounts").unwrap();
+        assert!(is_memory_backed(Path::new("/dev/shm")) || !mounts.contains(" /dev/shm tmpfs "));
+        assert!(!is_memory_backed(Path::new("/proc")));
     }
 }

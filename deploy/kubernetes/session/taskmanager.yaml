@@ -52,14 +52,15 @@ spec:
           # For all jobs on it. With cgroup v2 Kubernetes ends the whole container when one job has used up the limit: kubelet's
           # `singleProcessOOMKill: true` (since 1.32) ends that job's executor alone; else have more and smaller TaskManagers.
           resources:
-            requests: {cpu: 500m, memory: 2Gi}
+            # Request three times the state as storage: under disk pressure, pods above their request are evicted first.
+            requests: {cpu: 500m, memory: 2Gi, ephemeral-storage: 4Gi}
             limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # Artifacts, executors and their output.
+            # Artifacts, executors, their output and spilled state.
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: tmp
