@@ -43,6 +43,8 @@ impl StateMemory {
 
     /// For a job that runs in its own process, on so many slots.
     pub(crate) fn local(config: &Configuration, slots: u32) -> Self {
+        // No TaskManager cleans up after such a job.
+        SpillDirectory::delete_abandoned(config.get(&options::IO_TMP_DIRS).as_ref());
         let size = config.get(&options::MANAGED_MEMORY_SIZE).filter(|size| size.0 > 0);
         Self::new(size.map(|size| StateSpec {
             dir: config.get(&options::IO_TMP_DIRS).into(),

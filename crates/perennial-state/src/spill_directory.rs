@@ -1,6 +1,10 @@
 //! The local directory for state that does not fit into memory. Nothing in it outlives its process: checkpoints have copies.
+//!
+//! Its process holds a lock on it, which the kernel releases however the process ends. An unlocked directory is garbage.
 
+use std::fs::{self, DirBuilder, File};
 use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -8,11 +12,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use perennial_types::RequestId;
 
 use crate::spool::Spool;
+use crate::storage::is_remote;
+
+/// Earlier releases use `perennial-state-ID` without a lock, so their directories must not match.
+const PREFIX: &str = "perennial-state-locked-";
 
 /// A directory that is made with its first file, and removed behind its last user.
 #[derive(Debug)]
 pub struct SpillDirectory {
     path: PathBuf,
+    lock: Mutex<Option<File>>,
     files: AtomicU64,
     turns: Mutex<()>,
     spool: Mutex<Weak<Spool>>,
@@ -21,8 +30,30 @@ pub struct SpillDirectory {
 impl SpillDirectory {
     /// A directory with a new name below this one.
     pub fn below(parent: impl AsRef<Path>) -> Arc<Self> {
-        let path = parent.as_ref().join(format!("perennial-state-{}", RequestId::random()));
-        Arc::new(Self { path, files: AtomicU64::new(0), turns: Mutex::default(), spool: Mutex::default() })
+        let path = parent.as_ref().join(format!("{PREFIX}{}", RequestId::random()));
+        Arc::new(Self {
+            path,
+            lock: Mutex::default(),
+            files: AtomicU64::new(0),
+            turns: Mutex::default(),
+            spool: Mutex::default(),
+        })
+    }
+
+    /// Deletes the directories that this user's dead processes have left in `parent`. What fails is left for the next call.
+    pub fn delete_abandoned(parent: &Path) {
+        let user = rustix::process::geteuid().as_raw();
+        for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == user)
+                && let Ok(directory) = File::open(entry.path())
+                // The lock of a process on another machine may not be visible here.
+                && !is_remote(&directory)
+                && directory.try_lock().is_ok()
+            {
+                _ = fs::remove_dir_all(entry.path());
+            }
+        }
     }
 
     /// Where it is.
@@ -48,18 +79,32 @@ impl SpillDirectory {
     pub(crate) fn new_file(self: &Arc<Self>) -> io::Result<SpillFile> {
         let number = self.files.fetch_add(1, Ordering::Relaxed);
         let file = SpillFile { number, path: self.path.join(number.to_string()), directory: Arc::clone(self) };
-        // State may hold secrets, and the directory above may be everybody's.
-        let mut builder = std::fs::DirBuilder::new();
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700).recursive(true);
-        builder.create(&self.path).map_err(|error| file.cannot_write(error))?;
+        self.create().map_err(|error| file.cannot_write(error))?;
         Ok(file)
+    }
+
+    fn create(&self) -> io::Result<()> {
+        let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.path.is_dir() {
+            return Ok(());
+        }
+        // It gets its name only once it is locked.
+        let staged = self.path.with_file_name(format!("perennial-new-{}", RequestId::random()));
+        // State may hold secrets, and the directory above may be everybody's.
+        DirBuilder::new().mode(0o700).recursive(true).create(&staged)?;
+        let renamed = File::open(&staged).and_then(|directory| {
+            // On a file system without locks, `delete_abandoned` gets none either.
+            _ = lock.insert(directory).lock_shared();
+            fs::rename(&staged, &self.path)
+        });
+        renamed.inspect_err(|_| _ = fs::remove_dir(&staged))
     }
 }
 
 impl Drop for SpillDirectory {
     fn drop(&mut self) {
         if *self.files.get_mut() > 0 {
-            _ = std::fs::remove_dir_all(&self.path);
+            _ = fs::remove_dir_all(&self.path);
         }
     }
 }
@@ -90,6 +135,25 @@ impl SpillFile {
 
 impl Drop for SpillFile {
     fn drop(&mut self) {
-        _ = std::fs::remove_file(&self.path);
+        _ = fs::remove_file(&self.path);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_directories_of_dead_processes_are_deleted() {
+        let parent = tempfile::tempdir().unwrap();
+        let [live, dead] = [(); 2].map(|()| SpillDirectory::below(parent.path()).new_file().unwrap());
+        let released = parent.path().join(format!("perennial-state-{}", RequestId::random()));
+        fs::create_dir(&released).unwrap();
+        std::os::unix::fs::symlink(&released, parent.path().join(format!("{PREFIX}link"))).unwrap();
+        let files = [&live.path, &dead.path, &released.join("0")];
+        files.iter().for_each(|path| fs::write(path, "state").unwrap());
+        *dead.directory.lock.lock().unwrap() = None;
+        SpillDirectory::delete_abandoned(parent.path());
+        assert_eq!(files.map(|path| path.exists()), [true, false, true]);
     }
 }

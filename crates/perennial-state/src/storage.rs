@@ -177,7 +177,7 @@ fn write_paced(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Re
 }
 
 /// Whether a file lies on another machine: no log shares its disk, and each sync costs a way there and back.
-fn is_remote(file: &File) -> bool {
+pub(crate) fn is_remote(file: &File) -> bool {
     // NFS, SMB, CIFS, SMB2, FUSE, Ceph, 9P, Lustre: linux/magic.h.
     const REMOTE: [u32; 8] =
         [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x6573_5546, 0x00c3_6400, 0x0102_1997, 0x0bd0_0bd0];
