@@ -1,5 +1,6 @@
 //! Savepoints are copies of checkpoints, with files of their own.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -31,6 +32,9 @@ pub fn copy_as_savepoint(
 }
 
 /// Copies all files of a checkpoint into one directory. Blocks.
+///
+/// After a rescale, several subtasks have the same run, each under a name of its own. It is transferred once, and the other names
+/// are hard links or server-side copies.
 pub fn copy_files(
     places: &Places,
     checkpoint: &str,
@@ -42,13 +46,18 @@ pub fn copy_files(
     let mut all: Vec<&StateFile> = files(metadata).collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all.dedup_by(|one, other| one.name == other.name);
-    let (threads, left) = (all.len().min(THREADS_MAX), Mutex::new(all.into_iter()));
+    let mut alike = BTreeMap::<_, Vec<&StateFile>>::new();
+    for file in all {
+        alike.entry((file.bytes, file.crc, file.digest)).or_default().push(file);
+    }
+    let threads = alike.len().min(THREADS_MAX);
+    let left = Mutex::new(alike.into_values());
     let has_failed = AtomicBool::new(false);
     let go_on = || !has_failed.load(Ordering::Relaxed) && is_wanted();
     let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
     let copy = || -> io::Result<()> {
-        while let Some(file) = next() {
-            copy_file(places, file, &file.location(checkpoint), &*to, &go_on)
+        while let Some(files) = next() {
+            copy_alike(places, &files, checkpoint, (&*to, savepoint), &go_on)
                 .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
         }
         Ok(())
@@ -62,6 +71,54 @@ pub fn copy_files(
         let errors = results.filter_map(Result::err);
         errors.min_by_key(|error| error.kind() == io::ErrorKind::Interrupted).map_or(Ok(()), Err)
     })
+}
+
+/// Copies files that have the same length, checksum and digest.
+fn copy_alike(
+    places: &Places,
+    files: &[&StateFile],
+    checkpoint: &str,
+    (to, savepoint): (&dyn Storage, &str),
+    go_on: &dyn Fn() -> bool,
+) -> io::Result<()> {
+    let Some((first, others)) = files.split_first() else { return Ok(()) };
+    copy_file(places, first, &first.location(checkpoint), to, go_on)?;
+    let first_copy = format!("{}/{}", savepoint.trim_end_matches('/'), first.name);
+    for file in others {
+        if !go_on() {
+            return Err(given_up());
+        }
+        let address = file.location(checkpoint);
+        if to.adopt(&file.name, &address, file.bytes)? {
+            continue;
+        }
+        // A CRC does not prove that two files are equal.
+        let is_equal = file.digest.is_some() || are_equal(places, [first, file], checkpoint, go_on)?;
+        if !(is_equal && to.adopt(&file.name, &first_copy, file.bytes)?) {
+            copy_bytes(places, file, &address, to, go_on)?;
+        }
+    }
+    Ok(())
+}
+
+/// Compares two files of the same length.
+fn are_equal(
+    places: &Places,
+    [one, other]: [&StateFile; 2],
+    checkpoint: &str,
+    go_on: &dyn Fn() -> bool,
+) -> io::Result<bool> {
+    let piece = |file: &StateFile, at: u64| {
+        let address = file.location(checkpoint);
+        let (storage, name) = places.open_file(file, &address)?;
+        if go_on() { storage.get(name, Some(at..file.bytes.min(at + PIECE_BYTES))) } else { Err(given_up()) }
+    };
+    for at in (0..one.bytes).step_by(PIECE_BYTES as usize) {
+        if piece(one, at)? != piece(other, at)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The metadata of a savepoint that was made of this checkpoint.
@@ -277,5 +334,38 @@ mod tests {
         let error = copy_as_savepoint(&Places::default(), &from, &metadata, &to, &|| true).unwrap_err();
         assert!(error.to_string().contains("old.state"), "{error}");
         assert!(read_metadata(&Places::default(), &to).is_err());
+    }
+
+    #[test]
+    fn equal_files_are_stored_once_and_a_crc_collision_is_not_mistaken_for_one() {
+        use std::os::unix::fs::MetadataExt;
+        let directory = tempfile::tempdir().unwrap();
+        let mut metadata = checkpoint(&directory.path().join("job"));
+        let digest = Some(perennial_types::FileDigest::from_bytes([1; 32]));
+        let texts = [
+            ("a", "plumless", None),
+            ("b", "plumless", None),
+            ("c", "buckeroo", None),
+            ("d", "x", digest),
+            ("e", "x", digest),
+        ];
+        assert_eq!(crc32fast::hash(b"plumless"), crc32fast::hash(b"buckeroo"));
+        let files = texts.map(|(name, text, digest)| StateFile {
+            name: name.to_owned(),
+            shared: false,
+            bytes: text.len() as u64,
+            crc: crc32fast::hash(text.as_bytes()),
+            key_groups: None,
+            digest,
+            inline: Some(text.into()),
+        });
+        metadata.vertices[0].subtasks[0].operators[0].keyed = files.into();
+        let to = directory.path().display().to_string();
+        copy_files(&Places::default(), "cluster:/job/chk-3", &metadata, &to, &|| true).unwrap();
+        let links = texts.map(|(name, text, _)| {
+            assert_eq!(fs::read_to_string(directory.path().join(name)).unwrap(), text);
+            fs::metadata(directory.path().join(name)).unwrap().nlink()
+        });
+        assert_eq!(links, [2, 2, 1, 2, 2]);
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! It is no part of the log. The next leader goes on from the newest checkpoint, which says how many there were before it.
 
+mod sizes;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -163,6 +165,8 @@ impl Statistics {
                 if stored.kind == SnapshotKind::Savepoint {
                     // No task has said anything: it is a copy.
                     stats.vertices = shares(&stored.metadata);
+                } else {
+                    sizes::divide_shared_runs(&mut stats.vertices, &stored.metadata);
                 }
                 self.completed(stats);
             }
@@ -237,19 +241,15 @@ fn shares(metadata: &CheckpointMetadata) -> Vec<VertexCheckpoint> {
         let said = vertex.subtasks.iter().map(|snapshot| Some(ack(metadata.at_ms, snapshot)));
         VertexCheckpoint { vertex: vertex.vertex, subtasks: (0..).zip(said).collect() }
     });
-    vertices.collect()
+    let mut vertices: Vec<_> = vertices.collect();
+    sizes::divide_shared_runs(&mut vertices, metadata);
+    vertices
 }
 
 fn ack(now_ms: u64, snapshot: &TaskSnapshot) -> SubtaskCheckpoint {
-    let operators = snapshot.operators.iter();
-    let state_bytes = operators.map(|operator| {
-        let keyed: u64 = operator.keyed.iter().map(|file| file.bytes).sum();
-        let lists = operator.list.iter().chain(&operator.union_list).chain(&operator.broadcast);
-        keyed + lists.map(|element| element.len() as u64).sum::<u64>()
-    });
     SubtaskCheckpoint {
         ack_ms: now_ms,
-        state_bytes: state_bytes.sum(),
+        state_bytes: sizes::state_bytes(snapshot),
         written_bytes: snapshot.bytes,
         sync_ms: snapshot.sync_us.div_ceil(1000),
         async_ms: snapshot.async_ms,
