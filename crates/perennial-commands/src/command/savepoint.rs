@@ -1,6 +1,6 @@
 //! `perennial savepoint`: what is in a savepoint, and whether a job can start from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_client::Unavailable;
 use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare};
@@ -53,9 +53,30 @@ struct Shown {
     version: Option<u32>,
     /// Keys, or elements of a list: splits, transactions.
     entries: u64,
+    /// Several files may have the same key, or its tombstone.
+    entries_is_upper_bound: bool,
     bytes: u64,
     /// Type of keys and values, as their writer named them.
     types: String,
+}
+
+impl Shown {
+    /// Adds up the files of one state. `checksums` has the CRC of each file of the checkpoint, by name.
+    fn add_keyed<'a>(&mut self, headers: impl Iterator<Item = &'a StateHeader>, checksums: &BTreeMap<&str, u32>) {
+        // Incremental files repeat the runs below them, and rescaled subtasks have the same run under different names.
+        let mut counted = BTreeSet::new();
+        for header in headers {
+            self.entries += header.entries;
+            self.bytes += header.bytes;
+            self.entries_is_upper_bound |= !header.base || !header.runs.is_empty();
+            for run in &header.runs {
+                if checksums.get(run.name.as_str()).is_some_and(|crc| counted.insert((run.part, run.bytes, *crc))) {
+                    self.entries += run.entries;
+                    self.bytes += run.bytes;
+                }
+            }
+        }
+    }
 }
 
 /// The location of a savepoint, its metadata, and what its files say of their states.
@@ -118,7 +139,7 @@ fn inspect(places: &Places, path: &str, format: Format) -> Result<Exit, Failure>
             state.max_parallelism.to_string(),
             state.state.clone(),
             state.version.map_or_else(|| "-".to_owned(), |version| version.to_string()),
-            output::thousands(state.entries),
+            format!("{}{}", if state.entries_is_upper_bound { "≤ " } else { "" }, output::thousands(state.entries)),
             output::thousands(state.bytes),
             state.types.clone(),
         ]
@@ -155,11 +176,10 @@ fn shown(metadata: &CheckpointMetadata, states: &[StateHeader]) -> Vec<Shown> {
                 "list".clone_into(&mut of.types);
             }
         }
+        let files = vertex.subtasks.iter().flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed);
+        let checksums = files.map(|file| (file.name.as_str(), file.crc)).collect();
         for ((operator, name), mut of) in of_vertex {
-            for state in states.iter().filter(|state| state.operator == operator && state.name == name) {
-                of.entries += state.entries + state.runs.iter().map(|run| run.entries).sum::<u64>();
-                of.bytes += state.bytes;
-            }
+            of.add_keyed(states.iter().filter(|state| state.operator == operator && state.name == name), &checksums);
             let info = vertex.operators.iter().find(|info| info.id == operator);
             of.uid = info.map_or_else(|| operator.to_string(), |info| info.uid.clone());
             (of.parallelism, of.max_parallelism) = (vertex.subtasks.len() as u32, vertex.max_parallelism);
@@ -226,5 +246,25 @@ mod tests {
         assert_eq!(fate(Some(2), Some(3)), "x 2 3 restored and spread anew");
         assert_eq!(fate(None, Some(3)), "x - 3 starts anew");
         assert_eq!(fate(Some(2), None), "x 2 - the job has no such operator");
+    }
+
+    #[test]
+    fn each_run_counts_once_and_makes_the_entries_an_upper_bound() {
+        let header = |runs: &[&str]| -> StateHeader {
+            let run = |name| serde_json::json!({"name": name, "key_groups": {"first": 0, "last": 1}, "entries": 10, "bytes": 1000});
+            let header = serde_json::json!({
+                "operator": OperatorId::of_uid("x"), "uid": "x", "name": "state", "version": 0, "key_type": "u64", "value_type": "u64",
+                "base": true, "entries": 1, "removed": 0, "bytes": 16, "rows_at": 0, "rows": 1, "removed_rows": 0,
+                "runs": runs.iter().map(run).collect::<Vec<_>>(),
+            });
+            serde_json::from_str(&header.to_string()).unwrap()
+        };
+        let sum = |headers: &[StateHeader]| {
+            let mut shown = Shown::default();
+            shown.add_keyed(headers.iter(), &[("a", 1), ("same-as-a", 1), ("b", 2)].into());
+            (shown.entries, shown.entries_is_upper_bound, shown.bytes)
+        };
+        assert_eq!(sum(&[header(&[]), header(&[])]), (2, false, 32));
+        assert_eq!(sum(&[header(&["a", "compacted"]), header(&["same-as-a", "b"])]), (22, true, 2032));
     }
 }
