@@ -1,6 +1,7 @@
 //! From evidence to a verdict. Everything here is a pure function.
 
 mod bounds;
+mod coverage;
 mod metadata;
 mod output;
 mod recovery;
@@ -94,6 +95,7 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
     let mut findings = Vec::new();
     if evidence.began(Phase::Faults).is_some() {
         findings.extend(output::findings(evidence, timeline));
+        findings.extend(coverage::findings(evidence));
         findings.extend(metadata::findings(evidence, timeline));
         findings.extend(recovery::findings(evidence, timeline, is_whole));
     }

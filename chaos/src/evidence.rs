@@ -64,6 +64,10 @@ pub(crate) enum What {
         may_restart: bool,
     },
     Mended(usize),
+    /// A driver or a person reports having done this to one process. Claims are numbered from 0, in their order.
+    Claimed(String),
+    /// The effect of a claim was observed.
+    Confirmed(usize),
     /// The cluster has recovered from all faults so far.
     Whole,
     /// The run ended early.

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial::testing::wire::{self, Task};
@@ -31,6 +31,8 @@ pub(crate) struct Now {
     pub(crate) broken: Option<String>,
     /// The newest answer of each endpoint. A member that does not answer has none.
     pub(crate) views: BTreeMap<String, View>,
+    /// When a request to each member last failed, by name.
+    pub(crate) unanswered: BTreeMap<String, Instant>,
     /// The job that is verified.
     pub(crate) job: Option<JobId>,
     pub(crate) seen: Option<Seen>,
@@ -64,8 +66,15 @@ pub(crate) struct Seen {
     pub(crate) restarts: u32,
     pub(crate) failure: String,
     pub(crate) hosts: BTreeSet<String>,
-    pub(crate) registered: BTreeSet<String>,
+    pub(crate) registered: BTreeMap<String, Registration>,
     pub(crate) asked: Instant,
+}
+
+/// A TaskManager as the leader knows it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Registration {
+    pub(crate) pid: u32,
+    pub(crate) heartbeat_age: Duration,
 }
 
 impl Journal {
@@ -81,6 +90,7 @@ impl Journal {
             prepared_bytes: 0,
             broken: None,
             views: BTreeMap::new(),
+            unanswered: BTreeMap::new(),
             job: None,
             seen: None,
             waiting: None,

@@ -3,6 +3,7 @@
 //! One thread plays. Whenever it waits it also mends the faults whose time is over, and looks for Ctrl-C, the time-out and processes
 //! that have ended by themselves.
 
+mod claims;
 mod commands;
 mod faults;
 mod steps;
@@ -26,6 +27,7 @@ use perennial_types::{JobId, JobStatus, PlanRequest};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use self::claims::Claims;
 use self::faults::Active;
 use crate::backend::{Backend, Driver, Node, Processes, Script};
 use crate::clients::Clients;
@@ -85,6 +87,7 @@ struct Play<'a> {
     registered: usize,
     variables: BTreeMap<String, Vec<Node>>,
     active: Vec<Active>,
+    claims: Claims,
     /// When a fault last began or ended. Answers to earlier questions may be outdated.
     changed: Instant,
     /// Restarts of the job when the last fault began.
@@ -191,6 +194,7 @@ impl<'a> Play<'a> {
             registered: 0,
             variables: BTreeMap::new(),
             active: Vec::new(),
+            claims: Claims::default(),
             changed: Instant::now(),
             restarts: 0,
             may_restart: false,
@@ -298,7 +302,7 @@ impl<'a> Play<'a> {
         self.sleep(BASELINE.saturating_sub(begun.elapsed()))?;
         let seen = self.wait_running()?;
         self.registered = seen.registered.len();
-        self.taskmanagers = seen.registered;
+        self.taskmanagers = seen.registered.into_keys().collect();
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::evidence::What;
-use crate::journal::{Journal, Seen, View};
+use crate::journal::{Journal, Registration, Seen, View};
 
 /// Time between two looks at a member. The time of an election is no more exact than this.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -60,6 +60,9 @@ pub(crate) async fn group(member: Member, journal: Journal) {
                 journal.record(said(view));
             }
         }
+        if let (None, Some(last)) = (&answer, &last) {
+            journal.now().unanswered.insert(last.member.clone(), Instant::now());
+        }
         match answer {
             Some(view) => journal.now().views.insert(member.endpoint.clone(), view),
             None => journal.now().views.remove(&member.endpoint),
@@ -92,7 +95,15 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
             }
             let hosts =
                 details.executions.iter().filter_map(|task| Some(task.taskmanager.as_ref()?.to_string())).collect();
-            let registered = taskmanagers.iter().map(|taskmanager| taskmanager.id.to_string()).collect();
+            let registered = taskmanagers
+                .iter()
+                .map(|it| {
+                    (
+                        it.id.to_string(),
+                        Registration { pid: it.pid, heartbeat_age: Duration::from_millis(it.heartbeat_age_ms) },
+                    )
+                })
+                .collect();
             let (status, restarts, failure) =
                 (details.summary.status, details.summary.restarts, details.summary.failure);
             now.seen = Some(Seen { status, restarts, failure, hosts, registered, asked });

@@ -102,3 +102,14 @@ fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
     ensure!(jobs["jobs"].as_array().context("a list")?.iter().all(|job| job["status"] == "CANCELED"), "{jobs}");
     Ok(())
 }
+
+#[test]
+fn a_driver_that_does_nothing_gets_no_pass() -> Result<()> {
+    let cluster = cluster().taskmanagers(1, 2).start()?;
+    let directory = tempfile::tempdir()?;
+    let mut command = chaos(directory.path(), &["run", "--fault", "kill executor", "--rate", "500", "--untimed"]);
+    command.args(["--cluster", &cluster.endpoints(), "--driver", "/bin/true", "--yes"]);
+    let said = ends_with(10, command)?;
+    ensure!(said.contains("had no visible effect"), "{said}");
+    Ok(())
+}

@@ -187,3 +187,20 @@ fn a_fault_explains_restarts_until_the_cluster_is_whole() {
     add(&mut evidence, 1700, What::Whole);
     assert_eq!(judged(&evidence).reason, "at 1.800 s the job restarts after kill tm-1");
 }
+
+#[track_caller]
+fn assert_verdict(evidence: &Evidence, verdict: Verdict, reason: &str) {
+    let judgement = judged(evidence);
+    assert!(judgement.verdict == verdict && judgement.reason.contains(reason), "{judgement:?}");
+}
+
+#[test]
+fn every_fault_of_a_driver_must_be_observed() {
+    let mut evidence = passing();
+    add(&mut evidence, 1001, What::Claimed("kill jm-1".into()));
+    add(&mut evidence, 1002, What::Claimed("kill jm-3".into()));
+    add(&mut evidence, 1003, What::Confirmed(0));
+    assert_verdict(&evidence, Verdict::Inconclusive, "`kill jm-3` had no visible effect");
+    add(&mut evidence, 1004, What::Confirmed(1));
+    assert_verdict(&evidence, Verdict::Pass, "");
+}

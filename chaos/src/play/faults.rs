@@ -7,6 +7,7 @@ use perennial_base::unix_ms;
 use perennial_cluster::{Flow, Held};
 
 use super::Play;
+use super::claims::Before;
 use crate::backend::{Act, Backend, Kind, Node, word};
 use crate::console;
 use crate::evidence::{Stop, What};
@@ -119,12 +120,16 @@ impl Play<'_> {
     fn strike(&mut self, act: Act, target: &Target, cure: Act) -> Result<bool, Stop> {
         let nodes = self.present(target)?;
         let is_hit = self.begin_on(&word(act), &nodes, if *target == Target::Leader { ", the leader" } else { "" });
+        let before = Before::of(&self.journal.now());
         for node in nodes {
             // The cure comes first: an act that fails may have had its effect. A TaskManager starts executors by itself.
             if (node.kind, cure) != (Kind::Executor, Act::Start) {
                 self.will_cure(Cure::Act(cure, node.clone()));
             }
             self.backend.act(act, &node)?;
+            if matches!(self.backend, Backend::Driver(_)) {
+                self.claims.add(act, node, before.clone(), &mut self.journal.now());
+            }
         }
         Ok(is_hit)
     }
@@ -234,6 +239,9 @@ impl Play<'_> {
     fn cure(&mut self, cure: &Cure, held: Held) -> Result<(), Stop> {
         match cure {
             Cure::Act(act, node) => {
+                if *act == Act::Resume {
+                    self.claims.before_resume(node, &mut self.journal.now(), Instant::now());
+                }
                 let is_given = self.is_given();
                 self.backend
                     .act(*act, node)

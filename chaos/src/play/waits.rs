@@ -35,6 +35,7 @@ impl Play<'_> {
         } else if let Some(broken) = self.journal.now().broken.clone() {
             return Err(Stop::Harness(broken));
         }
+        self.claims.observe(&mut self.journal.now());
         self.mend_due()?;
         let Backend::Processes(processes) = &mut self.backend else { return Ok(()) };
         if self.armed.is_none() {
@@ -163,6 +164,7 @@ impl Play<'_> {
         self.wait_checkpoints(count)?;
         self.changed = Instant::now();
         self.wait_running()?;
+        self.claims.close(&mut self.journal.now());
         self.journal.record(What::Whole);
         Ok(())
     }

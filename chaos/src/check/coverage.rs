@@ -1,0 +1,29 @@
+//! Whether a run has tested what a PASS would claim.
+
+use super::{Finding, Outcome};
+use crate::evidence::{Evidence, What};
+
+pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
+    Vec::from_iter(driver(evidence))
+}
+
+fn finding(rule: &str, seen: String, is_shown: bool) -> Finding {
+    Finding { rule: rule.to_owned(), seen, outcome: if is_shown { Outcome::Holds } else { Outcome::Untested } }
+}
+
+fn driver(evidence: &Evidence) -> Option<Finding> {
+    let mut claims = Vec::new();
+    for event in &evidence.events {
+        match &event.what {
+            What::Claimed(text) => claims.push(Some(text)),
+            What::Confirmed(number) => _ = claims.get_mut(*number).map(Option::take),
+            _ => {}
+        }
+    }
+    let unconfirmed = claims.iter().flatten().next();
+    let seen = match unconfirmed {
+        Some(text) => format!("`{text}` had no visible effect; check the driver, or use a longer fault"),
+        None => format!("{} observed", claims.len()),
+    };
+    (!claims.is_empty()).then(|| finding("each fault takes effect", seen, unconfirmed.is_none()))
+}
