@@ -95,7 +95,7 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
     let mut findings = Vec::new();
     if evidence.began(Phase::Faults).is_some() {
         findings.extend(output::findings(evidence, timeline));
-        findings.extend(coverage::findings(evidence));
+        findings.extend(coverage::findings(evidence, timeline, is_whole));
         findings.extend(metadata::findings(evidence, timeline));
         findings.extend(recovery::findings(evidence, timeline, is_whole));
     }

@@ -1,10 +1,21 @@
 //! Whether a run has tested what a PASS would claim.
 
-use super::{Finding, Outcome};
+use super::{Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
 
-pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
-    Vec::from_iter(driver(evidence))
+pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: bool) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(driver(evidence));
+    if !is_whole {
+        return findings;
+    }
+    if evidence.sink.is_none() && timeline.tasks.iter().any(|(_, task)| task.wraps_sink) {
+        findings.push(finding(
+            "the wrapped sink has the results",
+            "it was not read; pass --committed".to_owned(),
+            false,
+        ));
+    }
+    findings
 }
 
 fn finding(rule: &str, seen: String, is_shown: bool) -> Finding {

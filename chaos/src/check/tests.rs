@@ -17,6 +17,7 @@ fn task(end: End, attempt: u32, restored: Option<u64>) -> What {
         attempt,
         restored,
         is_wrapper: false,
+        wraps_sink: false,
     })
 }
 
@@ -202,5 +203,15 @@ fn every_fault_of_a_driver_must_be_observed() {
     add(&mut evidence, 1003, What::Confirmed(0));
     assert_verdict(&evidence, Verdict::Inconclusive, "`kill jm-3` had no visible effect");
     add(&mut evidence, 1004, What::Confirmed(1));
+    assert_verdict(&evidence, Verdict::Pass, "");
+}
+
+#[test]
+fn a_wrapped_sink_must_be_read() {
+    let mut evidence = passing();
+    let What::Opened(sink) = &mut evidence.events[2].what else { panic!("not a task") };
+    sink.wraps_sink = true;
+    assert_verdict(&evidence, Verdict::Inconclusive, "--committed");
+    evidence.sink = Some("a\nb\nc\n".into());
     assert_verdict(&evidence, Verdict::Pass, "");
 }

@@ -81,7 +81,7 @@ impl Verifier {
 
     /// Commits the results with each checkpoint. They are compared as `Debug` prints them.
     pub fn sink<T: Record + Debug>(&self, results: &DataStream<T>) -> DataStreamSink {
-        self.sink_as(results, |result| format!("{result:?}"))
+        self.sink_as(results, |result| format!("{result:?}"), false)
     }
 
     /// Writes the results to a sink of yours, and commits them as [`sink`](Self::sink) does.
@@ -106,11 +106,13 @@ impl Verifier {
         if !self.is_reference {
             attach(results);
         }
-        self.sink_as(results, line)
+        self.sink_as(results, line, true)
     }
 
-    fn sink_as<T: Record>(&self, results: &DataStream<T>, line: fn(&T) -> String) -> DataStreamSink {
+    fn sink_as<T: Record>(&self, results: &DataStream<T>, line: fn(&T) -> String, wraps_sink: bool) -> DataStreamSink {
         let address = self.address.clone();
-        results.two_phase_sink_to(move |_| Ok::<_, UserError>(sink::Results::new(&address, line))).name("Verifiable")
+        results
+            .two_phase_sink_to(move |_| Ok::<_, UserError>(sink::Results::new(&address, line, wraps_sink)))
+            .name("Verifiable")
     }
 }

@@ -35,7 +35,7 @@ impl Inputs {
 pub(super) fn task(end: End, context: &RuntimeContext) -> Task {
     let (job, operator) = (context.task().job.to_string(), context.operator().to_string());
     let (subtask, attempt) = (context.subtask(), context.task().attempt.attempt);
-    Task { end, job, operator, subtask, attempt, restored: None, is_wrapper: false }
+    Task { end, job, operator, subtask, attempt, restored: None, is_wrapper: false, wraps_sink: false }
 }
 
 /// Closed when it is dropped.

@@ -12,14 +12,15 @@ use super::wire::{End, Said, Task};
 pub(super) struct Results<T> {
     address: String,
     line: fn(&T) -> String,
+    wraps_sink: bool,
     context: Option<RuntimeContext>,
     link: Option<Link>,
     lines: String,
 }
 
 impl<T> Results<T> {
-    pub(super) fn new(address: &str, line: fn(&T) -> String) -> Self {
-        Self { address: address.to_owned(), line, context: None, link: None, lines: String::new() }
+    pub(super) fn new(address: &str, line: fn(&T) -> String, wraps_sink: bool) -> Self {
+        Self { address: address.to_owned(), line, wraps_sink, context: None, link: None, lines: String::new() }
     }
 
     fn link(&mut self) -> Result<&mut Link, UserError> {
@@ -41,7 +42,10 @@ impl<T> TwoPhaseSink<T> for Results<T> {
     fn open(&mut self, restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
         let context = self.context.as_ref().ok_or("the sink has no context")?;
         let restored = restored.map(|restored| restored.checkpoint.0);
-        self.link = Some(Link::open(&self.address, Task { restored, ..task(End::Sink, context) })?);
+        self.link = Some(Link::open(
+            &self.address,
+            Task { restored, wraps_sink: self.wraps_sink, ..task(End::Sink, context) },
+        )?);
         Ok(())
     }
 

@@ -44,6 +44,9 @@ pub struct Task {
     /// Whether it stands behind a source of the user's, and so reads no numbers.
     #[serde(default)]
     pub is_wrapper: bool,
+    /// Whether a sink of the user's gets the same results.
+    #[serde(default)]
+    pub wraps_sink: bool,
 }
 
 /// The records that have passed a task since its last slice.
