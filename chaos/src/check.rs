@@ -13,6 +13,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use self::coverage::Exercised;
 pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};
 
@@ -55,8 +56,18 @@ pub(crate) struct Judgement {
     pub(crate) verdict: Verdict,
     /// The first witness of a failure, or why there is no pass.
     pub(crate) reason: String,
+    /// Further lines that explain the verdict.
+    pub(crate) notes: Vec<String>,
+    exercised: Exercised,
     pub(crate) findings: Vec<Finding>,
     pub(crate) faults: Vec<Effect>,
+}
+
+impl Judgement {
+    /// The reason and the notes, a line each.
+    pub(crate) fn explanation(&self) -> String {
+        format!("{}\n{}", self.reason, self.notes.join("\n")).trim().to_owned()
+    }
 }
 
 impl Finding {
@@ -119,7 +130,12 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("not shown: {rule} ({seen})")),
         _ => (Verdict::Pass, String::new()),
     };
-    Judgement { verdict, reason, findings, faults }
+    let exercised = Exercised::of(evidence, timeline);
+    let notes = match verdict {
+        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence.sink.is_some()),
+        _ => Vec::new(),
+    };
+    Judgement { verdict, reason, notes, exercised, findings, faults }
 }
 
 /// A time of the run, for a witness.

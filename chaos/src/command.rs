@@ -23,9 +23,7 @@ use crate::{console, doctor, fresh_seed};
 /// Carries out `perennial chaos`.
 pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
     match command {
-        ChaosCommand::Run(options) if options.faults.is_empty() => {
-            run_all(&find(&options.scenarios)?, *options, global)
-        }
+        ChaosCommand::Run(options) if options.faults.is_empty() => run_all(&find(&chosen(&options))?, *options, global),
         ChaosCommand::Run(options) => {
             run_all(&[scenario::of_faults(&options.faults).map_err(usage)?], *options, global)
         }
@@ -48,6 +46,18 @@ pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
         ChaosCommand::Replay { run } => replay(&run, global),
         ChaosCommand::Doctor => output::line(doctor::table()).map(|()| Exit::Done),
     }
+}
+
+/// The scenarios that were named, or the default. Crash points need local processes.
+fn chosen(options: &ChaosRun) -> Vec<String> {
+    if !options.scenarios.is_empty() {
+        return options.scenarios.clone();
+    }
+    vec![if options.job.is_some() && !has_driver(options) { "job-recovery" } else { "tour" }.to_owned()]
+}
+
+fn has_driver(options: &ChaosRun) -> bool {
+    !options.cluster.is_empty() || options.backend != ChaosBackend::Proc
 }
 
 fn usage(error: anyhow::Error) -> Failure {
@@ -182,7 +192,8 @@ fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf
             version,
             started_ms,
             is_timed: !options.untimed,
-            has_driver: !options.cluster.is_empty() || options.backend != ChaosBackend::Proc,
+            has_driver: has_driver(options),
+            has_user_job: options.job.is_some(),
             flags: flags(options),
         };
         fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;

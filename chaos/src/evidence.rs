@@ -42,6 +42,8 @@ pub(crate) struct Run {
     pub(crate) is_timed: bool,
     /// A program or a person injects the faults, some time after their events.
     pub(crate) has_driver: bool,
+    #[serde(default)]
+    pub(crate) has_user_job: bool,
     /// The flags of `chaos run` that repeat it.
     pub(crate) flags: Vec<String>,
 }
@@ -98,6 +100,8 @@ pub(crate) enum What {
     },
     /// A transaction is committed for the first time.
     Committed(usize),
+    /// A transaction is committed again, as after a restore.
+    Recommitted(usize),
     Request(Request),
     Memory {
         process: String,

@@ -73,9 +73,10 @@ impl Report {
         Ok(report)
     }
 
-    /// One line, with the reason below it unless the run has passed.
+    /// One line, with the explanation below it.
     pub(crate) fn headline(&self) -> String {
-        let Self { run: Run { scenario, seed, .. }, judgement: Judgement { verdict, reason, .. }, seconds, .. } = self;
+        let Self { run: Run { scenario, seed, .. }, judgement: Judgement { verdict, .. }, seconds, .. } = self;
+        let reason = self.judgement.explanation();
         let line = format!("{verdict} {scenario}, seed {seed}, {seconds} s");
         if reason.is_empty() { line } else { format!("{line}\n  {}", reason.replace('\n', "\n  ")) }
     }
@@ -96,12 +97,12 @@ impl Report {
     }
 
     fn fault_rows(&self) -> impl Iterator<Item = [String; 7]> {
-        let mut faults: Vec<&Effect> = self.judgement.faults.iter().collect();
-        faults.sort_by_key(|effect| std::cmp::Reverse((effect.output_pause_ms, effect.processing_pause_ms)));
+        let mut faults: Vec<_> = self.judgement.faults.iter().enumerate().collect();
+        faults.sort_by_key(|(_, effect)| std::cmp::Reverse((effect.output_pause_ms, effect.processing_pause_ms)));
         faults.truncate(FAULTS_LISTED);
-        faults.sort_by_key(|effect| effect.at_ms);
+        faults.sort_by_key(|(number, _)| *number);
         let ms = |ms: u64| format!("{} ms", thousands(ms));
-        faults.into_iter().map(move |effect| {
+        faults.into_iter().map(move |(_, effect)| {
             [
                 format!("{:.1} s", effect.at_ms as f64 / 1e3),
                 effect.fault.clone(),
@@ -162,7 +163,7 @@ pub(crate) fn junit(reports: &[Report]) -> String {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n"))
         testsuite name="perennial chaos" tests=(reports.len()) failures=(count(&[Verdict::Fail])) errors=(errors) skipped=(count(&[Verdict::Skipped])) {
             @for report in reports {
-                @let (verdict, reason) = (report.judgement.verdict, printable(&report.judgement.reason));
+                @let (verdict, reason) = (report.judgement.verdict, printable(&report.judgement.explanation()));
                 testcase classname=(report.run.scenario) name={ "seed " (report.run.seed) } time=(report.seconds) {
                     @match verdict {
                         Verdict::Pass => {}

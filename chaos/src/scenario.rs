@@ -130,6 +130,8 @@ pub(crate) struct Expect {
     pub(crate) late: Option<Span>,
     pub(crate) tries: Option<u32>,
     pub(crate) flat_memory: bool,
+    /// State is restored, a transaction is aborted, and a commit is repeated.
+    pub(crate) recovery: bool,
 }
 
 impl File {

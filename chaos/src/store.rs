@@ -190,9 +190,8 @@ impl Shared {
     /// `None` if nobody has prepared the transaction.
     fn commit(&self, transaction: usize) -> Option<()> {
         let mut now = self.journal.now();
-        if !std::mem::replace(&mut now.transactions.get_mut(transaction)?.1, true) {
-            now.record(What::Committed(transaction));
-        }
+        let is_repeated = std::mem::replace(&mut now.transactions.get_mut(transaction)?.1, true);
+        now.record(if is_repeated { What::Recommitted(transaction) } else { What::Committed(transaction) });
         Some(())
     }
 }

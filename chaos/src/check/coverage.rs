@@ -1,7 +1,68 @@
 //! Whether a run has tested what a PASS would claim.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
 use super::{Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
+
+/// How often the job went through each path of recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Exercised {
+    restores: usize,
+    aborted_transactions: usize,
+    repeated_commits: usize,
+}
+
+impl Exercised {
+    pub(super) fn of(evidence: &Evidence, timeline: &Timeline<'_>) -> Self {
+        let restores = timeline.tasks.iter().filter_map(|(_, task)| Some((&task.job, task.restored?)));
+        let repeated = evidence.events.iter().filter_map(|event| match event.what {
+            What::Recommitted(number) => timeline.transactions.get(number),
+            _ => None,
+        });
+        let aborted = timeline.transactions.iter().filter(|it| it.committed_us.is_none());
+        // An empty transaction cannot expose a bug in the user's sink.
+        let counts = |lines: &str| evidence.sink.is_none() || !lines.is_empty();
+        Self {
+            restores: restores.collect::<BTreeSet<_>>().len(),
+            aborted_transactions: aborted.filter(|it| counts(it.lines)).count(),
+            repeated_commits: repeated.filter(|it| counts(it.lines)).count(),
+        }
+    }
+
+    /// What a PASS of a user's job does and does not cover.
+    pub(super) fn notes(self, has_sink: bool) -> Vec<String> {
+        let gaps = [
+            (self.restores == 0, "that state is restored"),
+            (has_sink && self.aborted_transactions == 0, "that the sink publishes nothing before the commit"),
+            (has_sink && self.repeated_commits == 0, "that the sink's commit is idempotent"),
+        ];
+        let gaps = gaps
+            .iter()
+            .filter(|(is_gap, _)| *is_gap)
+            .map(|(_, claim)| format!("NOT tested: {claim}; run job-recovery"));
+        [format!("exercised: {self}")].into_iter().chain(gaps).collect()
+    }
+
+    fn finding(self) -> Finding {
+        let is_shown = ![self.restores, self.aborted_transactions, self.repeated_commits].contains(&0);
+        finding("each path of recovery is exercised", self.to_string(), is_shown)
+    }
+}
+
+impl fmt::Display for Exercised {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { restores, aborted_transactions, repeated_commits } = self;
+        write!(
+            f,
+            "{restores} restores, {aborted_transactions} aborted transactions, {repeated_commits} repeated commits"
+        )
+    }
+}
 
 pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: bool) -> Vec<Finding> {
     let mut findings = Vec::from_iter(driver(evidence));
@@ -15,6 +76,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
             false,
         ));
     }
+    findings.extend(evidence.scenario.file.expect.recovery.then(|| Exercised::of(evidence, timeline).finding()));
     findings
 }
 

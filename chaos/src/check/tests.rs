@@ -215,3 +215,28 @@ fn a_wrapped_sink_must_be_read() {
     evidence.sink = Some("a\nb\nc\n".into());
     assert_verdict(&evidence, Verdict::Pass, "");
 }
+
+/// A user's job whose executor is killed at 1 s, and which restores checkpoint 1.
+fn restored() -> Evidence {
+    let mut evidence = passing();
+    evidence.run.has_user_job = true;
+    evidence.events[10].what = What::Fault { text: "kill tm-1".into(), may_restart: true };
+    add(&mut evidence, 1050, task(End::Sink, 1, Some(1)));
+    add(&mut evidence, 1060, What::Recommitted(0));
+    evidence
+}
+
+#[test]
+fn a_pass_says_what_it_has_exercised() {
+    let mut evidence = Evidence { sink: Some("a\nb\nc\n".into()), ..restored() };
+    let notes = [
+        "exercised: 1 restores, 0 aborted transactions, 1 repeated commits",
+        "NOT tested: that the sink publishes nothing before the commit; run job-recovery",
+    ];
+    assert_eq!(judged(&evidence).notes, notes);
+    evidence.scenario.file.expect.recovery = true;
+    add(&mut evidence, 2110, What::Prepared { task: 1, checkpoint: 4, bytes: 0..0 });
+    assert_verdict(&evidence, Verdict::Inconclusive, "0 aborted transactions");
+    add(&mut evidence, 2120, What::Prepared { task: 1, checkpoint: 5, bytes: 0..2 });
+    assert_verdict(&evidence, Verdict::Pass, "");
+}

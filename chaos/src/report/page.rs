@@ -49,7 +49,8 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
             body { main {
                 h1 { (run.scenario) }
                 p.verdict { span.badge.(tone) { (judgement.verdict) } " " (report.about) }
-                @if !judgement.reason.is_empty() { pre { (judgement.reason) } }
+                @let explanation = judgement.explanation();
+                @if !explanation.is_empty() { pre { (explanation) } }
                 @if !judgement.findings.is_empty() {
                     div.cards { @for (name, figure) in figures { div.card { h2 { (name) } div.big { (figure) } } } }
                     div.card { h2 { "Over time" } (over_time(evidence, timeline)) }

@@ -47,8 +47,8 @@ pub enum ChaosCommand {
 /// Options of `chaos run`.
 #[derive(Debug, Clone, Args)]
 pub struct ChaosRun {
-    /// Built-in scenarios, `quick` or `all` of them, files, or directories of files
-    #[arg(default_value = "tour", value_name = "SCENARIO")]
+    /// Built-in scenarios, `quick` or `all` of them, files, or directories of files. By default `tour`, or `job-recovery` for --job on local processes
+    #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
     /// A fault to inject in place of a scenario, such as "kill leader for 1s". May be repeated
     #[arg(long = "fault", value_name = "STEP", conflicts_with = "scenarios")]
