@@ -36,9 +36,12 @@ pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
             output::line(output::table(["SCENARIO", "TIER", "ABOUT"], rows)).map(|()| Exit::Done)
         }
         ChaosCommand::Validate { scenarios } => {
-            find(&scenarios)?
-                .iter()
-                .try_for_each(|scenario| output::line(format_args!("{} is valid", scenario.name)))?;
+            let scenarios = find(&scenarios)?;
+            let mistakes: Vec<String> = scenarios.iter().flat_map(mistakes).collect();
+            if !mistakes.is_empty() {
+                return Err(usage(anyhow!(mistakes.join("\n"))));
+            }
+            scenarios.iter().try_for_each(|scenario| output::line(format_args!("{} is valid", scenario.name)))?;
             Ok(Exit::Done)
         }
         ChaosCommand::Check { runs } => judge_again(&runs, false),
@@ -58,6 +61,10 @@ fn chosen(options: &ChaosRun) -> Vec<String> {
 
 fn has_driver(options: &ChaosRun) -> bool {
     !options.cluster.is_empty() || options.backend != ChaosBackend::Proc
+}
+
+fn mistakes(scenario: &Scenario) -> impl Iterator<Item = String> {
+    scenario.mistakes().into_iter().map(|mistake| format!("scenario {}: {mistake}", scenario.name))
 }
 
 fn usage(error: anyhow::Error) -> Failure {
@@ -96,6 +103,10 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
             return Err(usage(anyhow!("this build has no planted bug {bug}"))
                 .hint("planted bugs need the feature planted-bugs"));
         }
+    }
+    // An existing cluster has other members and slots than the scenario describes.
+    if options.cluster.is_empty() {
+        scenarios.iter().flat_map(mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
     }
     let is_single = scenarios.len() == 1 && options.seeds == 1;
     if options.committed.is_some() && !is_single {

@@ -1,6 +1,7 @@
 //! Scenarios as data: a cluster, a load, steps, and what is expected. `docs/chaos.md` describes the files.
 
 mod catalog;
+mod lint;
 mod step;
 mod values;
 
@@ -24,6 +25,8 @@ pub(crate) struct Scenario {
     pub(crate) text: String,
     pub(crate) file: File,
     pub(crate) steps: Vec<Step>,
+    /// The steps that have a time without a unit.
+    unitless: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -180,9 +183,9 @@ impl Scenario {
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
                 "with `files` the parallelism divides {KEYS}"
             );
-            let steps = step::compile(&file.steps)?;
+            let (steps, unitless) = step::compile(&file.steps)?;
             ensure!(!steps.is_empty(), "a scenario has at least one step");
-            Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps })
+            Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps, unitless })
         };
         parse().with_context(|| format!("scenario {name} is not valid"))
     }

@@ -55,6 +55,8 @@ fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
     ensure!(ends_with(10, chaos(&["replay", "chaos-runs/upgrade-1"]))?.contains("chaos-runs/upgrade-1-2/report.html"));
     ensure!(ends_with(11, chaos(&["run", "--job", env!("CARGO_BIN_EXE_perennial")]))?.contains("has no job `chaos`"));
     ensure!(ends_with(2, chaos(&["run", "--fault", "kill everybody"]))?.contains("`everybody` is not a valid target"));
+    fs::write(directory.path().join("typo.yaml"), "about: x\nsteps: [arm complted, crash]")?;
+    ensure!(ends_with(2, chaos(&["validate", "typo.yaml"]))?.contains("did you mean `completed`?"));
     Ok(())
 }
 

@@ -178,13 +178,16 @@ impl<'de> Deserialize<'de> for Written {
     }
 }
 
-pub(super) fn compile(written: &[Written]) -> Result<Vec<Step>> {
-    Compiler::default().steps(written, "$it")
+/// Also returns the steps that have a time without a unit.
+pub(super) fn compile(written: &[Written]) -> Result<(Vec<Step>, Vec<String>)> {
+    let mut compiler = Compiler::default();
+    Ok((compiler.steps(written, "$it")?, compiler.unitless))
 }
 
 #[derive(Default)]
 struct Compiler {
     variables: BTreeSet<String>,
+    unitless: Vec<String>,
 }
 
 impl Compiler {
@@ -217,6 +220,12 @@ impl Compiler {
     fn sentence(&mut self, text: &str) -> Result<Step> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let rest = || text.split_once(char::is_whitespace).map_or("", |(_, rest)| rest).trim().to_owned();
+        let lacks_unit = |time: &str| time.trim_start_matches('-').parse::<Span>().is_ok_and(|time| time.lacks_unit);
+        if !matches!(words[..], ["sh" | "until" | "do" | "ask", ..])
+            && words.windows(2).any(|pair| matches!(pair, ["for" | "by" | "sleep", time] if lacks_unit(time)))
+        {
+            self.unitless.push(text.to_owned());
+        }
         Ok(match words[..] {
             ["sh", _, ..] => Step::Sh(rest()),
             ["until", _, ..] => Step::Until(rest()),

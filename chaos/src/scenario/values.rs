@@ -16,6 +16,8 @@ use crate::Random;
 pub(crate) struct Span {
     least_ms: u64,
     pub(crate) most_ms: u64,
+    /// It was written with a bare number other than 0, which means milliseconds.
+    pub(super) lacks_unit: bool,
 }
 
 impl Span {
@@ -26,7 +28,7 @@ impl Span {
 
 impl From<Duration> for Span {
     fn from(time: Duration) -> Self {
-        Self { least_ms: time.as_millis() as u64, most_ms: time.as_millis() as u64 }
+        Self { least_ms: time.as_millis() as u64, most_ms: time.as_millis() as u64, lacks_unit: false }
     }
 }
 
@@ -42,7 +44,8 @@ impl FromStr for Span {
             .and_then(|least| Ok((least, ms(most)?)))
             .with_context(|| format!("`{text}` is not a valid duration"))?;
         ensure!(least_ms <= most_ms, "`{text}` ends before it begins");
-        Ok(Self { least_ms, most_ms })
+        let lacks_unit = [least, most].iter().any(|end| end.trim().parse::<f64>().is_ok_and(|number| number > 0.0));
+        Ok(Self { least_ms, most_ms, lacks_unit })
     }
 }
 
