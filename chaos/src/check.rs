@@ -104,8 +104,9 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
     let faults = timeline.effects();
     let is_whole = evidence.began(Phase::Finished).is_some();
     let mut findings = Vec::new();
+    let mut diagnosis = Vec::new();
     if evidence.began(Phase::Faults).is_some() {
-        findings.extend(output::findings(evidence, timeline));
+        (findings, diagnosis) = output::check(evidence, timeline);
         findings.extend(coverage::findings(evidence, timeline, is_whole));
         findings.extend(metadata::findings(evidence, timeline));
         findings.extend(recovery::findings(evidence, timeline, is_whole));
@@ -133,9 +134,17 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
     let exercised = Exercised::of(evidence, timeline);
     let notes = match verdict {
         Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence.sink.is_some()),
-        _ => Vec::new(),
+        Verdict::Pass => Vec::new(),
+        _ => diagnosis.into_iter().chain(exception(evidence)).collect(),
     };
     Judgement { verdict, reason, notes, exercised, findings, faults }
+}
+
+fn exception(evidence: &Evidence) -> Option<String> {
+    evidence.events.iter().rev().find_map(|event| {
+        let What::Exception(text) = &event.what else { return None };
+        Some(format!("the job's last exception, at {}: {}", at(event.us), text.replace(char::is_control, " ")))
+    })
 }
 
 /// A time of the run, for a witness.

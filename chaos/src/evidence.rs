@@ -88,6 +88,8 @@ pub(crate) enum What {
         restarts: u32,
         placement: Vec<String>,
     },
+    /// The job's own code has failed, as opposed to losing a process or a connection.
+    Exception(String),
     /// A task has connected. Connections are numbered from 0, in their order.
     Opened(Task),
     Closed(usize),

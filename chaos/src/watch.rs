@@ -6,7 +6,7 @@ use anyhow::Result;
 use perennial_client::{Ask, ClusterStatus, JobDetails, query};
 use perennial_rpc::dispatcher::DispatcherClient;
 use perennial_rpc::transport::channel;
-use perennial_types::JobId;
+use perennial_types::{ExceptionEntry, ExceptionKind, JobId};
 use perennial_ui::faults;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -80,18 +80,28 @@ fn view(status: &ClusterStatus, asked: Instant) -> Option<View> {
 /// Notes what the leader says of the job. Any member passes the questions on.
 pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
     let mut last = None;
+    let mut last_exception = None;
     for member in members.iter().cycle() {
         loop {
             sleep(JOB_EVERY).await;
             let (asked, Some(job)) = (Instant::now(), journal.now().job) else { continue };
             let Some(Some(details)) = member.ask(query::Job(job)).await else { break };
             let Some(taskmanagers) = member.ask(query::TaskManagers).await else { break };
-            let (what, mut now) = (changed(job, &details), journal.now());
+            let what = changed(job, &details);
+            let has_changed = journal.now().job == Some(job) && last.replace(what.clone()).as_ref() != Some(&what);
+            if has_changed {
+                journal.record(what);
+            }
+            if has_changed
+                && let Some(Some(history)) = member.ask(query::Exceptions(job)).await
+                && let Some(text) = newest_exception(&history)
+                && last_exception.replace(text.clone()).as_ref() != Some(&text)
+            {
+                journal.record(What::Exception(text));
+            }
+            let mut now = journal.now();
             if now.job != Some(job) {
                 continue;
-            }
-            if last.replace(what.clone()).as_ref() != Some(&what) {
-                now.record(what);
             }
             let hosts =
                 details.executions.iter().filter_map(|task| Some(task.taskmanager.as_ref()?.to_string())).collect();
@@ -109,6 +119,13 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
             now.seen = Some(Seen { status, restarts, failure, hosts, registered, asked });
         }
     }
+}
+
+fn newest_exception(history: &[ExceptionEntry]) -> Option<String> {
+    let all = history.iter().flat_map(|entry| entry.concurrent.iter().chain([&entry.root]));
+    let own = all.filter(|it| matches!(it.kind, ExceptionKind::TaskFailed | ExceptionKind::ExecutorFailed));
+    let newest = own.max_by_key(|it| it.at_ms)?;
+    Some(newest.task.as_ref().map_or_else(|| newest.text.clone(), |task| format!("{}: {}", task.name, newest.text)))
 }
 
 fn changed(job: JobId, details: &JobDetails) -> What {

@@ -7,24 +7,59 @@ use perennial_cluster::Difference;
 use perennial_examples::running_sums::number_of;
 
 use super::timeline::Transaction;
-use super::{Finding, Timeline, at};
+use super::{Finding, Outcome, Timeline, at};
 use crate::evidence::{Evidence, Part};
 use crate::parts::KEYS;
 
-pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>) -> impl Iterator<Item = Finding> {
-    let results = evidence.expected.as_ref().map(|expected| results(expected, timeline));
-    let files = evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into()));
+/// Returns the findings, and a diagnosis of the first that is violated.
+pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Finding>, Vec<String>) {
+    let mut findings = Vec::new();
+    let mut diagnosis = Vec::new();
+    if let Some(expected) = &evidence.expected {
+        let difference = Difference::of(expected, timeline.committed().map(|(_, it)| (it, it.lines)));
+        findings.push(results("each result is committed exactly once", &difference, timeline));
+        diagnosis.extend(difference.surplus.map(|(_, first, _)| preceding_fault(first, timeline)));
+        diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job));
+    }
+    findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
     let expected = evidence.sink_expected.as_ref().or(evidence.expected.as_ref());
-    let sink = evidence.sink.as_ref().zip(expected).map(|(lines, expected)| {
+    if let Some((lines, expected)) = evidence.sink.as_ref().zip(expected) {
         let difference = Difference::of(expected, [((), lines.as_str())]);
-        finding(
-            "each line is in the sink exactly once",
-            &difference,
-            |()| "in the sink".to_owned(),
-            |_| " by the sink".to_owned(),
-        )
-    });
-    results.into_iter().chain(files).chain(sink)
+        if findings.iter().all(|finding| finding.outcome == Outcome::Holds) {
+            diagnosis.extend(cause_in_sink(&difference));
+        }
+        let rule = "each line is in the sink exactly once";
+        findings.push(finding(rule, &difference, |()| "in the sink".to_owned(), |_| " by the sink".to_owned()));
+    }
+    (findings, diagnosis)
+}
+
+/// Faults that hit no task cannot change a result.
+fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
+    match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
+        Some(fault) => format!("the last fault on a task before it: {}, at {}", fault.text, at(fault.from_us)),
+        None => "no fault had hit a task before it".to_owned(),
+    }
+}
+
+fn cause_in_job<P>(difference: &Difference<'_, P>) -> Option<String> {
+    let cause = match (difference.lost, difference.doubled, difference.foreign) {
+        (0, 0, 0) => return None,
+        (0, _, 0) => "a source restores too early an offset, or deduplication state is outside checkpoints",
+        (_, 0, 0) => "a source restores too late an offset, or a buffer or filter has state outside checkpoints",
+        _ => "state outside checkpoints (a plain field, a static), or a key or result that is not deterministic",
+    };
+    Some(format!("likely cause: {cause}"))
+}
+
+fn cause_in_sink(difference: &Difference<'_, ()>) -> Option<String> {
+    let cause = match (difference.lost, difference.doubled, difference.foreign) {
+        (0, 0, 0) => return None,
+        (_, _, 1..) => "--committed prints another format than the job's lines, or the sink has partial writes",
+        (_, 1.., 0) => "the sink publishes before the commit, or its commit is not idempotent",
+        _ => "the sink does not make its data durable at a checkpoint, or drops restored transactions",
+    };
+    Some(format!("likely cause: {cause}"))
 }
 
 fn finding<P: Copy>(
@@ -36,7 +71,7 @@ fn finding<P: Copy>(
     Finding::new(rule, difference.expected, &format!("results: {difference}"), difference.witness(place, fate))
 }
 
-fn results(expected: &str, timeline: &Timeline<'_>) -> Finding {
+fn results(rule: &str, difference: &Difference<'_, &Transaction<'_>>, timeline: &Timeline<'_>) -> Finding {
     let place = |of: &Transaction<'_>| {
         let (task, when) = (of.task, at(of.committed_us.unwrap_or(of.prepared_us)));
         format!("in checkpoint {} of sink subtask {}, attempt {}, at {when}", of.checkpoint, task.subtask, task.attempt)
@@ -48,8 +83,7 @@ fn results(expected: &str, timeline: &Timeline<'_>) -> Finding {
             format!(": it was prepared {}, and never committed", place(last))
         })
     };
-    let committed = timeline.committed().map(|(_, transaction)| (transaction, transaction.lines));
-    finding("each result is committed exactly once", &Difference::of(expected, committed), place, fate)
+    finding(rule, difference, place, fate)
 }
 
 /// The job with the file sink is stopped somewhere. So each subtask of its source is expected up to the highest number that a line shows.

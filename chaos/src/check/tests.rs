@@ -240,3 +240,17 @@ fn a_pass_says_what_it_has_exercised() {
     add(&mut evidence, 2120, What::Prepared { task: 1, checkpoint: 5, bytes: 0..2 });
     assert_verdict(&evidence, Verdict::Pass, "");
 }
+
+#[test]
+fn a_failure_names_the_fault_the_likely_cause_and_the_exception() {
+    let mut evidence = Evidence { prepared: "a\na\nb\n".into(), sink: Some("a\na\nb\n".into()), ..restored() };
+    add(&mut evidence, 1300, What::Fault { text: "kill jm-2".into(), may_restart: false });
+    add(&mut evidence, 1310, What::Exception("map: old".into()));
+    add(&mut evidence, 1320, What::Exception("sink: no\nfile".into()));
+    let [fault, cause, exception] = judged(&evidence).notes.try_into().unwrap();
+    assert_eq!(fault, "the last fault on a task before it: kill tm-1, at 1.000 s");
+    assert!(cause.starts_with("likely cause: state outside checkpoints"), "{cause}");
+    assert_eq!(exception, "the job's last exception, at 1.320 s: sink: no file");
+    evidence.prepared = passing().prepared;
+    assert!(judged(&evidence).notes[0].starts_with("likely cause: the sink publishes before the commit"));
+}

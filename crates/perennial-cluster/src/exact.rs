@@ -11,12 +11,14 @@ use anyhow::{Context, Result, bail};
 pub struct Difference<'a, P> {
     /// Lines that are expected.
     pub expected: usize,
-    lost: usize,
-    doubled: usize,
+    /// Expected lines that are missing.
+    pub lost: usize,
+    /// Extra copies of expected lines.
+    pub doubled: usize,
     /// Lines that no input explains.
-    foreign: usize,
+    pub foreign: usize,
     /// The first line that is too many, with its piece, and whether it is expected at all.
-    surplus: Option<(&'a str, P, bool)>,
+    pub surplus: Option<(&'a str, P, bool)>,
     first_lost: Option<&'a str>,
 }
 
