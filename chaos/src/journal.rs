@@ -42,6 +42,8 @@ pub(crate) struct Now {
     pub(crate) tasks: Vec<Option<Task>>,
     /// Whether a source of the user's has connected.
     pub(crate) has_wrapper: bool,
+    /// Whether a record has passed a source or sink.
+    pub(crate) has_records: bool,
     /// The checkpoint of each transaction, and whether it is committed.
     pub(crate) transactions: Vec<(u64, bool)>,
     /// For the web UI. A fault that lasts has no end.
@@ -96,6 +98,7 @@ impl Journal {
             waiting: None,
             tasks: Vec::new(),
             has_wrapper: false,
+            has_records: false,
             transactions: Vec::new(),
             faults: Vec::new(),
         };

@@ -293,8 +293,11 @@ impl<'a> Play<'a> {
 
     fn baseline(&mut self) -> Result<(), Stop> {
         self.wait_checkpoints(2)?;
-        self.wait("the job to put out a result", |_, now| {
-            (now.prepared_bytes > 0).then_some(()).context("there is none")
+        self.wait("the job to process a record", |play, now| {
+            // A user's job may have no result until its input ends.
+            (now.prepared_bytes > 0 || (now.has_records && play.plan.options.job.is_some()))
+                .then_some(())
+                .context("there is none")
         })?;
         self.journal.record(What::Phase(Phase::Baseline));
         let begun = Instant::now();

@@ -168,7 +168,11 @@ impl Shared {
         }
         loop {
             match wire::receive(&mut *reader)? {
-                Said::Slice(slice) => self.journal.record(What::Slice(task, slice)),
+                Said::Slice(slice) => {
+                    let mut now = self.journal.now();
+                    now.has_records |= slice.records > 0;
+                    now.record(What::Slice(task, slice));
+                }
                 Said::Prepare { checkpoint, bytes } => {
                     let mut lines = Vec::new();
                     reader.take(bytes.min(TRANSACTION_MAX)).read_to_end(&mut lines)?;

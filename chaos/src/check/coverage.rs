@@ -76,6 +76,11 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
             false,
         ));
     }
+    let first_fault_us = timeline.faults.first().map_or(0, |fault| fault.from_us);
+    if timeline.committed().all(|(us, it)| us < first_fault_us || it.lines.is_empty()) {
+        let seen = "there are none; raise --rate or `load.records`".to_owned();
+        findings.push(finding("results after a fault are correct", seen, false));
+    }
     findings.extend(evidence.scenario.file.expect.recovery.then(|| Exercised::of(evidence, timeline).finding()));
     findings
 }

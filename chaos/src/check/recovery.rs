@@ -13,7 +13,7 @@ const RECOVERY_US: u64 = 30_000_000;
 
 /// `is_whole` says that the run has come to its end.
 pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: bool) -> impl Iterator<Item = Finding> {
-    let progress = (is_whole && timeline.elections().next().is_some()).then(|| progress(timeline));
+    let progress = (is_whole && timeline.elections().next().is_some()).then(|| progress(evidence, timeline));
     [never_back(timeline), untouched(evidence, timeline)].into_iter().chain(progress)
 }
 
@@ -70,8 +70,10 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
     Finding::new("only faults that hit tasks restart them", timeline.faults.len(), &what, restarted.or(moved))
 }
 
-fn progress(timeline: &Timeline<'_>) -> Finding {
-    let outputs: Vec<_> = timeline.committed().filter(|(_, transaction)| !transaction.lines.is_empty()).collect();
+fn progress(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
+    // A user's job may have rare results. Its empty transactions show that checkpoints complete.
+    let outputs: Vec<_> =
+        timeline.committed().filter(|(_, it)| evidence.run.has_user_job || !it.lines.is_empty()).collect();
     let witness = timeline.elections().find_map(|reign| {
         let later = outputs.get(outputs.partition_point(|(us, _)| *us < reign.from_us)..).unwrap_or_default();
         let next_us = later.iter().find(|(_, transaction)| transaction.prepared_us >= reign.from_us).map(|(us, _)| *us);
@@ -86,6 +88,6 @@ fn progress(timeline: &Timeline<'_>) -> Finding {
             )
         })
     });
-    let rule = "after each change of leader a checkpoint commits new results";
+    let rule = "after each change of leader a new checkpoint is committed";
     Finding::new(rule, timeline.elections().count(), "changes", witness)
 }

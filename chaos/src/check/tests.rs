@@ -254,3 +254,16 @@ fn a_failure_names_the_fault_the_likely_cause_and_the_exception() {
     evidence.prepared = passing().prepared;
     assert!(judged(&evidence).notes[0].starts_with("likely cause: the sink publishes before the commit"));
 }
+
+#[test]
+fn rare_results_pass_if_one_follows_a_fault() {
+    let mut evidence = Evidence { expected: Some("a\nc\n".into()), ..passing() };
+    evidence.events[15].what = What::Prepared { task: 1, checkpoint: 2, bytes: 0..0 };
+    evidence.events[19..].iter_mut().for_each(|event| event.us += 40_000_000);
+    assert_verdict(&evidence, Verdict::Fail, "no new results");
+    evidence.run.has_user_job = true;
+    assert_verdict(&evidence, Verdict::Pass, "");
+    evidence.events[19].what = What::Prepared { task: 1, checkpoint: 3, bytes: 0..0 };
+    evidence.expected = Some("a\n".into());
+    assert_verdict(&evidence, Verdict::Inconclusive, "results after a fault");
+}
