@@ -10,6 +10,7 @@ mod source;
 pub mod wire;
 
 use std::fmt::Debug;
+use std::hash::Hash;
 
 use perennial_runtime::{TaskError, UserError};
 use perennial_types::Record;
@@ -62,7 +63,23 @@ impl Verifier {
         F: Fn(u64) -> T + Clone + Send + Sync + 'static,
     {
         let address = self.address.clone();
-        env.add_source("Verifiable", move |_| Ok::<_, UserError>(source::Numbers::new(&address, record.clone())))
+        let record = move |number| Some(record(number));
+        env.add_source("Verifiable", move |_| Ok::<_, UserError>(source::Numbers::new(&address, 1, record.clone())))
+    }
+
+    /// Like [`source`](Self::source), but partitioned by key, like a Kafka topic with message keys.
+    ///
+    /// The records of a key arrive in order, which makes running aggregates by that key deterministic.
+    pub fn source_by_key<T, K, F>(&self, env: &StreamExecutionEnvironment, record: F, key: fn(&T) -> K) -> DataStream<T>
+    where
+        T: Record,
+        K: Hash + 'static,
+        F: Fn(u64) -> T + Clone + Send + Sync + 'static,
+    {
+        let address = self.address.clone();
+        env.add_source("Verifiable", move |_| {
+            Ok::<_, UserError>(source::Numbers::new(&address, wire::PARTITIONS, source::by_key(record.clone(), key)))
+        })
     }
 
     /// Holds a source of yours to the rate of the scenario, and measures its pauses. Call it right behind the source.

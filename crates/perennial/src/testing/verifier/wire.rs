@@ -13,7 +13,7 @@ pub const ARGUMENT: &str = "verifier";
 /// The argument that a job has when it runs without faults, to give the expected results.
 pub const REFERENCE: &str = "verifier-reference";
 
-/// Partitions of the input. Number `n` is in partition `n % PARTITIONS`.
+/// Partitions of the input. Number `n` is in partition `n % PARTITIONS`, unless the source is partitioned by key.
 pub const PARTITIONS: u64 = 12;
 
 /// Which end of a job an operator is.
