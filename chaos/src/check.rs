@@ -1,6 +1,7 @@
 //! From evidence to a verdict. Everything here is a pure function.
 
 mod bounds;
+mod comparison;
 mod coverage;
 mod metadata;
 mod output;
@@ -13,6 +14,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+pub(crate) use self::comparison::Comparison;
 use self::coverage::Exercised;
 pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};

@@ -12,7 +12,7 @@ use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
 use crate::backend::word;
-use crate::check::Verdict;
+use crate::check::{Comparison, Verdict};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
 use crate::job::Job;
 use crate::play::{Plan, play};
@@ -205,6 +205,7 @@ fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf
             is_timed: !options.untimed,
             has_driver: has_driver(options),
             has_user_job: options.job.is_some(),
+            comparison: Comparison::of(options),
             flags: flags(options),
         };
         fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;
@@ -223,6 +224,8 @@ fn flags(options: &ChaosRun) -> Vec<String> {
         ("--rate", options.rate.map(|rate| rate.to_string())),
         ("--committed", options.committed.clone()),
         ("--expected", options.expected.clone()),
+        ("--upsert-key", options.upsert_key.map(|fields| fields.to_string())),
+        ("--tolerance", options.tolerance.map(|fraction| format!("{fraction:?}"))),
         ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
         ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
         ("--driver", path(&options.driver)),
@@ -231,6 +234,7 @@ fn flags(options: &ChaosRun) -> Vec<String> {
     ];
     let mut flags: Vec<String> =
         valued.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect();
+    flags.extend(options.at_least_once.then(|| "--at-least-once".to_owned()));
     flags.extend(options.untimed.then(|| "--untimed".to_owned()));
     flags.extend((!options.args.is_empty()).then(|| "--".to_owned()).into_iter().chain(options.args.clone()));
     flags

@@ -20,6 +20,7 @@ use perennial::testing::wire::{Slice, Task};
 use perennial_types::JobStatus;
 use serde::{Deserialize, Serialize};
 
+use crate::check::Comparison;
 use crate::scenario::Scenario;
 
 pub(crate) const RUN: &str = "run.json";
@@ -44,6 +45,8 @@ pub(crate) struct Run {
     pub(crate) has_driver: bool,
     #[serde(default)]
     pub(crate) has_user_job: bool,
+    #[serde(default)]
+    pub(crate) comparison: Comparison,
     /// The flags of `chaos run` that repeat it.
     pub(crate) flags: Vec<String>,
 }

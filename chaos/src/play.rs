@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial_client::{Client, Prepared, query};
-use perennial_cluster::{Held, verify_exact};
+use perennial_cluster::Held;
 use perennial_commands::args::{ChaosRun, Global};
 use perennial_examples::verified_sums::Sums;
 use perennial_types::config::options;
@@ -30,6 +30,7 @@ use tokio::task::JoinSet;
 use self::claims::Claims;
 use self::faults::Active;
 use crate::backend::{Backend, Driver, Node, Processes, Script};
+use crate::check::Comparison;
 use crate::clients::Clients;
 use crate::evidence::{EXPECTED, PARTS, Phase, Stop, What};
 use crate::job::Job;
@@ -147,12 +148,17 @@ fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop>
     }
     plan.job.write_expected(load, records, &second)?;
     let read = |path| fs::read_to_string(path).context("cannot read the expected output");
-    if verify_exact(&read(&expected)?, [("the second run", read(&second)?.as_str())]).is_ok() {
+    let witness = Comparison { at_least_once: false, ..Comparison::of(plan.options) }
+        .with(&read(&expected)?)
+        .difference([((), read(&second)?.as_str())])
+        .witness(|()| String::new(), |_| String::new());
+    if witness.is_none() {
         return Ok(fs::remove_file(second).context("cannot remove a file")?);
     }
     fs::rename(&expected, plan.directory.join("expected-first.txt")).context("cannot rename a file")?;
     let text = "two runs without faults give different results, so the job depends on a clock or on the order of its input; \
-                compare expected-first.txt with expected-again.txt";
+                compare expected-first.txt with expected-again.txt. Use `Verifier::source_by_key` or --upsert-key for running \
+                aggregates, and --tolerance for floats";
     Err(Stop::Inconclusive(text.to_owned()))
 }
 

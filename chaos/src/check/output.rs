@@ -13,23 +13,26 @@ use crate::parts::KEYS;
 
 /// Returns the findings, and a diagnosis of the first that is violated.
 pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Finding>, Vec<String>) {
+    let comparison = evidence.run.comparison;
     let mut findings = Vec::new();
     let mut diagnosis = Vec::new();
     if let Some(expected) = &evidence.expected {
-        let difference = Difference::of(expected, timeline.committed().map(|(_, it)| (it, it.lines)));
-        findings.push(results("each result is committed exactly once", &difference, timeline));
+        let reference = comparison.with(expected);
+        let difference = reference.difference(timeline.committed().map(|(_, it)| (it, it.lines)));
+        findings.push(results(&comparison.rule("result", "committed"), &difference, timeline));
         diagnosis.extend(difference.surplus.map(|(_, first, _)| preceding_fault(first, timeline)));
         diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job));
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
     let expected = evidence.sink_expected.as_ref().or(evidence.expected.as_ref());
     if let Some((lines, expected)) = evidence.sink.as_ref().zip(expected) {
-        let difference = Difference::of(expected, [((), lines.as_str())]);
+        let reference = comparison.with(expected);
+        let difference = reference.difference([((), lines.as_str())]);
         if findings.iter().all(|finding| finding.outcome == Outcome::Holds) {
             diagnosis.extend(cause_in_sink(&difference));
         }
-        let rule = "each line is in the sink exactly once";
-        findings.push(finding(rule, &difference, |()| "in the sink".to_owned(), |_| " by the sink".to_owned()));
+        let rule = comparison.rule("line", "in the sink");
+        findings.push(finding(&rule, &difference, |()| "in the sink".to_owned(), |_| " by the sink".to_owned()));
     }
     (findings, diagnosis)
 }

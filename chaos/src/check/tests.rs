@@ -267,3 +267,18 @@ fn rare_results_pass_if_one_follows_a_fault() {
     evidence.expected = Some("a\n".into());
     assert_verdict(&evidence, Verdict::Inconclusive, "results after a fault");
 }
+
+#[test]
+fn the_comparison_applies_to_the_results_and_the_sink() {
+    let mut evidence = Evidence {
+        prepared: "a\nb\nb\n".into(),
+        expected: Some("a\nb\n".into()),
+        sink: Some("a\na\nb\n".into()),
+        ..passing()
+    };
+    evidence.run.comparison.at_least_once = true;
+    assert_verdict(&evidence, Verdict::Pass, "");
+    assert_eq!(judged(&evidence).findings[1].rule, "each line is in the sink at least once");
+    evidence.sink = Some("a\na\n".into());
+    assert_verdict(&evidence, Verdict::Fail, "`b` is lost by the sink");
+}

@@ -68,6 +68,15 @@ pub struct ChaosRun {
     /// Script that prints the expected contents of that sink. By default, the results of the job without faults
     #[arg(long, value_name = "SCRIPT", requires = "committed")]
     pub expected: Option<String>,
+    /// Compare only the last result of each key. The key is the first N comma-separated fields of a result
+    #[arg(long, requires = "job", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub upsert_key: Option<u16>,
+    /// Accept this relative error in floating-point numbers, such as 1e-9
+    #[arg(long, requires = "job", value_name = "FRACTION", value_parser = tolerance)]
+    pub tolerance: Option<f64>,
+    /// Accept duplicate results, but no lost or wrong ones
+    #[arg(long, requires = "job")]
+    pub at_least_once: bool,
     /// Where the cluster is started
     #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
     pub backend: ChaosBackend,
@@ -104,6 +113,12 @@ pub struct ChaosRun {
     /// Arguments of your job
     #[arg(last = true, value_name = "ARGS", requires = "job")]
     pub args: Vec<String>,
+}
+
+fn tolerance(text: &str) -> anyhow::Result<f64> {
+    let fraction = text.parse()?;
+    anyhow::ensure!((0.0..1.0).contains(&fraction), "expected at least 0 and less than 1");
+    Ok(fraction)
 }
 
 /// Where a cluster is started.
