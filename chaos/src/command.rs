@@ -226,6 +226,7 @@ fn flags(options: &ChaosRun) -> Vec<String> {
         ("--expected", options.expected.clone()),
         ("--upsert-key", options.upsert_key.map(|fields| fields.to_string())),
         ("--tolerance", options.tolerance.map(|fraction| format!("{fraction:?}"))),
+        ("--check", options.check.clone()),
         ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
         ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
         ("--driver", path(&options.driver)),

@@ -7,6 +7,7 @@
 //! | `events.jsonl` | one [`Event`] in each line |
 //! | `prepared.txt` | the lines of all transactions, whether committed or not |
 //! | `expected.txt` | the lines of a run without faults; missing if the input never ended |
+//! | `results.txt` | the committed lines, for the script of `--check` |
 //! | `parts.txt` | the finished parts of the job with the file sink |
 //! | `sink.txt`, `sink-expected.txt` | what the scripts for another sink have printed |
 
@@ -28,6 +29,7 @@ pub(crate) const SCENARIO: &str = "scenario.yaml";
 pub(crate) const EVENTS: &str = "events.jsonl";
 pub(crate) const PREPARED: &str = "prepared.txt";
 pub(crate) const EXPECTED: &str = "expected.txt";
+pub(crate) const RESULTS: &str = "results.txt";
 pub(crate) const PARTS: &str = "parts.txt";
 pub(crate) const SINK: &str = "sink.txt";
 pub(crate) const SINK_EXPECTED: &str = "sink-expected.txt";
@@ -114,6 +116,10 @@ pub(crate) enum What {
     },
     /// The input has ended after so many records.
     Input(u64),
+    /// The script of `--check` has accepted the results, or rejected them with this output.
+    Checked {
+        rejection: Option<String>,
+    },
 }
 
 /// The phases of a run begin in this order.

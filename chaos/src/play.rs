@@ -8,6 +8,7 @@ mod commands;
 mod faults;
 mod steps;
 mod targets;
+mod user_check;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,11 @@ fn play_in_scratch(plan: Plan<'_>, journal: &Journal) -> Result<(), Stop> {
     let kept = keep_logs(scratch.path(), &plan.directory.join("logs"));
     let (load, records) = played?;
     kept.context("cannot keep the logs")?;
-    write_expected(plan, &load, records)
+    let Some(script) = &plan.options.check else { return write_expected(plan, &load, records) };
+    let reference = plan.directory.join("expected-first.txt");
+    plan.job.write_expected(&load, records, &reference)?;
+    journal.record(user_check::run(script, plan.directory, &reference, records)?);
+    Ok(())
 }
 
 fn keep_logs(from: &Path, to: &Path) -> Result<()> {
@@ -158,7 +163,7 @@ fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop>
     fs::rename(&expected, plan.directory.join("expected-first.txt")).context("cannot rename a file")?;
     let text = "two runs without faults give different results, so the job depends on a clock or on the order of its input; \
                 compare expected-first.txt with expected-again.txt. Use `Verifier::source_by_key` or --upsert-key for running \
-                aggregates, and --tolerance for floats";
+                aggregates, --tolerance for floats, or --check";
     Err(Stop::Inconclusive(text.to_owned()))
 }
 

@@ -8,7 +8,7 @@ use perennial_examples::running_sums::number_of;
 
 use super::timeline::Transaction;
 use super::{Finding, Outcome, Timeline, at};
-use crate::evidence::{Evidence, Part};
+use crate::evidence::{Evidence, Part, What};
 use crate::parts::KEYS;
 
 /// Returns the findings, and a diagnosis of the first that is violated.
@@ -16,7 +16,14 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
     let comparison = evidence.run.comparison;
     let mut findings = Vec::new();
     let mut diagnosis = Vec::new();
-    if let Some(expected) = &evidence.expected {
+    let checked = evidence.events.iter().find_map(|event| match &event.what {
+        What::Checked { rejection } => Some((rejection, timeline.output())),
+        _ => None,
+    });
+    if let Some((rejection, output)) = &checked {
+        let witness = rejection.as_ref().map(|text| format!("--check rejects the results: {text}"));
+        findings.push(Finding::new("--check accepts the results", output.lines().count(), "results", witness));
+    } else if let Some(expected) = &evidence.expected {
         let reference = comparison.with(expected);
         let difference = reference.difference(timeline.committed().map(|(_, it)| (it, it.lines)));
         findings.push(results(&comparison.rule("result", "committed"), &difference, timeline));
@@ -24,7 +31,9 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
         diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job));
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
-    let expected = evidence.sink_expected.as_ref().or(evidence.expected.as_ref());
+    // A job with its own check may not be deterministic, so its sink must have the results of this very run.
+    let output = checked.map(|(_, output)| output);
+    let expected = evidence.sink_expected.as_ref().or(output.as_ref()).or(evidence.expected.as_ref());
     if let Some((lines, expected)) = evidence.sink.as_ref().zip(expected) {
         let reference = comparison.with(expected);
         let difference = reference.difference([((), lines.as_str())]);

@@ -282,3 +282,16 @@ fn the_comparison_applies_to_the_results_and_the_sink() {
     evidence.sink = Some("a\na\n".into());
     assert_verdict(&evidence, Verdict::Fail, "`b` is lost by the sink");
 }
+
+#[test]
+fn a_users_check_replaces_the_reference() {
+    for (rejection, sink, verdict, reason) in [
+        (None, "a\nb\nc\n", Verdict::Pass, ""),
+        (None, "a\nb\n", Verdict::Fail, "`c` is lost by the sink"),
+        (Some("too few".to_owned()), "a\nb\nc\n", Verdict::Fail, "--check rejects the results: too few"),
+    ] {
+        let mut evidence = Evidence { expected: Some("x\n".into()), sink: Some(sink.into()), ..passing() };
+        add(&mut evidence, 2400, What::Checked { rejection });
+        assert_verdict(&evidence, verdict, reason);
+    }
+}

@@ -77,6 +77,9 @@ pub struct ChaosRun {
     /// Accept duplicate results, but no lost or wrong ones
     #[arg(long, requires = "job")]
     pub at_least_once: bool,
+    /// Script that checks the results in the file `$RESULTS`, instead of comparing them with a run without faults
+    #[arg(long, requires = "job", value_name = "SCRIPT")]
+    pub check: Option<String>,
     /// Where the cluster is started
     #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
     pub backend: ChaosBackend,

@@ -22,6 +22,7 @@ use crate::{Args, DataStream, DataStreamSink, JobError, StreamExecutionEnvironme
 ///
 /// The output under faults is compared with the output of the same input without faults. So the results have to follow from the input
 /// alone, in any order: they may depend on event time, but not on a clock or on the order in which subtasks deliver.
+/// For other jobs, `perennial chaos run` has `--upsert-key`, `--tolerance`, `--at-least-once` and `--check`.
 ///
 /// ```
 /// use perennial::prelude::*;
