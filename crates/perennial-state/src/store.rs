@@ -10,6 +10,7 @@
 
 mod garbage;
 mod generation;
+mod peek;
 mod runs;
 mod scan;
 mod sizes;
