@@ -44,6 +44,7 @@ mod state_memory;
 mod task;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod timers;
 mod upload;
 mod valve;

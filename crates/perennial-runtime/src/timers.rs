@@ -3,10 +3,14 @@
 use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::Key;
 
+use crate::timeline::Timeline;
 use crate::{ChainEvent, StateContext, TaskError};
 
 /// The state timers lie under in a checkpoint.
 const STATE: &str = "timers";
+
+/// The times of one key: event time, then processing time.
+type Times = (Timeline<i64>, Timeline<i64>);
 
 /// Which time a timer waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,8 +47,8 @@ impl Timer {
 /// The truth is a store of the keys' timers, which is what a checkpoint has; beside it lies a queue for each domain that says what
 /// is due next. A timer that is deleted leaves its entry in the queue, which is skipped; many of those make it anew.
 pub struct Timers<K> {
-    /// Times of each key, ascending: event time, then processing time. A key without any has no entry.
-    pending: KeyedStore<K, (Vec<i64>, Vec<i64>)>,
+    /// A key without timers has no entry.
+    pending: KeyedStore<K, Times>,
     event_time: TimeQueue<K>,
     processing_time: TimeQueue<K>,
 }
@@ -52,7 +56,7 @@ pub struct Timers<K> {
 impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
-        let pending: KeyedStore<K, (Vec<i64>, Vec<i64>)> = of.take_store(STATE)?;
+        let pending: KeyedStore<K, Times> = of.take_store(STATE)?;
         let event_time = TimeQueue::of(&pending, |(times, _), due| times.iter().copied().for_each(due))?;
         let processing_time = TimeQueue::of(&pending, |(_, times), due| times.iter().copied().for_each(due))?;
         Ok(Self { pending, event_time, processing_time })
@@ -73,9 +77,9 @@ impl<K: Key> Timers<K> {
     /// Adds a timer for a key. Returns whether there was none like it.
     pub fn register(&mut self, key: &K, timer: Timer) -> bool {
         let pending = self.pending.get_or_insert_with(key, Default::default);
-        let times = of_domain(pending, timer.domain);
-        let Err(at) = times.binary_search(&timer.timestamp) else { return false };
-        times.insert(at, timer.timestamp);
+        if !of_domain(pending, timer.domain).insert_unique(timer.timestamp) {
+            return false;
+        }
         self.queue(timer.domain).push(timer.timestamp, key);
         true
     }
@@ -122,9 +126,9 @@ impl<K: Key> Timers<K> {
     /// Removes a timer from what is pending.
     fn take(&mut self, key: &K, timer: Timer) -> bool {
         let Some(pending) = self.pending.get_mut(key) else { return false };
-        let times = of_domain(pending, timer.domain);
-        let Ok(at) = times.binary_search(&timer.timestamp) else { return false };
-        times.remove(at);
+        if !of_domain(pending, timer.domain).remove(timer.timestamp) {
+            return false;
+        }
         if pending.0.is_empty() && pending.1.is_empty() {
             self.pending.remove(key);
         }
@@ -150,7 +154,7 @@ impl<K: Key> Timers<K> {
     }
 }
 
-fn of_domain(pending: &mut (Vec<i64>, Vec<i64>), domain: TimeDomain) -> &mut Vec<i64> {
+fn of_domain(pending: &mut Times, domain: TimeDomain) -> &mut Timeline<i64> {
     match domain {
         TimeDomain::EventTime => &mut pending.0,
         TimeDomain::ProcessingTime => &mut pending.1,
@@ -220,6 +224,20 @@ mod tests {
                     prop_assert!(first.is_none_or(|first| timers.first(domain).is_some_and(|told| told <= first)));
                 }
             }
+        }
+    }
+
+    #[test]
+    fn one_key_registers_and_deletes_many_timers_in_any_order() {
+        const COUNT: i64 = 50_000;
+        for stride in [1, COUNT - 1, 7919] {
+            let mut timers = timers();
+            let all = || (0..COUNT).map(|number| Timer::event_time(number * stride % COUNT));
+            assert!(all().all(|timer| timers.register(&1, timer)));
+            assert!(!all().any(|timer| timers.register(&1, timer)));
+            assert!(all().filter(|timer| timer.timestamp % 3 > 0).all(|timer| timers.delete(&1, timer)));
+            let fired = std::iter::from_fn(|| timers.pop(TimeDomain::EventTime, i64::MAX).unwrap());
+            assert!(fired.map(|(timer, _)| timer.timestamp).eq((0..COUNT).step_by(3)));
         }
     }
 

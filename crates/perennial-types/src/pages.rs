@@ -115,6 +115,11 @@ pub trait PageReader: Send + Sync + RefUnwindSafe {
     ///
     /// When the disk fails: the collections' methods return no errors. The task fails with the message.
     fn read(&self, page: PageId) -> Option<Page>;
+
+    /// The pages of the collection with this list and these notes, in order.
+    fn ids(&self, list: &PageList, _notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
+        Ok(list.ids().collect())
+    }
 }
 
 /// The store of pages during one call of a job's function.

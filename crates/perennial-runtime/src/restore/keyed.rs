@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use perennial_state::{KeyedStore, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs};
+use perennial_state::{
+    KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs,
+};
 use perennial_types::layout::{Conversion, type_name};
 use perennial_types::{Key, KeyGroupRange, Record};
 
@@ -46,12 +48,16 @@ impl<K: Key, V: Record> Target<K, V> for KeyedStore<K, V> {
 }
 
 /// A state that lies in several stores.
-struct Parts<'a, K, V> {
-    stores: BTreeMap<i64, KeyedStore<K, V>>,
+pub(super) struct Parts<'a, K, V> {
+    pub(super) stores: BTreeMap<i64, KeyedStore<K, V>>,
     home: &'a StateHome,
 }
 
-impl<K: Key, V: Record> Parts<'_, K, V> {
+impl<'a, K: Key, V: Record> Parts<'a, K, V> {
+    pub(super) fn new(home: &'a StateHome) -> Self {
+        Self { stores: BTreeMap::new(), home }
+    }
+
     fn store(&mut self, part: i64) -> &mut KeyedStore<K, V> {
         self.stores.entry(part).or_insert_with(|| KeyedStore::new(self.home))
     }
@@ -77,7 +83,7 @@ impl StateContext {
     /// Its keyed state of this name: what the checkpoint has of it, else an empty store. All collections in it are whole.
     pub fn take_store<K: Key, V: Record>(&mut self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
         match self.pages_name().filter(|_| name == STATE) {
-            Some(pages) => self.joined(pages),
+            Some(pages) => self.joined(name, &Pages::reader(self.store(pages)?)),
             None => self.store(name),
         }
     }
@@ -91,7 +97,7 @@ impl StateContext {
 
     /// The same for a state that lies in several stores, and is added by [`SnapshotWriter::keyed_parts`](crate::SnapshotWriter::keyed_parts).
     pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<BTreeMap<i64, KeyedStore<K, V>>, TaskError> {
-        let mut parts = Parts { stores: BTreeMap::new(), home: &self.home };
+        let mut parts = Parts::new(&self.home);
         self.restore::<K, (i64, V)>(name, &mut parts)?;
         Ok(parts.stores)
     }

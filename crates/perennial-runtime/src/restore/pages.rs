@@ -1,24 +1,72 @@
-//! Values with collections in pages, out of a checkpoint. A function that has the same type of state goes on with the pages. For all other
+//! Values with collections in pages, out of a checkpoint. An operator that has the same type of state goes on with the pages. For all other
 //! readers the collections are made whole, because the elements in pages are of the type that wrote them.
 
-use perennial_state::{KeyedStore, Pages};
+use std::collections::BTreeMap;
+
+use perennial_state::{KeyedStore, PageStore, Pages};
 use perennial_types::layout::{Conversion, decoded};
+use perennial_types::pages::{Page, PageId, PageList, PageReader};
 use perennial_types::{DecodeError, Key, Record};
 
+use super::keyed::{Parts, Target};
 use super::{Restored, StateContext};
 use crate::TaskError;
 use crate::keyed::STATE;
+use crate::windows::RecordPages;
+
+/// The parts of a state, by their numbers.
+type Stores<K, V> = BTreeMap<i64, KeyedStore<K, V>>;
 
 impl StateContext {
     /// The values that a job's function has for its keys, and the pages of their large collections.
     pub(crate) fn take_values<K: Key, V: Record>(&mut self) -> Result<(KeyedStore<K, V>, Pages), TaskError> {
-        if let (Restored::From(state), Some(pages)) = (&self.restored, self.pages_name())
+        if let Some(pages) = self.pages_name()
             && pages == Pages::name::<V>()
-            && self.files_of(state, STATE)?.iter().flatten().all(|file| file.conversion.is_none())
+            && self.is_unchanged(STATE)?
         {
             return Ok((self.store(STATE)?, Pages::new(&self.home, Some(self.store(pages)?))));
         }
         Ok((self.take_store(STATE)?, Pages::new(&self.home, None)))
+    }
+
+    /// The state of a window or join operator, and the pages of its records. `is_pageable` says whether `V` can refer to pages.
+    pub(crate) fn take_buffers<K: Key, V: Record>(
+        &mut self,
+        name: &str,
+        is_pageable: bool,
+    ) -> Result<(KeyedStore<K, V>, RecordPages), TaskError> {
+        let (values, pages) = match self.record_pages()? {
+            Some(pages) if !(is_pageable && self.is_unchanged(name)?) => {
+                (self.joined(name, &ByExtents(Pages::reader(pages)))?, None)
+            }
+            pages => (self.store(name)?, pages),
+        };
+        Ok((values, RecordPages::new(&self.home, pages)))
+    }
+
+    /// The same for a state in [several stores](Self::take_parts).
+    pub(crate) fn take_buffer_parts<K: Key, V: Record>(
+        &mut self,
+        name: &str,
+        is_pageable: bool,
+    ) -> Result<(Stores<K, V>, RecordPages), TaskError> {
+        let (parts, pages) = match self.record_pages()? {
+            Some(pages) if !(is_pageable && self.is_unchanged(name)?) => {
+                (self.joined_parts(name, &ByExtents(Pages::reader(pages)))?, None)
+            }
+            pages => (self.take_parts(name)?, pages),
+        };
+        Ok((parts, RecordPages::new(&self.home, pages)))
+    }
+
+    fn record_pages(&self) -> Result<Option<PageStore>, TaskError> {
+        self.pages_name().filter(|name| *name == RecordPages::STATE).map(|name| self.store(name)).transpose()
+    }
+
+    /// Whether a state needs no conversion.
+    fn is_unchanged(&self, name: &str) -> Result<bool, TaskError> {
+        let Restored::From(state) = &self.restored else { return Ok(true) };
+        Ok(self.files_of(state, name)?.iter().flatten().all(|file| file.conversion.is_none()))
     }
 
     /// Name of the state with pages, if the checkpoint has such a state.
@@ -28,30 +76,72 @@ impl StateContext {
         states.filter(|of| of.operator == state.taken.id).map(|of| of.name.as_str()).find(|name| Pages::is_name(name))
     }
 
-    /// The values, each with the elements that the state of this name has of it.
-    pub(super) fn joined<K: Key, V: Record>(&self, pages: &str) -> Result<KeyedStore<K, V>, TaskError> {
+    /// The values of a state, each with the elements of its pages.
+    pub(super) fn joined<K: Key, V: Record>(
+        &self,
+        name: &str,
+        pages: &dyn PageReader,
+    ) -> Result<KeyedStore<K, V>, TaskError> {
         let mut values = KeyedStore::new(&self.home);
-        let Restored::From(state) = &self.restored else { return Ok(values) };
-        let pages = Pages::reader(self.store(pages)?);
-        for mut files in self.files_of(state, STATE)? {
+        let staging = || KeyedStore::<K, Written>::new(&self.home);
+        self.join_subtasks(name, pages, staging, |written, read| {
+            written.scan(|key, Written(value)| Ok(values.set(key.clone(), Some(read(value)?))?))
+        })?;
+        Ok(values)
+    }
+
+    fn joined_parts<K: Key, V: Record>(&self, name: &str, pages: &dyn PageReader) -> Result<Stores<K, V>, TaskError> {
+        let mut parts = Parts::<K, V>::new(&self.home);
+        let staging = || Parts::<K, Written>::new(&self.home);
+        self.join_subtasks(name, pages, staging, |written, read| {
+            written.stores.into_iter().try_for_each(|(part, store)| {
+                store.scan(|key, Written(value)| {
+                    let value = read(&[&part.to_le_bytes(), value.as_slice()].concat())?;
+                    Ok(parts.set(key.clone(), Some(value))?)
+                })
+            })
+        })?;
+        Ok(parts.stores)
+    }
+
+    /// Restores the encoded values of each former subtask into a `staging` target. `each` gets it with the function that joins and converts a value.
+    fn join_subtasks<K: Key, W: Record, S: Target<K, W>, V: Record>(
+        &self,
+        name: &str,
+        pages: &dyn PageReader,
+        staging: impl Fn() -> S,
+        mut each: impl FnMut(S, &dyn Fn(&[u8]) -> Result<V, TaskError>) -> Result<(), TaskError>,
+    ) -> Result<(), TaskError> {
+        let Restored::From(state) = &self.restored else { return Ok(()) };
+        for mut files in self.files_of(state, name)? {
             let Some((header, conversion)) = files.last_mut().map(|file| (file.header, file.conversion.take())) else {
                 continue;
             };
             let (_, layout) = header.layout.as_ref().ok_or_else(|| self.error(DecodeError::Invalid("layout")))?;
             // Files also have values that newer ones replace, and those of other subtasks. Their pages may be gone, so they are sorted out first.
             files.iter_mut().for_each(|file| file.conversion = Some(Conversion::as_written(layout)));
-            let mut written = KeyedStore::<K, Written>::new(&self.home);
+            let mut written = staging();
             self.restore_subtask(state, &files, &mut written).map_err(|error| self.error(error))?;
             let read = |value: &[u8]| {
-                let whole = layout.joined(value, &pages)?;
+                let whole = layout.joined(value, pages)?;
                 conversion.as_ref().map_or_else(|| decoded(&whole), |new| decoded(&new.convert_all(&whole)?))
             };
-            written.scan(|key, Written(value)| {
-                let value = read(value).map_err(|error| self.error(error))?;
-                Ok::<_, TaskError>(values.set(key.clone(), Some(value))?)
-            })?;
+            each(written, &|value| read(value).map_err(|error| self.error(error)))?;
         }
-        Ok(values)
+        Ok(())
+    }
+}
+
+/// Reads the pages of windows and joins, whose lists name extents.
+struct ByExtents<R>(R);
+
+impl<R: PageReader> PageReader for ByExtents<R> {
+    fn read(&self, page: PageId) -> Option<Page> {
+        self.0.read(page)
+    }
+
+    fn ids(&self, list: &PageList, notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
+        RecordPages::ids(list, notes)
     }
 }
 
@@ -61,6 +151,10 @@ pub(crate) struct Written(pub(crate) Vec<u8>);
 
 impl Record for Written {
     const FIXED_BYTES: Option<usize> = None;
+
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
 
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.0);

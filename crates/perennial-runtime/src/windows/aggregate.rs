@@ -2,7 +2,11 @@
 
 use std::marker::PhantomData;
 
-use perennial_types::Record;
+use perennial_types::{Key, Record};
+
+use super::buffer::{PagedRecords, RecordBuffer};
+use super::pages::RecordPages;
+use crate::TaskError;
 
 /// Aggregates the records of a window as they come, so that the window keeps one accumulator per key. Flink's
 /// `AggregateFunction`.
@@ -26,6 +30,26 @@ pub trait AggregateFunction<T>: Clone + Send + Sync + 'static {
 
     /// Takes in what another accumulator has taken in.
     fn merge(&self, accumulator: &mut Self::Accumulator, other: &Self::Accumulator);
+
+    /// Whether the accumulator consists of record buffers, which can be paged.
+    #[doc(hidden)]
+    const BUFFERS_RECORDS: bool = false;
+
+    /// The paged parts of these buffers.
+    #[doc(hidden)]
+    fn paged_records(_accumulator: &Self::Accumulator) -> [Option<&PagedRecords>; 2] {
+        [None; 2]
+    }
+
+    /// Moves records of these buffers to pages.
+    #[doc(hidden)]
+    fn page_out(
+        _accumulator: &mut Self::Accumulator,
+        _key: &impl Key,
+        _pages: &mut RecordPages,
+    ) -> Result<(), TaskError> {
+        Ok(())
+    }
 }
 
 /// The number of records.
@@ -147,22 +171,32 @@ impl<T> Clone for AllOf<T> {
 }
 
 impl<T: Record> AggregateFunction<T> for AllOf<T> {
-    type Accumulator = Vec<T>;
-    type Output = Vec<T>;
+    type Accumulator = RecordBuffer<T>;
+    type Output = RecordBuffer<T>;
 
-    fn create_accumulator(&self) -> Vec<T> {
-        Vec::new()
+    fn create_accumulator(&self) -> RecordBuffer<T> {
+        RecordBuffer::default()
     }
 
-    fn add(&self, accumulator: &mut Vec<T>, record: T) {
+    fn add(&self, accumulator: &mut RecordBuffer<T>, record: T) {
         accumulator.push(record);
     }
 
-    fn get_result(&self, accumulator: &Vec<T>) -> Vec<T> {
+    fn get_result(&self, accumulator: &RecordBuffer<T>) -> RecordBuffer<T> {
         accumulator.clone()
     }
 
-    fn merge(&self, accumulator: &mut Vec<T>, other: &Vec<T>) {
-        accumulator.extend_from_slice(other);
+    fn merge(&self, accumulator: &mut RecordBuffer<T>, other: &RecordBuffer<T>) {
+        accumulator.append(other);
+    }
+
+    const BUFFERS_RECORDS: bool = true;
+
+    fn paged_records(accumulator: &RecordBuffer<T>) -> [Option<&PagedRecords>; 2] {
+        [accumulator.paged(), None]
+    }
+
+    fn page_out(accumulator: &mut RecordBuffer<T>, key: &impl Key, pages: &mut RecordPages) -> Result<(), TaskError> {
+        accumulator.page_out(key, pages)
     }
 }

@@ -4,9 +4,12 @@ use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::layout::{Shape, StateLayout, Types, kept};
 use perennial_types::{DecodeError, Key, Record};
 
+use super::join_buffer::JoinBuffer;
+use super::pages::RecordPages;
 use super::progress;
 use super::results::Results;
 use super::sided::{Side, Sided};
+use crate::batch::push_in_parts;
 use crate::operators::{Collector, OutputTag, SideOutputs};
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError, pacing};
 
@@ -36,18 +39,16 @@ pub struct JoinContext {
     pub right_timestamp: i64,
 }
 
-/// The records of a key that wait for others, each side in the order of time.
+/// The records of a key that wait for others.
 #[derive(Clone)]
 struct Waiting<A, B> {
-    left: Vec<(i64, A)>,
-    right: Vec<(i64, B)>,
-    /// When the operator looks at this key next. Follows from the records, and is not encoded: a key that comes from a file does not know.
-    look: i64,
+    left: JoinBuffer<A>,
+    right: JoinBuffer<B>,
 }
 
 impl<A, B> Default for Waiting<A, B> {
     fn default() -> Self {
-        Self { left: Vec::new(), right: Vec::new(), look: i64::MAX }
+        Self { left: JoinBuffer::default(), right: JoinBuffer::default() }
     }
 }
 
@@ -64,13 +65,17 @@ impl<A: Record, B: Record> Record for Waiting<A, B> {
         Shape::Tuple(vec![timed(kept::<A>(types)), timed(kept::<B>(types))])
     }
 
+    fn heap_bytes(&self) -> usize {
+        self.left.heap_bytes() + self.right.heap_bytes()
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         self.left.encode(out);
         self.right.encode(out);
     }
 
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self { left: Record::decode(input)?, right: Record::decode(input)?, ..Self::default() })
+        Ok(Self { left: Record::decode(input)?, right: Record::decode(input)? })
     }
 }
 
@@ -84,7 +89,8 @@ pub struct IntervalJoin<A, B, Sel: KeySelector<Sided<A, B>>, F, U> {
     selector: Sel,
     function: F,
     table: KeyedStore<Sel::Key, Waiting<A, B>>,
-    /// Keys by the watermark at which a record of them can be dropped. Some have been put off since.
+    pages: RecordPages,
+    /// Has each key at its [`next_look`](Waiting::next_look). Other entries are stale.
     looks: TimeQueue<Sel::Key>,
     watermark: i64,
     results: Results<U>,
@@ -107,15 +113,15 @@ where
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
         let watermark = progress::restore(&mut setup.of)?;
-        let table: KeyedStore<Sel::Key, Waiting<A, B>> = setup.of.take_store(RECORDS)?;
+        let (table, pages) = setup.of.take_buffers::<Sel::Key, Waiting<A, B>>(RECORDS, true)?;
         let bounds = (setup.lower, setup.upper);
         let looks = TimeQueue::of(&table, move |waiting, due| waiting.next_look(bounds).into_iter().for_each(due))?;
         let results = Results::new(&setup.of, sides, next);
-        Ok(Self { setup, selector, function, table, looks, watermark, results })
+        Ok(Self { setup, selector, function, table, pages, looks, watermark, results })
     }
 
     fn take(&mut self, record: Sided<A, B>) -> Result<(), TaskError> {
-        let Self { setup, selector, function, table, looks, watermark, results } = self;
+        let Self { setup, selector, function, table, pages, looks, watermark, results } = self;
         let IntervalJoinSetup { lower, upper, left_late, right_late, .. } = setup;
         let time = record.time;
         if time <= *watermark {
@@ -126,25 +132,29 @@ where
             return Ok(());
         }
         let (key, waiting, _) = table.entry(&record, selector, |_| Waiting::default());
+        let queued = waiting.next_look((*lower, *upper));
         match record.side {
             Side::Left(left) => {
                 let others = (time.saturating_add(*lower), time.saturating_add(*upper));
-                for (right_timestamp, right) in within(&waiting.right, others) {
+                waiting.right.try_for_range(others, pages, |(right_timestamp, right)| {
                     let context = JoinContext { left_timestamp: time, right_timestamp: *right_timestamp };
-                    results.emit(|out| function(&left, right, &context, out))?;
-                }
-                keep(&mut waiting.left, time, left);
+                    results.emit(|out| function(&left, right, &context, out))
+                })?;
+                waiting.left.insert(time, left);
             }
             Side::Right(right) => {
                 let others = (time.saturating_sub(*upper), time.saturating_sub(*lower));
-                for (left_timestamp, left) in within(&waiting.left, others) {
+                waiting.left.try_for_range(others, pages, |(left_timestamp, left)| {
                     let context = JoinContext { left_timestamp: *left_timestamp, right_timestamp: time };
-                    results.emit(|out| function(left, &right, &context, out))?;
-                }
-                keep(&mut waiting.right, time, right);
+                    results.emit(|out| function(left, &right, &context, out))
+                })?;
+                waiting.right.insert(time, right);
             }
         }
-        waiting.look_again(key, (*lower, *upper), looks);
+        waiting.page_out(key, pages)?;
+        if let Some(next) = waiting.next_look((*lower, *upper)).filter(|next| Some(*next) != queued) {
+            looks.push(next, key);
+        }
         Ok(())
     }
 
@@ -155,55 +165,42 @@ where
             return Ok(());
         }
         let (lower, upper) = (self.setup.lower, self.setup.upper);
-        while let Some((time, key)) = self.looks.pop(watermark)? {
+        while let Some((_, key)) = self.looks.pop(watermark)? {
             self.looks.tidy()?;
             self.table.load(&key)?;
-            // A look too many does no harm.
-            let is_due = |waiting: &&mut Waiting<A, B>| [time, i64::MAX].contains(&waiting.look);
+            let is_due =
+                |waiting: &&mut Waiting<A, B>| waiting.next_look((lower, upper)).is_some_and(|next| next <= watermark);
             let Some(waiting) = self.table.get_mut(&key).filter(is_due) else { continue };
-            waiting.look = i64::MAX;
-            let left = waiting.left.partition_point(|(time, _)| time.saturating_add(upper) <= watermark);
-            waiting.left.drain(..left);
-            let right = waiting.right.partition_point(|(time, _)| time.saturating_sub(lower) <= watermark);
-            waiting.right.drain(..right);
+            waiting.left.expire(|time| time.saturating_add(upper) <= watermark, &mut self.pages)?;
+            waiting.right.expire(|time| time.saturating_sub(lower) <= watermark, &mut self.pages)?;
+            waiting.page_out(&key, &mut self.pages)?;
             if waiting.left.is_empty() && waiting.right.is_empty() {
                 self.table.remove(&key);
-            } else {
-                waiting.look_again(&key, (lower, upper), &mut self.looks);
+            } else if let Some(next) = waiting.next_look((lower, upper)) {
+                self.looks.push(next, &key);
             }
         }
         Ok(())
     }
 }
 
-impl<A, B> Waiting<A, B> {
-    /// When its first record can be dropped, if ever.
+impl<A: Record, B: Record> Waiting<A, B> {
+    /// When its first record or page can be dropped, if ever.
+    #[inline]
     fn next_look(&self, (lower, upper): (i64, i64)) -> Option<i64> {
-        let left = self.left.first().map(|(time, _)| time.saturating_add(upper));
-        let right = self.right.first().map(|(time, _)| time.saturating_sub(lower));
+        let left = self.left.next_expiry().map(|time| time.saturating_add(upper));
+        let right = self.right.next_expiry().map(|time| time.saturating_sub(lower));
         [left, right].into_iter().flatten().min().filter(|next| *next < i64::MAX)
     }
 
-    /// Sees to it that the key is looked at then.
-    fn look_again<K: Key>(&mut self, key: &K, bounds: (i64, i64), looks: &mut TimeQueue<K>) {
-        if let Some(next) = self.next_look(bounds).filter(|next| *next < self.look) {
-            self.look = next;
-            looks.push(next, key);
+    #[inline]
+    fn page_out(&mut self, key: &impl Key, pages: &mut RecordPages) -> Result<(), TaskError> {
+        if pages.is_paging() {
+            self.left.page_out(key, pages)?;
+            self.right.page_out(key, pages)?;
         }
+        Ok(())
     }
-}
-
-/// Records from the first time to the second.
-fn within<R>(records: &[(i64, R)], (from, to): (i64, i64)) -> &[(i64, R)] {
-    let start = records.partition_point(|(time, _)| *time < from);
-    let end = records.partition_point(|(time, _)| *time <= to);
-    records.get(start..end).unwrap_or_default()
-}
-
-/// Adds a record in the order of time: mostly as the last.
-fn keep<R>(records: &mut Vec<(i64, R)>, time: i64, record: R) {
-    let at = records.partition_point(|(other, _)| *other <= time);
-    records.insert(at, (time, record));
 }
 
 impl<A, B, Sel, F, U> Output<Sided<A, B>> for IntervalJoin<A, B, Sel, F, U>
@@ -215,14 +212,19 @@ where
     F: FnMut(&A, &B, &JoinContext, &mut Collector<'_, U>) -> Result<(), UserError> + Send,
 {
     fn push(&mut self, batch: &mut Vec<Sided<A, B>>) -> Result<(), TaskError> {
+        if batch.len() > self.table.batch_max() {
+            return push_in_parts(batch, self.table.batch_max(), &mut |part| self.push(part));
+        }
         self.looks.tidy()?;
         pacing::as_overhead(|| self.table.begin(batch, &self.selector))?;
+        self.pages.follow(&self.table);
         batch.drain(..).try_for_each(|record| self.take(record))?;
         self.results.flush()
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.keyed(&self.setup.of, RECORDS, &mut self.table)?;
+        self.pages.control(&self.setup.of, event)?;
         match event {
             ChainEvent::Watermark(time) if *time > self.watermark => self.advance(*time)?,
             ChainEvent::Snapshot(writer) => progress::save(writer, &self.setup.of, self.watermark),

@@ -8,11 +8,18 @@
 //! record that was late stays late.
 //!
 //! Joins read two streams as one, of [`Sided`] records: a window join is a window over them, [`IntervalJoin`] is an operator of its own.
+//!
+//! Beyond the memory budget, buffered records are appended to pages: see `pages.rs`.
 
 mod aggregate;
+mod buffer;
+mod extent;
 mod geometry;
 mod interval_join;
+mod join_buffer;
+mod key_windows;
 mod operator;
+mod pages;
 mod panes;
 mod progress;
 mod results;
@@ -22,9 +29,11 @@ mod tests;
 mod trigger;
 
 pub use aggregate::{AggregateFunction, AllOf, CountOf, FieldOf, ReduceWith};
+pub use buffer::RecordBuffer;
 pub use geometry::{Panes, TimeWindow};
 pub use interval_join::{IntervalJoin, IntervalJoinSetup, JoinContext, interval_join_state};
 pub use operator::{WindowOperator, Windows, windows_state};
+pub(crate) use pages::RecordPages;
 pub use panes::{PaneOperator, panes_state};
 pub use results::{WindowContext, WindowSetup};
 pub use sided::{BothSides, Side, Sided, WithTimes};

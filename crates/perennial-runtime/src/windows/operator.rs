@@ -4,13 +4,17 @@ use std::mem;
 use std::sync::Arc;
 
 use perennial_state::{KeySelector, KeyedStore, TimeQueue};
-use perennial_types::layout::{Shape, StateLayout, Types, kept};
-use perennial_types::{DecodeError, Key, Record};
+use perennial_types::layout::StateLayout;
+use perennial_types::{Key, Record};
 
+use super::buffer::{attach_pages, delete_pages};
 use super::geometry::{Panes, TimeWindow};
+use super::key_windows::{Ends, KeyWindows, Open, UNKNOWN};
+use super::pages::RecordPages;
 use super::results::{Results, WindowContext, WindowSetup};
 use super::trigger::{Both, Domain, Timers, Trigger, TriggerContext, TriggerResult};
 use super::{AggregateFunction, progress};
+use crate::batch::push_in_parts;
 use crate::held_time::HeldTime;
 use crate::operators::{Collector, SideOutputs};
 use crate::pacing::{self, Burst, Firing};
@@ -39,105 +43,9 @@ impl<T> Clone for Windows<T> {
     }
 }
 
-/// One window of one key.
-#[derive(Clone)]
-struct Open<A, S> {
-    window: TimeWindow,
-    /// Nothing when it has been purged.
-    contents: Option<A>,
-    trigger: S,
-    timers: Timers,
-}
-
-impl<A, S> Open<A, S> {
-    /// Gives a session other bounds. Its timers were set for the former ones.
-    fn reshape(&mut self, window: TimeWindow) {
-        self.window = window;
-        self.timers.event.clear();
-        self.timers.processing.clear();
-    }
-}
-
-/// The windows of one key.
-#[derive(Clone)]
-struct KeyWindows<A, S> {
-    open: Vec<Open<A, S>>,
-    /// When the operator looks at this key next, in event and in processing time; `i64::MAX` when it does not. Follows from the
-    /// windows, and is not encoded: a key that comes from a file does not know.
-    looks: Both<i64>,
-}
-
-/// No time to look at a key.
-const NEVER: Both<i64> = Both { event: i64::MAX, processing: i64::MAX };
-
-impl<A, S> Default for KeyWindows<A, S> {
-    fn default() -> Self {
-        Self { open: Vec::new(), looks: NEVER }
-    }
-}
-
-/// When the windows of an operator are dropped.
-#[derive(Clone, Copy)]
-struct Ends {
-    is_event_time: bool,
-    allowed_lateness: i64,
-}
-
-impl Ends {
-    /// When a window is dropped, in the time it is of.
-    fn of(self, window: &TimeWindow) -> i64 {
-        if self.is_event_time { window.max_timestamp().saturating_add(self.allowed_lateness) } else { window.end }
-    }
-
-    /// When the next timer of these windows is due, or the next of them is over.
-    fn next_looks<A, S>(self, open: &[Open<A, S>]) -> Both<i64> {
-        let mut next = NEVER;
-        for Open { window, timers, .. } in open {
-            let Both { event, processing } = &mut next;
-            *event = timers.event.first().copied().unwrap_or(i64::MAX).min(*event);
-            *processing = timers.processing.first().copied().unwrap_or(i64::MAX).min(*processing);
-            let end = if self.is_event_time { event } else { processing };
-            *end = self.of(window).min(*end);
-        }
-        next
-    }
-}
-
 /// What a [`WindowOperator`] keeps of each key, when its trigger remembers `S`.
 pub fn windows_state<K: Key, A: Record, S: Record>() -> StateLayout {
     StateLayout::keyed::<K, KeyWindows<A, S>>(WINDOWS, KeyWindows::<A, S>::shape)
-}
-
-impl<A: Record, S: Record> Record for KeyWindows<A, S> {
-    const FIXED_BYTES: Option<usize> = None;
-
-    fn shape(types: &mut Types) -> Shape {
-        let contents = Shape::Option(Box::new(kept::<A>(types)));
-        let timers = <Vec<i64>>::shape(types);
-        let window = [TimeWindow::shape(types), contents, S::shape(types), timers.clone(), timers];
-        Shape::List(Box::new(Shape::Tuple(window.into())))
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.open.len() as u32).encode(out);
-        for Open { window, contents, trigger, timers } in &self.open {
-            window.encode(out);
-            contents.encode(out);
-            trigger.encode(out);
-            timers.event.encode(out);
-            timers.processing.encode(out);
-        }
-    }
-
-    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let mut open = Vec::new();
-        for _ in 0..u32::decode(input)? {
-            let (window, contents, trigger) = (Record::decode(input)?, Record::decode(input)?, Record::decode(input)?);
-            let timers = Timers { event: Record::decode(input)?, processing: Record::decode(input)? };
-            open.push(Open { window, contents, trigger, timers });
-        }
-        Ok(Self { open, ..Self::default() })
-    }
 }
 
 /// Keeps the open windows of each key, and fires them when their trigger says so.
@@ -160,6 +68,7 @@ pub struct WindowOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, Tr: T
 struct Core<T, A, Tr, E, U> {
     setup: WindowSetup<T>,
     ends: Ends,
+    pages: RecordPages,
     aggregate: A,
     trigger: Tr,
     emit: E,
@@ -190,14 +99,12 @@ where
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let (now_ms, results) = (setup.clock.now_ms(), Results::new(&setup.of, sides, next));
         let ends = Ends { is_event_time: setup.is_event_time(), allowed_lateness: setup.allowed_lateness };
-        let mut core = Core { setup, ends, aggregate, trigger, emit, watermark, now_ms, results };
-        let table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>> = core.setup.of.take_store(WINDOWS)?;
+        let (table, pages) =
+            setup.of.take_buffers::<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>(WINDOWS, A::BUFFERS_RECORDS)?;
+        let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, now_ms, results };
         let queue = |domain| {
             TimeQueue::of(&table, move |of_key, due| {
-                Some(*ends.next_looks(&of_key.open).of(domain))
-                    .into_iter()
-                    .filter(|next| *next < i64::MAX)
-                    .for_each(due);
+                Some(*of_key.next_looks(ends).of(domain)).into_iter().filter(|next| *next < i64::MAX).for_each(due);
             })
         };
         let mut looks = Both { event: queue(Domain::Event)?, processing: queue(Domain::Processing)? };
@@ -211,14 +118,19 @@ where
     fn take(&mut self, record: T, time: i64) -> Result<(), TaskError> {
         let Self { windows, selector, table, looks, core, .. } = self;
         let (key, of_key, _) = table.entry(&record, selector, |_| KeyWindows::default());
+        let queued = of_key.queued_looks(core.ends);
         let taken = match windows {
-            Windows::Global => core.add(key, of_key, TimeWindow::GLOBAL, record, time),
+            Windows::Global => {
+                of_key.select(&[TimeWindow::GLOBAL], core.ends);
+                core.add(key, of_key, TimeWindow::GLOBAL, record, time)
+            }
             Windows::Sessions(gap) => {
                 let end = time.saturating_add(gap(&record).max(1));
                 core.add_to_session(key, of_key, TimeWindow { start: time, end }, record, time)
             }
             Windows::Aligned(panes) => {
                 let mut open = panes.windows(time).filter(|window| !core.is_over(window)).collect::<Vec<_>>();
+                of_key.select(&open, core.ends);
                 match open.pop() {
                     Some(last) => open
                         .into_iter()
@@ -232,8 +144,12 @@ where
                 }
             }
         };
-        core.look_again(key, &of_key.open, &mut of_key.looks, looks);
-        if of_key.open.is_empty() {
+        if A::BUFFERS_RECORDS && core.pages.is_paging() {
+            let mut contents = of_key.open.iter_mut().flat_map(|open| &mut open.contents);
+            contents.try_for_each(|contents| A::page_out(contents, key, &mut core.pages))?;
+        }
+        core.look_again(key, of_key, queued, looks);
+        if of_key.is_empty() {
             let key = key.clone();
             table.remove(&key);
         }
@@ -242,6 +158,7 @@ where
 
     fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
+        self.core.pages.control(&self.core.setup.of, event)?;
         match event {
             ChainEvent::Watermark(time) if *time >= self.core.watermark => {
                 self.core.watermark = *time;
@@ -291,13 +208,15 @@ where
             table.load(&key)?;
             let Some(of_key) = table.get_mut(&key) else { continue };
             // A look too many does no harm.
-            if ![time, i64::MAX].contains(of_key.looks.of(domain)) {
+            if ![time, UNKNOWN].contains(of_key.looks.of(domain)) {
                 continue;
             }
             *of_key.looks.of(domain) = i64::MAX;
+            let mut queued = of_key.queued_looks(core.ends);
+            *queued.of(domain) = i64::MAX;
             core.fire_timers(&key, of_key, domain, time)?;
-            core.look_again(&key, &of_key.open, &mut of_key.looks, looks);
-            if of_key.open.is_empty() {
+            core.look_again(&key, of_key, queued, looks);
+            if of_key.is_empty() {
                 table.remove(&key);
             }
             if burst.should_stop() {
@@ -394,6 +313,7 @@ where
     where
         E: FnMut(&K, &WindowContext, &A::Accumulator, &mut Collector<'_, U>) -> Result<(), UserError>,
     {
+        of_key.select_sessions(&window, self.ends);
         let touched = of_key.open.iter().filter(|open| open.window.intersects(&window));
         let whole = touched.fold(window, |whole, open| whole.cover(&open.window));
         if self.is_over(&whole) {
@@ -411,15 +331,23 @@ where
             return self.add_to_open(key, only, record, time);
         }
         if !of_key.open.iter().any(|open| open.window == whole) {
-            self.join_sessions(&mut of_key.open, whole);
+            self.join_sessions(of_key, whole);
         }
         self.add(key, of_key, whole, record, time)
     }
 
     /// Makes one session of those that touch `whole`, if there are any.
-    fn join_sessions(&mut self, open: &mut Vec<Open<A::Accumulator, Tr::State>>, whole: TimeWindow) {
+    fn join_sessions(&mut self, of_key: &mut KeyWindows<A::Accumulator, Tr::State>, whole: TimeWindow) {
         let touches = |open: &Open<A::Accumulator, Tr::State>| open.window.intersects(&whole);
-        let Some(at) = open.iter().position(touches) else { return };
+        let mut touched = of_key.open.iter().enumerate().filter(|(_, open)| touches(open));
+        // Merging copies the other sessions, so a session that absorbs many must not be among those.
+        let target = if of_key.has_parked() {
+            touched.max_by_key(|(_, open)| open.window.end.abs_diff(open.window.start))
+        } else {
+            touched.next()
+        };
+        let Some((at, _)) = target else { return };
+        let open = &mut of_key.open;
         let mut joined = open.swap_remove(at);
         joined.reshape(whole);
         loop {
@@ -459,10 +387,13 @@ where
             && let Some(contents) = &open.contents
         {
             let context = WindowContext { window: open.window, watermark: self.watermark };
+            attach_pages::<T, A>(contents, &self.pages);
             self.results.emit(|out| (self.emit)(key, &context, contents, out))?;
         }
-        if result.purges() {
-            open.contents = None;
+        if result.purges()
+            && let Some(contents) = open.contents.take()
+        {
+            delete_pages::<T, A>(&contents, &mut self.pages)?;
         }
         Ok(())
     }
@@ -478,9 +409,11 @@ where
     where
         E: FnMut(&K, &WindowContext, &A::Accumulator, &mut Collector<'_, U>) -> Result<(), UserError>,
     {
+        of_key.select_due(domain, time, self.ends);
         for open in &mut of_key.open {
             let timers = open.timers.of(domain);
-            let due = timers.drain(..timers.partition_point(|timer| *timer <= time)).collect::<Vec<_>>();
+            let due: Vec<i64> = timers.iter().copied().take_while(|timer| *timer <= time).collect();
+            timers.remove_while(|timer| timer <= time);
             for timer in due {
                 let mut context =
                     TriggerContext { watermark: self.watermark, now_ms: self.now_ms, timers: &mut open.timers };
@@ -493,25 +426,30 @@ where
             }
         }
         if self.setup.is_event_time() == (domain == Domain::Event) {
-            of_key.open.retain(|open| self.ends.of(&open.window) > time);
+            let over = of_key.open.extract_if(.., |open| self.ends.of(&open.window) <= time);
+            for contents in over.filter_map(|open| open.contents) {
+                delete_pages::<T, A>(&contents, &mut self.pages)?;
+            }
         }
         Ok(())
     }
 
-    /// Sees to it that a key is looked at when its next timer is due or its next window is over.
+    /// Sees to it that a key is looked at when its next timer is due or its next window is over, unless it is `queued` by then.
     fn look_again<K: Key>(
         &self,
         key: &K,
-        open: &[Open<A::Accumulator, Tr::State>],
-        of_key: &mut Both<i64>,
+        of_key: &mut KeyWindows<A::Accumulator, Tr::State>,
+        mut queued: Both<i64>,
         looks: &mut Both<TimeQueue<K>>,
     ) {
-        let mut next = self.ends.next_looks(open);
+        let mut next = of_key.next_looks(self.ends);
         for domain in [Domain::Event, Domain::Processing] {
-            let (next, look) = (*next.of(domain), of_key.of(domain));
-            if next < *look {
+            let (next, look) = (*next.of(domain), of_key.looks.of(domain));
+            if next < *queued.of(domain) {
                 *look = next;
                 looks.of(domain).push(next, key);
+            } else if *look == UNKNOWN && next == i64::MAX {
+                *look = next;
             }
         }
     }
@@ -527,9 +465,15 @@ where
     E: FnMut(&Sel::Key, &WindowContext, &A::Accumulator, &mut Collector<'_, U>) -> Result<(), UserError> + Send,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
+        if batch.len() > self.table.batch_max() {
+            return push_in_parts(batch, self.table.batch_max(), &mut |part| self.push(part));
+        }
         self.core.now_ms = self.core.now_ms.max(self.core.setup.clock.now_ms());
         tidy(&mut self.looks)?;
         pacing::as_overhead(|| self.table.begin(batch, &self.selector))?;
+        if A::BUFFERS_RECORDS {
+            self.core.pages.follow(&self.table);
+        }
         let mut times = mem::take(&mut self.times);
         self.core.setup.times(batch, self.core.now_ms.saturating_sub(1), &mut times);
         for (record, time) in batch.drain(..).zip(times.iter()) {

@@ -1,5 +1,6 @@
 //! Tumbling and sliding windows that fire when time has passed them.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
 use std::vec::Drain;
@@ -8,7 +9,9 @@ use perennial_state::{KeySelector, KeyedStore, ScanCursor, StateHome};
 use perennial_types::layout::{Shape, StateLayout, kept};
 use perennial_types::{Key, Record};
 
+use super::buffer::{attach_pages, delete_pages};
 use super::geometry::{Pane, Panes};
+use super::pages::RecordPages;
 use super::results::{Results, WindowContext, WindowSetup};
 use super::{AggregateFunction, TimeWindow, progress};
 use crate::operators::{Collector, SideOutputs};
@@ -31,9 +34,18 @@ type Open<K, A> = (Pane, KeyedStore<K, A>);
 
 /// How far a window has fired.
 struct Scan<K, A> {
-    /// The accumulators of its panes, if it has several.
-    merged: Option<KeyedStore<K, A>>,
+    source: Source<K, A>,
     cursor: ScanCursor,
+}
+
+/// The store that is scanned to fire a window.
+enum Source<K, A> {
+    /// Its only pane.
+    Pane,
+    /// The merged accumulators of its panes.
+    Merged(KeyedStore<K, A>),
+    /// Its keys, each with the [bits](pane_bit) of its panes. Used when a merged copy of the records might not fit into memory.
+    Keys(KeyedStore<K, u64>),
 }
 
 /// Aggregates the records of each key by panes, and emits the windows made of them once they are complete.
@@ -52,6 +64,7 @@ pub struct PaneOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, E, U> {
     leaving: Vec<KeyedStore<Sel::Key, A::Accumulator>>,
     /// Empty.
     spare: Vec<KeyedStore<Sel::Key, A::Accumulator>>,
+    pages: RecordPages,
     /// Every window up to here has fired.
     progress: i64,
     firing: Firing,
@@ -82,6 +95,7 @@ where
         let progress = progress::restore(&mut setup.of)?;
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let results = Results::new(&setup.of, sides, next);
+        let (restored, pages) = setup.of.take_buffer_parts(PANES, A::BUFFERS_RECORDS)?;
         let mut operator = Self {
             setup,
             windows,
@@ -91,6 +105,7 @@ where
             panes: Vec::new(),
             leaving: Vec::new(),
             spare: Vec::new(),
+            pages,
             progress,
             firing: Firing::default(),
             scan: None,
@@ -98,14 +113,14 @@ where
             times: Vec::new(),
             results,
         };
-        operator.restore()?;
+        operator.restore(restored)?;
         operator.schedule();
         Ok(operator)
     }
 
-    fn restore(&mut self) -> Result<(), TaskError> {
-        let Self { setup, windows, aggregate, panes, .. } = self;
-        for (start, store) in setup.of.take_parts::<Sel::Key, A::Accumulator>(PANES)? {
+    fn restore(&mut self, restored: BTreeMap<i64, KeyedStore<Sel::Key, A::Accumulator>>) -> Result<(), TaskError> {
+        let Self { windows, aggregate, panes, .. } = self;
+        for (start, store) in restored {
             let pane = windows.pane(start);
             // Panes of windows of another size, from before the job was changed, may meet in one pane.
             match panes.last_mut().filter(|(last, _)| *last == pane) {
@@ -118,7 +133,8 @@ where
 
     /// Does its part in an event of the chain: the panes are in the snapshot, each key of each as an entry of its own.
     fn keep(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        let Self { setup, panes, leaving, spare, scan, .. } = self;
+        let Self { setup, panes, leaving, spare, pages, scan, .. } = self;
+        pages.control(&setup.of, event)?;
         if scan.is_some() && matches!(event, ChainEvent::Completed(_)) {
             // Tidying would move entries past the cursor.
             return Ok(());
@@ -141,30 +157,41 @@ where
         if self.windows.windows(pane.start).next().is_some_and(|first| first.max_timestamp() <= self.progress) {
             return rest.take(count).try_for_each(|record| self.take_late(pane, record));
         }
-        let Self { setup, panes, spare, selector, aggregate, .. } = self;
+        let Self { setup, panes, spare, pages, selector, aggregate, .. } = self;
         let table = open(panes, spare, pane, &setup.of.home)?;
-        pacing::as_overhead(|| table.begin(rest.as_slice().get(..count).unwrap_or_default(), selector))?;
-        add(table, selector, aggregate, rest, count);
+        let mut left = count;
+        while left > 0 {
+            let part = left.min(table.batch_max());
+            pacing::as_overhead(|| table.begin(rest.as_slice().get(..part).unwrap_or_default(), selector))?;
+            if A::BUFFERS_RECORDS {
+                pages.follow(table);
+            }
+            add(table, pages, selector, aggregate, rest, part)?;
+            left -= part;
+        }
         Ok(())
     }
 
     /// Takes in a record some of whose windows have fired, and fires those again that still may.
     #[cold]
     fn take_late(&mut self, pane: Pane, record: T) -> Result<(), TaskError> {
-        let Self { setup, windows, selector, aggregate, emit, panes, spare, progress, watermark, results, .. } = self;
+        let Self {
+            setup, windows, selector, aggregate, emit, panes, spare, pages, progress, watermark, results, ..
+        } = self;
         let table = open(panes, spare, pane, &setup.of.home)?;
         table.begin(std::slice::from_ref(&record), selector)?;
+        pages.follow(table);
         let (key, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
         aggregate.add(accumulator, record);
+        if pages.is_paging() {
+            A::page_out(accumulator, key, pages)?;
+        }
         let key = key.clone();
         let over = progress.saturating_sub(setup.allowed_lateness);
         let fired = windows.windows_after(pane.start, over).take_while(|window| window.max_timestamp() <= *progress);
         for window in fired {
-            let mut whole = aggregate.create_accumulator();
-            for (_, table) in within(panes, &window) {
-                table.load(&key)?;
-                table.get(&key).inspect(|part| aggregate.merge(&mut whole, part));
-            }
+            let whole = gather(aggregate, &key, within(panes, &window), u64::MAX)?;
+            attach_pages::<T, A>(&whole, pages);
             let context = WindowContext { window, watermark: *watermark };
             results.emit(|out| emit(&key, &context, &whole, out))?;
         }
@@ -182,11 +209,14 @@ where
             self.progress = window.max_timestamp();
         }
         self.progress = self.progress.max(progress);
-        let Self { setup, windows, panes, leaving, spare, .. } = self;
+        let Self { setup, windows, panes, leaving, spare, pages, .. } = self;
         let is_over =
             |pane: &Pane| windows.last_of_windows(pane.start).saturating_add(setup.allowed_lateness) <= progress;
         let over = panes.partition_point(|(pane, _)| is_over(pane));
         for (_, table) in panes.drain(..over) {
+            if pages.is_used() {
+                table.scan(|_, accumulator| delete_pages::<T, A>(accumulator, pages))?;
+            }
             if table.is_swept() { leaving.push(table) } else { recycle(table, spare) }
         }
         Ok(true)
@@ -206,28 +236,40 @@ where
 
     /// Fires a window, or the rest of it, until the slice ends.
     fn fire(&mut self, window: TimeWindow, burst: &mut Burst) -> Result<ControlFlow<()>, TaskError> {
-        let Self { setup, aggregate, emit, panes, spare, scan, watermark, results, .. } = self;
+        let Self { setup, aggregate, emit, panes, spare, pages, scan, watermark, results, .. } = self;
         let context = WindowContext { window, watermark: *watermark };
         let parts = within(panes, &window);
-        let Scan { merged, mut cursor } = match scan.take() {
+        let home = &setup.of.home;
+        let start = |source| Scan { source, cursor: ScanCursor::default() };
+        let Scan { source, mut cursor } = match scan.take() {
             Some(scan) => scan,
-            None if parts.len() == 1 => Scan { merged: None, cursor: ScanCursor::default() },
+            None if parts.len() == 1 => start(Source::Pane),
+            None if A::BUFFERS_RECORDS
+                && (home.budget.has_spilled() || home.budget.used() > home.budget.limit() / 2) =>
+            {
+                start(Source::Keys(keys_of(parts, home)?))
+            }
             None => {
-                let mut merged = spare.pop().unwrap_or_else(|| KeyedStore::new(&setup.of.home));
+                let mut merged = spare.pop().unwrap_or_else(|| KeyedStore::new(home));
                 parts.iter().try_for_each(|(_, part)| merge::<T, _, _>(aggregate, &mut merged, part))?;
-                Scan { merged: Some(merged), cursor: ScanCursor::default() }
+                start(Source::Merged(merged))
             }
         };
-        let Some(table) = merged.as_ref().or(parts.first().map(|(_, table)| table)) else {
-            return Ok(ControlFlow::Continue(()));
-        };
-        let flow = table.scan_from(&mut cursor, |key, whole| {
+        let mut fire_key = |key: &Sel::Key, whole: &A::Accumulator| {
+            attach_pages::<T, A>(whole, pages);
             results.emit(|out| emit(key, &context, whole, out))?;
             Ok::<_, TaskError>(if burst.should_stop() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
+        };
+        let flow = match (&source, parts.first()) {
+            (Source::Merged(table), _) | (Source::Pane, Some((_, table))) => table.scan_from(&mut cursor, fire_key)?,
+            (Source::Pane, None) => ControlFlow::Continue(()),
+            (Source::Keys(keys), _) => {
+                keys.scan_from(&mut cursor, |key, bits| fire_key(key, &gather(aggregate, key, parts, *bits)?))?
+            }
+        };
         if flow.is_break() {
-            *scan = Some(Scan { merged, cursor });
-        } else if let Some(merged) = merged {
+            *scan = Some(Scan { source, cursor });
+        } else if let Source::Merged(merged) = source {
             recycle(merged, spare);
         }
         Ok(flow)
@@ -291,16 +333,52 @@ fn open<'a, K: Key, V: Record>(
 #[inline(never)]
 fn add<T, Sel: KeySelector<T>, A: AggregateFunction<T>>(
     table: &mut KeyedStore<Sel::Key, A::Accumulator>,
+    pages: &mut RecordPages,
     selector: &Sel,
     aggregate: &A,
     records: &mut Drain<'_, T>,
     count: usize,
-) {
+) -> Result<(), TaskError> {
     for record in records.take(count) {
         cancellation::check();
-        let (_, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
+        let (key, accumulator, _) = table.entry(&record, selector, |_| aggregate.create_accumulator());
         aggregate.add(accumulator, record);
+        if A::BUFFERS_RECORDS && pages.is_paging() {
+            A::page_out(accumulator, key, pages)?;
+        }
     }
+    Ok(())
+}
+
+/// Stands for the pane with this index in its window. Panes share bits if there are more than 64.
+fn pane_bit(index: usize) -> u64 {
+    1 << (index % 64)
+}
+
+/// The keys of these panes, each with the bits of the panes that have it.
+fn keys_of<K: Key, V: Record>(panes: &[Open<K, V>], home: &StateHome) -> Result<KeyedStore<K, u64>, TaskError> {
+    let mut keys = KeyedStore::new(home);
+    for (index, (_, pane)) in panes.iter().enumerate() {
+        pane.scan(|key, _| {
+            cancellation::check();
+            keys.load(key).map(|()| *keys.get_or_insert_with(key, || 0) |= pane_bit(index))
+        })?;
+    }
+    Ok(keys)
+}
+
+/// Merges the accumulators of one key in the panes with these bits.
+fn gather<T, K: Key, A: AggregateFunction<T>>(
+    aggregate: &A,
+    key: &K,
+    panes: &mut [Open<K, A::Accumulator>],
+    bits: u64,
+) -> Result<A::Accumulator, TaskError> {
+    let mut whole = aggregate.create_accumulator();
+    for (_, (_, pane)) in panes.iter_mut().enumerate().filter(|(index, _)| bits & pane_bit(*index) != 0) {
+        pane.peek(std::slice::from_ref(key), |_, part| aggregate.merge(&mut whole, part))?;
+    }
+    Ok(whole)
 }
 
 /// Adds the accumulators of a pane to those of the same keys.

@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
-use perennial_types::{DecodeError, Record};
+use perennial_types::{DecodeError, Key, Record};
 
 use super::AggregateFunction;
+use super::buffer::{PagedRecords, RecordBuffer};
+use super::pages::RecordPages;
 use crate::{ChainEvent, Output, TaskError, Timestamps};
 
 /// A record of one of two streams.
@@ -31,6 +33,13 @@ pub struct Sided<A, B> {
 impl<A: Record, B: Record> Record for Sided<A, B> {
     const FIXED_BYTES: Option<usize> = None;
     const OWNED_TEXTS: Option<usize> = <(A, B)>::OWNED_TEXTS;
+
+    fn heap_bytes(&self) -> usize {
+        match &self.side {
+            Side::Left(record) => record.heap_bytes(),
+            Side::Right(record) => record.heap_bytes(),
+        }
+    }
 
     fn encode(&self, out: &mut Vec<u8>) {
         self.time.encode(out);
@@ -99,26 +108,41 @@ impl<T: Send, U: Send, F: FnMut(T, i64) -> U + Send> Output<T> for WithTimes<T, 
 pub struct BothSides;
 
 impl<A: Record, B: Record> AggregateFunction<Sided<A, B>> for BothSides {
-    type Accumulator = (Vec<A>, Vec<B>);
-    type Output = (Vec<A>, Vec<B>);
+    type Accumulator = (RecordBuffer<A>, RecordBuffer<B>);
+    type Output = Self::Accumulator;
 
-    fn create_accumulator(&self) -> (Vec<A>, Vec<B>) {
-        (Vec::new(), Vec::new())
+    fn create_accumulator(&self) -> Self::Accumulator {
+        Default::default()
     }
 
-    fn add(&self, (left, right): &mut (Vec<A>, Vec<B>), record: Sided<A, B>) {
+    fn add(&self, (left, right): &mut Self::Accumulator, record: Sided<A, B>) {
         match record.side {
             Side::Left(record) => left.push(record),
             Side::Right(record) => right.push(record),
         }
     }
 
-    fn get_result(&self, accumulator: &(Vec<A>, Vec<B>)) -> (Vec<A>, Vec<B>) {
+    fn get_result(&self, accumulator: &Self::Accumulator) -> Self::Accumulator {
         accumulator.clone()
     }
 
-    fn merge(&self, (left, right): &mut (Vec<A>, Vec<B>), other: &(Vec<A>, Vec<B>)) {
-        left.extend_from_slice(&other.0);
-        right.extend_from_slice(&other.1);
+    fn merge(&self, (left, right): &mut Self::Accumulator, other: &Self::Accumulator) {
+        left.append(&other.0);
+        right.append(&other.1);
+    }
+
+    const BUFFERS_RECORDS: bool = true;
+
+    fn paged_records((left, right): &Self::Accumulator) -> [Option<&PagedRecords>; 2] {
+        [left.paged(), right.paged()]
+    }
+
+    fn page_out(
+        (left, right): &mut Self::Accumulator,
+        key: &impl Key,
+        pages: &mut RecordPages,
+    ) -> Result<(), TaskError> {
+        left.page_out(key, pages)?;
+        right.page_out(key, pages)
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use perennial_types::Record;
 
 use super::TimeWindow;
+use crate::timeline::Timeline;
 
 /// What becomes of a window now. Flink's `TriggerResult`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +101,7 @@ impl<X> Both<X> {
 }
 
 /// Times at which the trigger of a window is asked, in order.
-pub(super) type Timers = Both<Vec<i64>>;
+pub(super) type Timers = Both<Timeline<i64>>;
 
 /// What a trigger knows and can ask for. Flink's `TriggerContext`.
 pub struct TriggerContext<'a> {
@@ -122,28 +123,22 @@ impl TriggerContext<'_> {
 
     /// Has [`Trigger::on_event_time`] called when the watermark reaches this time. Asked for twice it is called once.
     pub fn register_event_time_timer(&mut self, time: i64) {
-        insert(&mut self.timers.event, time);
+        self.timers.event.insert_unique(time);
     }
 
     /// Has [`Trigger::on_processing_time`] called when the clock reaches this time. Asked for twice it is called once.
     pub fn register_processing_time_timer(&mut self, time: i64) {
-        insert(&mut self.timers.processing, time);
+        self.timers.processing.insert_unique(time);
     }
 
     /// Takes a timer back.
     pub fn delete_event_time_timer(&mut self, time: i64) {
-        self.timers.event.retain(|timer| *timer != time);
+        self.timers.event.remove(time);
     }
 
     /// Takes a timer back.
     pub fn delete_processing_time_timer(&mut self, time: i64) {
-        self.timers.processing.retain(|timer| *timer != time);
-    }
-}
-
-fn insert(timers: &mut Vec<i64>, time: i64) {
-    if let Err(at) = timers.binary_search(&time) {
-        timers.insert(at, time);
+        self.timers.processing.remove(time);
     }
 }
 

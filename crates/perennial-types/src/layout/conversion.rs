@@ -411,7 +411,7 @@ impl Layout {
         self.join(&self.shape, pages, &mut value, &mut whole).map(|()| whole)
     }
 
-    /// Only fields of structs and tuples have pages.
+    /// Only fields of structs and tuples have pages, and the optional contents in a list of windows.
     fn join(
         &self,
         shape: &Shape,
@@ -425,14 +425,19 @@ impl Layout {
             Shape::Type(at) if let Some(TypeLayout::Struct { fields, .. }) = self.types.get(*at) => {
                 return fields.iter().try_for_each(|field| self.join(&field.shape, pages, input, out));
             }
-            Shape::List(_) | Shape::Map(_) if let Some((list, _)) = PageList::decode_head(input)? => {
-                let pages: Option<Vec<_>> = list.ids().map(|page| pages.read(page)).collect();
+            Shape::List(_) | Shape::Map(_) if let Some((list, notes)) = PageList::decode_head(input)? => {
+                let pages: Option<Vec<_>> = pages.ids(&list, notes)?.into_iter().map(|page| pages.read(page)).collect();
                 let pages = pages.ok_or(DecodeError::Invalid("collection with all its pages"))?;
                 let mut pieces: Vec<&[u8]> = pages.iter().map(|page| &*page.0).collect();
                 pieces.push(value(&self.types, shape, input)?);
                 let count: Result<u64, _> = pieces.iter_mut().map(|piece| take(piece, 4).map(number)).sum();
                 out.extend(u32::try_from(count?).unwrap_or(u32::MAX).to_le_bytes());
                 pieces.iter().for_each(|elements| out.extend_from_slice(elements));
+            }
+            Shape::List(shape) => (0..count(input, out)?).try_for_each(|_| self.join(shape, pages, input, out))?,
+            Shape::Option(shape) if input.first() == Some(&1) => {
+                out.extend_from_slice(take(input, 1)?);
+                self.join(shape, pages, input, out)?;
             }
             _ => out.extend_from_slice(value(&self.types, shape, input)?),
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use perennial_runtime::operators::{Collector, OutputTag};
 use perennial_runtime::windows::{
-    BothSides, IntervalJoin, IntervalJoinSetup, JoinContext, Side, Sided, WindowContext, WithTimes, interval_join_state,
+    BothSides, IntervalJoin, IntervalJoinSetup, JoinContext, RecordBuffer, Side, Sided, WindowContext, WithTimes,
+    interval_join_state,
 };
 use perennial_runtime::{KeySelector, UserError};
 use perennial_types::{Key, Record};
@@ -15,6 +16,9 @@ use super::{DataStream, KeyedStream, Port, WindowedStream};
 use crate::JobError;
 use crate::graph::code::erased;
 use crate::windows::{ByDefault, WindowAssigner};
+
+/// The records of both sides in one window.
+type Buffers<A, B> = (RecordBuffer<A>, RecordBuffer<B>);
 
 /// Both streams as one, each record with its side and its time.
 fn sided<A: Record, B: Record>(left: &DataStream<A>, right: &DataStream<B>) -> DataStream<Sided<A, B>> {
@@ -202,11 +206,8 @@ impl<A: Record, B: Record, K: Key> JoinedWindows<A, B, K, InPairs> {
         U: Record,
         F: FnMut(&A, &B) -> U + Clone + Send + Sync + 'static,
     {
-        let emit = move |_: &K, _: &WindowContext, (left, right): &(Vec<A>, Vec<B>), out: &mut Collector<'_, U>| {
-            for left in left {
-                out.extend(right.iter().map(|right| function(left, right)));
-            }
-            Ok(())
+        let emit = move |_: &K, _: &WindowContext, (left, right): &Buffers<A, B>, out: &mut Collector<'_, U>| {
+            Ok(left.cross(right, |left, right| out.extend(right.iter().map(|right| function(left, right))))?)
         };
         self.windows.windowed(BothSides, emit).name("Window Join")
     }
@@ -220,8 +221,8 @@ impl<A: Record, B: Record, K: Key> JoinedWindows<A, B, K, InGroups> {
         E: Into<UserError> + 'static,
         F: FnMut(&[A], &[B], &mut Collector<'_, U>) -> Result<(), E> + Clone + Send + Sync + 'static,
     {
-        let emit = move |_: &K, _: &WindowContext, (left, right): &(Vec<A>, Vec<B>), out: &mut Collector<'_, U>| {
-            function(left, right, out).map_err(Into::into)
+        let emit = move |_: &K, _: &WindowContext, (left, right): &Buffers<A, B>, out: &mut Collector<'_, U>| {
+            function(&left.load()?, &right.load()?, out).map_err(Into::into)
         };
         self.windows.windowed(BothSides, emit).name("Co-Group")
     }

@@ -1,10 +1,11 @@
 //! A keyed stream grouped into windows.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use perennial_runtime::operators::{Collector, OutputTag};
 use perennial_runtime::windows::{
-    AggregateFunction, AllOf, CountOf, FieldOf, ReduceWith, Trigger, WindowContext, WindowSetup, Windows,
+    AggregateFunction, AllOf, CountOf, FieldOf, RecordBuffer, ReduceWith, Trigger, WindowContext, WindowSetup, Windows,
 };
 use perennial_runtime::{ByOwned, KeySelector, UserError};
 use perennial_types::Record;
@@ -311,8 +312,31 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync, Tr: Firing<T>> WindowedStream<
         E: Into<UserError> + 'static,
         F: FnMut(&S::Key, &WindowContext, &[T], &mut Collector<'_, U>) -> Result<(), E> + Clone + Send + Sync + 'static,
     {
-        self.windowed(AllOf::default(), move |key, context, records: &Vec<T>, out| {
-            function(key, context, records, out).map_err(Into::into)
+        self.windowed(AllOf::default(), move |key, context, records: &RecordBuffer<T>, out| {
+            function(key, context, &records.load()?, out).map_err(Into::into)
+        })
+    }
+
+    /// As [`process`](Self::process), with an iterator that reads the records from disk as it advances. Use it if the records of one key
+    /// and window may not fit into memory. Both methods have the same state.
+    ///
+    /// If a read fails, the iterator ends early and the task fails when the function returns. Nothing of that call is emitted.
+    pub fn process_iter<U, E, F>(&self, mut function: F) -> DataStream<U>
+    where
+        U: Record,
+        E: Into<UserError> + 'static,
+        F: FnMut(&S::Key, &WindowContext, &mut dyn Iterator<Item = T>, &mut Collector<'_, U>) -> Result<(), E>
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+    {
+        self.windowed(AllOf::default(), move |key, context, records: &RecordBuffer<T>, out| {
+            let mut read = Ok(());
+            let records = records.iter().map_while(|record| record.map_err(|error| read = Err(error)).ok());
+            let called = function(key, context, &mut records.map(Cow::into_owned).fuse(), out);
+            read?;
+            called.map_err(Into::into)
         })
     }
 
@@ -485,6 +509,20 @@ impl<T: Record, Tr: Firing<T>> AllWindowedStream<T, Tr> {
         F: FnMut(&WindowContext, &[T], &mut Collector<'_, U>) -> Result<(), E> + Clone + Send + Sync + 'static,
     {
         self.windows.process(move |(), context, records, out| function(context, records, out))
+    }
+
+    /// As [`WindowedStream::process_iter`], without a key.
+    pub fn process_iter<U, E, F>(&self, mut function: F) -> DataStream<U>
+    where
+        U: Record,
+        E: Into<UserError> + 'static,
+        F: FnMut(&WindowContext, &mut dyn Iterator<Item = T>, &mut Collector<'_, U>) -> Result<(), E>
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+    {
+        self.windows.process_iter(move |(), context, records, out| function(context, records, out))
     }
 }
 

@@ -17,6 +17,7 @@ mod large_windows;
 mod local;
 mod memory;
 mod on_disk;
+mod paged_records;
 mod recovery;
 mod testing;
 mod time;

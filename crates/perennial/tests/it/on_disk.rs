@@ -62,12 +62,19 @@ impl TimedNumbers {
     /// Starts a job, and takes checkpoints until one has so many numbers.
     #[expect(clippy::unwrap_used, reason = "a test fails where it stands")]
     pub(crate) fn run_until(&self, env: &StreamExecutionEnvironment, numbers: u64) -> TestJob {
-        let (job, end) = (TestJob::start(env).unwrap(), Instant::now() + Duration::from_secs(120));
+        let job = TestJob::start(env).unwrap();
+        self.checkpoint_until(&job, numbers);
+        job
+    }
+
+    /// Takes checkpoints until one has so many numbers.
+    #[expect(clippy::unwrap_used, reason = "a test fails where it stands")]
+    pub(crate) fn checkpoint_until(&self, job: &TestJob, numbers: u64) {
+        let end = Instant::now() + Duration::from_secs(120);
         while self.0.load(Ordering::Relaxed) < numbers {
             assert!(Instant::now() < end, "the job stands still");
             job.checkpoint().unwrap();
         }
         job.checkpoint().unwrap();
-        job
     }
 }

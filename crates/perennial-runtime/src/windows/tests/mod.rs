@@ -2,6 +2,7 @@
 
 mod interval_join;
 mod operator;
+mod paging;
 mod panes;
 
 use std::sync::{Arc, Mutex};

@@ -11,8 +11,8 @@ use crate::meters::TaskMeters;
 use crate::operators::{Collector, OutputTag, SideOutputs};
 use crate::restore::pages::Written;
 use crate::windows::{
-    AllOf, CountOf, EventTimeTrigger, PaneOperator, Panes, TimeWindow, WindowContext, WindowOperator, WindowSetup,
-    Windows,
+    AllOf, CountOf, EventTimeTrigger, PaneOperator, Panes, RecordBuffer, TimeWindow, WindowContext, WindowOperator,
+    WindowSetup, Windows,
 };
 use crate::{ByOwned, ChainEvent, Output, StateContext, TaskClock, UserError};
 
@@ -91,14 +91,13 @@ fn operator(
 }
 
 /// Emits all that is in a window.
-#[expect(clippy::ptr_arg, reason = "it is what the operator calls")]
 pub(super) fn emit(
     key: &u8,
     context: &WindowContext,
-    records: &Vec<Event>,
+    records: &RecordBuffer<Event>,
     out: &mut Collector<'_, Fired>,
 ) -> Result<(), UserError> {
-    out.collect((context.window, *key, records.iter().map(|event| event.2).collect()));
+    out.collect((context.window, *key, records.load()?.iter().map(|event| event.2).collect()));
     Ok(())
 }
 
