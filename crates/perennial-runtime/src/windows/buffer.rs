@@ -157,6 +157,7 @@ impl<T: Record> RecordBuffer<T> {
 
 impl<T: Record> Record for RecordBuffer<T> {
     const FIXED_BYTES: Option<usize> = None;
+    const STATE_PARTS: usize = 1;
 
     fn shape(types: &mut Types) -> Shape {
         Vec::<T>::shape(types)

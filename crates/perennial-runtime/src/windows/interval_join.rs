@@ -59,6 +59,7 @@ pub fn interval_join_state<K: Key, A: Record, B: Record>() -> StateLayout {
 
 impl<A: Record, B: Record> Record for Waiting<A, B> {
     const FIXED_BYTES: Option<usize> = None;
+    const STATE_PARTS: usize = 2;
 
     fn shape(types: &mut Types) -> Shape {
         let timed = |record| Shape::List(Box::new(Shape::Tuple(vec![Shape::I64, record])));

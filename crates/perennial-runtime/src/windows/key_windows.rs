@@ -199,6 +199,7 @@ impl<A, S> KeyWindows<A, S> {
 
 impl<A: Record, S: Record> Record for KeyWindows<A, S> {
     const FIXED_BYTES: Option<usize> = None;
+    const STATE_PARTS: usize = A::STATE_PARTS;
 
     fn shape(types: &mut Types) -> Shape {
         let contents = Shape::Option(Box::new(kept::<A>(types)));
