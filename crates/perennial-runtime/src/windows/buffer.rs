@@ -123,10 +123,10 @@ impl<T: Record> RecordBuffer<T> {
         self.paged.as_deref()
     }
 
-    /// Moves the inline records to pages if they fill one, or if they precede an extent.
+    /// Moves the inline records to pages if they fill one, or if they precede an extent: a restore with a changed type expects them last.
     pub(super) fn page_out(&mut self, key: &impl Key, pages: &mut RecordPages) -> Result<(), TaskError> {
         let (page_count, position) = self.extents().last().map_or((0, 0), |(last, position)| (last.count, *position));
-        if position == 0 && !fills_page(self.inline.iter(), page_count) {
+        if position == 0 && !(pages.is_paging() && fills_page(self.inline.iter(), page_count)) {
             return Ok(());
         }
         let extents = &mut self.paged.get_or_insert_default().extents;

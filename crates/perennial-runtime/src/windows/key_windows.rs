@@ -1,7 +1,7 @@
 //! The open windows of one key in a [`WindowOperator`](super::WindowOperator).
 //!
 //! The operator scans a key's windows for each record and timer. If a key has many, such as sessions behind a stalled watermark, those
-//! that are not in use are parked in an index.
+//! that are not in use are parked in an index. The order of the list decides in which order sessions merge, so parking preserves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,8 +81,25 @@ pub(super) struct KeyWindows<A, S> {
 
 #[derive(Clone)]
 struct Parked<A, S> {
-    windows: BTreeMap<TimeWindow, Open<A, S>>,
-    by_look: Both<BTreeSet<(i64, TimeWindow)>>,
+    /// By rank, which ascends with the position in the list of all windows.
+    windows: BTreeMap<u64, Open<A, S>>,
+    by_window: BTreeSet<(TimeWindow, u64)>,
+    by_look: Both<BTreeSet<(i64, u64)>>,
+    /// The rank of each position in `open`, as of the last selection.
+    open_ranks: Vec<u64>,
+}
+
+impl<A, S> Parked<A, S> {
+    fn last_rank(&self) -> Option<u64> {
+        self.windows.keys().next_back().copied()
+    }
+
+    /// Follows `open`, which has grown or shrunk at its end.
+    fn resize_ranks(&mut self, len: usize) {
+        self.open_ranks.truncate(len);
+        let next = self.last_rank().max(self.open_ranks.last().copied()).map_or(0, |last| last + 1);
+        self.open_ranks.extend((next..).take(len - self.open_ranks.len()));
+    }
 }
 
 impl<A, S> Default for KeyWindows<A, S> {
@@ -93,17 +110,13 @@ impl<A, S> Default for KeyWindows<A, S> {
 
 impl<A, S> KeyWindows<A, S> {
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty() && !self.has_parked()
-    }
-
-    pub(super) fn has_parked(&self) -> bool {
-        self.parked.is_some()
+        self.open.is_empty() && self.parked.is_none()
     }
 
     /// When the next timer is due, or the next window is over.
     #[inline]
     pub(super) fn next_looks(&self, ends: Ends) -> Both<i64> {
-        let first = |looks: &BTreeSet<(i64, TimeWindow)>| looks.first().map_or(i64::MAX, |(time, _)| *time);
+        let first = |looks: &BTreeSet<(i64, u64)>| looks.first().map_or(i64::MAX, |(time, _)| *time);
         let parked = self.parked.as_deref().map_or(NEVER, |Parked { by_look, .. }| Both {
             event: first(&by_look.event),
             processing: first(&by_look.processing),
@@ -125,75 +138,120 @@ impl<A, S> KeyWindows<A, S> {
     #[inline]
     pub(super) fn select(&mut self, windows: &[TimeWindow], ends: Ends) {
         self.park_unless(ends, |open| windows.binary_search(&open.window).is_ok());
-        if self.has_parked() {
-            windows.iter().for_each(|window| self.unpark(*window, ends));
+        for window in windows {
+            let Some(parked) = &self.parked else { return };
+            if let Some(&(_, rank)) = parked.by_window.range((*window, 0)..=(*window, u64::MAX)).next() {
+                self.unpark(rank, ends);
+            }
         }
     }
 
-    /// Ensures that `open` has the sessions that touch a window.
+    /// Ensures that `open` has the sessions that touch a window, and those that `swap_remove` moves to their positions.
     #[inline]
     pub(super) fn select_sessions(&mut self, window: &TimeWindow, ends: Ends) {
         self.park_unless(ends, |open| open.window.intersects(window));
+        if self.parked.is_some() {
+            self.unpark_sessions(window, ends);
+        }
+    }
+
+    #[cold]
+    fn unpark_sessions(&mut self, window: &TimeWindow, ends: Ends) {
+        let bound = (TimeWindow { start: window.end, end: i64::MAX }, u64::MAX);
         while let Some(parked) = &self.parked
-            && let Some((&last, _)) =
-                parked.windows.range(..=TimeWindow { start: window.end, end: i64::MAX }).next_back()
+            && let Some(&(last, rank)) = parked.by_window.range(..=bound).next_back()
             && last.intersects(window)
         {
-            self.unpark(last, ends);
+            self.unpark(rank, ends);
         }
+        for _ in 0..self.open.iter().filter(|open| open.window.intersects(window)).count() {
+            let Some(rank) = self.parked.as_ref().and_then(|parked| parked.last_rank()) else { return };
+            self.unpark(rank, ends);
+        }
+    }
+
+    /// Removes the windows that are over at `time`, after [`select_due`](Self::select_due).
+    pub(super) fn remove_over(&mut self, time: i64, ends: Ends) -> impl Iterator<Item = Open<A, S>> {
+        if let Some(parked) = &mut self.parked {
+            let mut open = self.open.iter();
+            parked.open_ranks.retain(|_| open.next().is_some_and(|open| ends.of(&open.window) > time));
+        }
+        self.open.extract_if(.., move |open| ends.of(&open.window) <= time)
     }
 
     /// Ensures that `open` has the windows that have a timer, or are over, at `time`.
     pub(super) fn select_due(&mut self, domain: Domain, time: i64, ends: Ends) {
         self.park_unless(ends, |open| *open.next_looks(ends).of(domain) <= time);
         while let Some(parked) = &mut self.parked
-            && let Some(&(_, window)) = parked.by_look.of(domain).first().filter(|(look, _)| *look <= time)
+            && let Some(&(_, rank)) = parked.by_look.of(domain).first().filter(|(look, _)| *look <= time)
         {
-            self.unpark(window, ends);
+            self.unpark(rank, ends);
         }
     }
 
     #[inline]
     fn park_unless(&mut self, ends: Ends, is_needed: impl Fn(&Open<A, S>) -> bool) {
-        if self.open.len() > SCANNED_MAX {
+        if self.open.len() > SCANNED_MAX || self.parked.is_some() {
             self.park(ends, &is_needed);
         }
     }
 
     #[cold]
     fn park(&mut self, ends: Ends, is_needed: &dyn Fn(&Open<A, S>) -> bool) {
-        for open in std::mem::take(&mut self.open) {
-            // Sessions that were restored from overlapping windows can grow to the same bounds.
-            if is_needed(&open) || self.parked.as_ref().is_some_and(|it| it.windows.contains_key(&open.window)) {
+        let parked = self.parked.get_or_insert_with(|| {
+            Box::new(Parked {
+                windows: BTreeMap::new(),
+                by_window: BTreeSet::new(),
+                by_look: Both::default(),
+                open_ranks: Vec::new(),
+            })
+        });
+        parked.resize_ranks(self.open.len());
+        if self.open.len() <= SCANNED_MAX {
+            return;
+        }
+        for (rank, open) in std::mem::take(&mut parked.open_ranks).into_iter().zip(std::mem::take(&mut self.open)) {
+            if is_needed(&open) {
+                parked.open_ranks.push(rank);
                 self.open.push(open);
                 continue;
             }
-            let empty = || Box::new(Parked { windows: BTreeMap::new(), by_look: Both::default() });
-            let parked = self.parked.get_or_insert_with(empty);
             let looks = open.next_looks(ends);
-            parked.by_look.event.insert((looks.event, open.window));
-            parked.by_look.processing.insert((looks.processing, open.window));
-            parked.windows.insert(open.window, open);
+            parked.by_look.event.insert((looks.event, rank));
+            parked.by_look.processing.insert((looks.processing, rank));
+            parked.by_window.insert((open.window, rank));
+            parked.windows.insert(rank, open);
         }
+        self.parked.take_if(|parked| parked.windows.is_empty());
     }
 
     #[cold]
-    fn unpark(&mut self, window: TimeWindow, ends: Ends) {
+    fn unpark(&mut self, rank: u64, ends: Ends) {
         let Some(parked) = &mut self.parked else { return };
-        let Some(open) = parked.windows.remove(&window) else { return };
+        let Some(open) = parked.windows.remove(&rank) else { return };
         let looks = open.next_looks(ends);
-        parked.by_look.event.remove(&(looks.event, window));
-        parked.by_look.processing.remove(&(looks.processing, window));
+        parked.by_look.event.remove(&(looks.event, rank));
+        parked.by_look.processing.remove(&(looks.processing, rank));
+        parked.by_window.remove(&(open.window, rank));
+        let position = parked.open_ranks.partition_point(|other| *other < rank);
+        parked.open_ranks.insert(position, rank);
+        self.open.insert(position, open);
         self.parked.take_if(|parked| parked.windows.is_empty());
-        self.open.push(open);
     }
 
     fn parked_count(&self) -> usize {
         self.parked.as_ref().map_or(0, |parked| parked.windows.len())
     }
 
+    /// All windows, in the order that they would have without parking.
     fn all(&self) -> impl Iterator<Item = &Open<A, S>> {
-        self.parked.iter().flat_map(|parked| parked.windows.values()).chain(&self.open)
+        let ranks = self.parked.as_ref().map_or(&[][..], |parked| &parked.open_ranks);
+        let mut parked = self.parked.iter().flat_map(|parked| &parked.windows).peekable();
+        let mut open = ranks.iter().chain(std::iter::repeat(&u64::MAX)).zip(&self.open).peekable();
+        std::iter::from_fn(move || {
+            let earlier = parked.next_if(|(rank, _)| open.peek().is_none_or(|(other, _)| rank < other));
+            earlier.or_else(|| open.next()).map(|(_, open)| open)
+        })
     }
 }
 
@@ -210,8 +268,9 @@ impl<A: Record, S: Record> Record for KeyWindows<A, S> {
 
     fn heap_bytes(&self) -> usize {
         let parked = self.parked.as_deref().map_or(0, |Parked { windows, .. }| {
-            btree(windows.len(), size_of::<(TimeWindow, Open<A, S>)>())
-                + 2 * btree(windows.len(), size_of::<(i64, TimeWindow)>())
+            btree(windows.len(), size_of::<(u64, Open<A, S>)>())
+                + btree(windows.len(), size_of::<(TimeWindow, u64)>())
+                + 2 * btree(windows.len(), size_of::<(i64, u64)>())
         });
         let owned = self.all().map(|Open { contents, trigger, timers, .. }| {
             contents.heap_bytes() + trigger.heap_bytes() + timers.event.heap_bytes() + timers.processing.heap_bytes()
@@ -239,5 +298,42 @@ impl<A: Record, S: Record> Record for KeyWindows<A, S> {
             open.push(Open { window, contents, trigger, timers });
         }
         Ok(Self { open, parked: None, looks: Both { event: UNKNOWN, processing: UNKNOWN } })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn add_session(open: &mut Vec<Open<(), ()>>, mut window: TimeWindow) {
+        while let Some(at) = open.iter().position(|open| open.window.intersects(&window)) {
+            window = window.cover(&open.swap_remove(at).window);
+        }
+        open.push(Open { window, contents: None, trigger: (), timers: Timers::default() });
+    }
+
+    proptest! {
+        #[test]
+        fn parking_bounds_the_scan_and_keeps_the_order(steps in prop::collection::vec((0i64..500, 0i64..8), 0..200)) {
+            let ends = Ends { is_event_time: true, allowed_lateness: 0 };
+            let mut windows = KeyWindows::default();
+            let mut plain = Vec::<Open<(), ()>>::new();
+            for (start, gap) in steps {
+                if gap == 0 {
+                    windows.select_due(Domain::Event, start / 4, ends);
+                    windows.remove_over(start / 4, ends).for_each(drop);
+                    plain.retain(|open| ends.of(&open.window) > start / 4);
+                } else {
+                    let window = TimeWindow { start, end: start + gap };
+                    windows.select_sessions(&window, ends);
+                    add_session(&mut windows.open, window);
+                    add_session(&mut plain, window);
+                }
+                prop_assert!(windows.open.len() <= SCANNED_MAX + 6);
+                prop_assert!(windows.all().map(|open| open.window).eq(plain.iter().map(|open| open.window)));
+            }
+        }
     }
 }

@@ -144,7 +144,7 @@ where
                 }
             }
         };
-        if A::BUFFERS_RECORDS && core.pages.is_paging() {
+        if A::BUFFERS_RECORDS && (core.pages.is_paging() || core.pages.is_used()) {
             let mut contents = of_key.open.iter_mut().flat_map(|open| &mut open.contents);
             contents.try_for_each(|contents| A::page_out(contents, key, &mut core.pages))?;
         }
@@ -331,23 +331,15 @@ where
             return self.add_to_open(key, only, record, time);
         }
         if !of_key.open.iter().any(|open| open.window == whole) {
-            self.join_sessions(of_key, whole);
+            self.join_sessions(&mut of_key.open, whole);
         }
         self.add(key, of_key, whole, record, time)
     }
 
     /// Makes one session of those that touch `whole`, if there are any.
-    fn join_sessions(&mut self, of_key: &mut KeyWindows<A::Accumulator, Tr::State>, whole: TimeWindow) {
+    fn join_sessions(&mut self, open: &mut Vec<Open<A::Accumulator, Tr::State>>, whole: TimeWindow) {
         let touches = |open: &Open<A::Accumulator, Tr::State>| open.window.intersects(&whole);
-        let mut touched = of_key.open.iter().enumerate().filter(|(_, open)| touches(open));
-        // Merging copies the other sessions, so a session that absorbs many must not be among those.
-        let target = if of_key.has_parked() {
-            touched.max_by_key(|(_, open)| open.window.end.abs_diff(open.window.start))
-        } else {
-            touched.next()
-        };
-        let Some((at, _)) = target else { return };
-        let open = &mut of_key.open;
+        let Some(at) = open.iter().position(touches) else { return };
         let mut joined = open.swap_remove(at);
         joined.reshape(whole);
         loop {
@@ -426,8 +418,7 @@ where
             }
         }
         if self.setup.is_event_time() == (domain == Domain::Event) {
-            let over = of_key.open.extract_if(.., |open| self.ends.of(&open.window) <= time);
-            for contents in over.filter_map(|open| open.contents) {
+            for contents in of_key.remove_over(time, self.ends).filter_map(|open| open.contents) {
                 delete_pages::<T, A>(&contents, &mut self.pages)?;
             }
         }

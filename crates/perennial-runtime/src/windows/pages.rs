@@ -128,14 +128,11 @@ pub(super) fn new_extent(key: &impl Key) -> Extent {
     Extent { key_hash: key.key_hash(), first: RandomState::new().hash_one(()), count: 0 }
 }
 
-/// Whether these records fill the page that follows `page_count` others.
-pub(super) fn fills_page<'a, E: Record>(mut records: impl Iterator<Item = &'a E> + Clone, page_count: u32) -> bool {
-    let mut bytes = 0;
-    (page_count > 0 || records.clone().nth(RECORDS_MIN - 1).is_some())
-        && records.any(|record| {
-            bytes += memory_bytes(record);
-            bytes >= page_bytes(page_count)
-        })
+/// Whether these records fill the page that follows `page_count` others. Only the last is measured, because that can be expensive.
+pub(super) fn fills_page<'a, E: Record>(records: impl Iterator<Item = &'a E> + Clone, page_count: u32) -> bool {
+    let count = records.clone().count();
+    (page_count > 0 || count >= RECORDS_MIN)
+        && records.last().is_some_and(|last| count * memory_bytes(last) >= page_bytes(page_count))
 }
 
 fn page_bytes(index: u32) -> usize {

@@ -70,6 +70,8 @@ pub struct PaneOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, E, U> {
     firing: Firing,
     /// Of the first window after `progress`, if the slice has ended in the middle of it.
     scan: Option<Scan<Sel::Key, A::Accumulator>>,
+    /// Of the first pane, if the slice has ended while its pages were deleted.
+    deletion: Option<ScanCursor>,
     watermark: i64,
     times: Vec<i64>,
     results: Results<U>,
@@ -109,6 +111,7 @@ where
             progress,
             firing: Firing::default(),
             scan: None,
+            deletion: None,
             watermark,
             times: Vec::new(),
             results,
@@ -119,12 +122,18 @@ where
     }
 
     fn restore(&mut self, restored: BTreeMap<i64, KeyedStore<Sel::Key, A::Accumulator>>) -> Result<(), TaskError> {
-        let Self { windows, aggregate, panes, .. } = self;
+        let Self { windows, aggregate, panes, pages, .. } = self;
         for (start, store) in restored {
             let pane = windows.pane(start);
             // Panes of windows of another size, from before the job was changed, may meet in one pane.
             match panes.last_mut().filter(|(last, _)| *last == pane) {
-                Some((_, merged)) => merge::<T, _, _>(aggregate, merged, &store)?,
+                Some((_, merged)) => store.scan(|key, part| {
+                    cancellation::check();
+                    merged.load(key)?;
+                    let whole = merged.get_or_insert_with(key, || aggregate.create_accumulator());
+                    aggregate.merge(whole, part);
+                    A::page_out(whole, key, pages)
+                })?,
                 None => panes.push((pane, store)),
             }
         }
@@ -133,9 +142,10 @@ where
 
     /// Does its part in an event of the chain: the panes are in the snapshot, each key of each as an entry of its own.
     fn keep(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        let Self { setup, panes, leaving, spare, pages, scan, .. } = self;
+        let Self { setup, panes, leaving, spare, pages, scan, deletion, .. } = self;
         pages.control(&setup.of, event)?;
-        if scan.is_some() && matches!(event, ChainEvent::Completed(_)) {
+        if (scan.is_some() || deletion.is_some()) && matches!(event, ChainEvent::Completed(_) | ChainEvent::Maintenance)
+        {
             // Tidying would move entries past the cursor.
             return Ok(());
         }
@@ -209,17 +219,26 @@ where
             self.progress = window.max_timestamp();
         }
         self.progress = self.progress.max(progress);
-        let Self { setup, windows, panes, leaving, spare, pages, .. } = self;
+        let Self { setup, windows, panes, leaving, spare, pages, deletion, .. } = self;
         let is_over =
             |pane: &Pane| windows.last_of_windows(pane.start).saturating_add(setup.allowed_lateness) <= progress;
         let over = panes.partition_point(|(pane, _)| is_over(pane));
-        for (_, table) in panes.drain(..over) {
-            if pages.is_used() {
-                table.scan(|_, accumulator| delete_pages::<T, A>(accumulator, pages))?;
+        let mut deleted = if pages.is_used() { 0 } else { over };
+        for (_, table) in panes.iter().take(over).skip(deleted) {
+            let flow = table.scan_from(deletion.get_or_insert_default(), |_, accumulator| {
+                delete_pages::<T, A>(accumulator, pages)?;
+                Ok::<_, TaskError>(if burst.should_stop() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+            if flow.is_break() {
+                break;
             }
+            *deletion = None;
+            deleted += 1;
+        }
+        for (_, table) in panes.drain(..deleted) {
             if table.is_swept() { leaving.push(table) } else { recycle(table, spare) }
         }
-        Ok(true)
+        Ok(deleted == over)
     }
 
     /// Windows with records in them that have not fired and end up to `progress`.

@@ -91,17 +91,10 @@ fn compare_panes(panes: Panes) {
 
 fn compare_windows(windows: Windows<Event>, trigger: impl Trigger<Event>) {
     compare(std::convert::identity, |of, next| {
-        // The order within merged sessions depends on which of them were parked.
-        let sorted = |key: &u8, context: &WindowContext, records: &RecordBuffer<Event>, out: &mut Collector<'_, _>| {
-            let mut records = records.load()?.into_owned();
-            records.sort_unstable();
-            out.collect((*key, context.window, records));
-            Ok(())
-        };
         let selector = ByOwned::new(|event: &Event| event.0);
         // A global window with allowed lateness outlives the input.
         let setup = if matches!(windows, Windows::Global) { event_time(of) } else { lenient(of) };
-        let functions = (AllOf::default(), trigger.clone(), sorted);
+        let functions = (AllOf::default(), trigger.clone(), emit);
         Box::new(
             WindowOperator::new(setup, windows.clone(), selector, functions, SideOutputs::default(), next).unwrap(),
         )
