@@ -15,8 +15,9 @@ load: {rate: 1000, keys: 12, clients: false}
 steps:
   - |
     sh . ./functions
-    start() { sums "$DIR/$1" '--rate 20000' -d -D execution.checkpointing.interval=10ms -D "$2" | grep -o '[0-9a-f]\{32\}' >"$1"; }
-    start kept execution.checkpointing.externalized-checkpoint-retention=RETAIN_ON_CANCELLATION
+    start() { sums "$DIR/$1" '--rate 20000' -d -D execution.checkpointing.interval=10ms -D "${@:2}" | grep -o '[0-9a-f]\{32\}' >"$1"; }
+    # The last step compares the sizes of two checkpoints, which are alike only if both are full.
+    start kept execution.checkpointing.externalized-checkpoint-retention=RETAIN_ON_CANCELLATION -D execution.checkpointing.incremental=false
     start outside execution.checkpointing.dir=$DIR/checkpoints
   - each: ['1', '2', '3', '4', '5', '6']
     steps:

@@ -9,8 +9,8 @@ use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
 use perennial_meta::StateReader;
 use perennial_state::Places;
-use perennial_types::Configuration;
 use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, Origin, options};
+use perennial_types::{Configuration, Home};
 use tracing::warn;
 
 use crate::blobs::BlobHandle;
@@ -120,6 +120,14 @@ pub(crate) fn checkpointing(job: &BTreeMap<String, String>, default: &str) -> Ch
     }
 }
 
+/// Makes checkpoints in the cluster's store incremental, unless the option is set. The leader passes this default to the executors, so
+/// it also applies to jobs that were compiled against an older release.
+pub(crate) fn default_to_incremental(job: &mut BTreeMap<String, String>) {
+    if job.get(options::CHECKPOINTING_DIR.key).is_none_or(|directory| Home::of(directory) == Home::Cluster) {
+        job.entry(options::CHECKPOINTING_INCREMENTAL.key.to_owned()).or_insert_with(|| true.to_string());
+    }
+}
+
 /// The restart strategy that a job's options name; `checkpoints` says whether it takes any.
 pub(crate) fn restart_policy(job: &BTreeMap<String, String>, checkpoints: bool) -> Policy {
     Policy::new(&options_of(job, "restart-strategy."), checkpoints)
@@ -151,6 +159,20 @@ mod tests {
             policy(&[("restart-strategy.type", "exponential-delay"), ("restart-strategy.fixed-delay.delay", "soon")]),
             Policy::ExponentialDelay(Backoff::default())
         );
+    }
+
+    #[test]
+    fn checkpoints_are_incremental_by_default_only_in_the_clusters_store() {
+        let key = options::CHECKPOINTING_INCREMENTAL.key;
+        for (option, expected) in [
+            (None, Some("true")),
+            (Some((key, "false")), Some("false")),
+            (Some((options::CHECKPOINTING_DIR.key, "s3://bucket")), None),
+        ] {
+            let mut job = BTreeMap::from_iter(option.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            default_to_incremental(&mut job);
+            assert_eq!(job.get(key).map(String::as_str), expected, "{option:?}");
+        }
     }
 
     /// Every key of Flink's, set to something else than its default.

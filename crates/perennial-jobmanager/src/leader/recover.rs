@@ -23,7 +23,7 @@ use super::Leader;
 use super::history::Awaited;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
-use crate::settings::{checkpointing, restart_policy};
+use crate::settings::{checkpointing, default_to_incremental, restart_policy};
 
 /// A job as a new leader finds it.
 pub(super) struct Found {
@@ -152,6 +152,7 @@ impl Leader {
         let mut config = self.effective_config(&record.plan, &record.graph);
         let mut checkpointing = checkpointing(&config, &self.settings.checkpoint_dir);
         let is_named = config.contains_key(options::CHECKPOINTING_DIR.key);
+        default_to_incremental(&mut config);
         let moves_from = match recorded {
             // Without the option every leader uses the directory that the first one has chosen.
             Some(recorded) if !is_named => {
