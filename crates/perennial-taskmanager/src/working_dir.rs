@@ -1,7 +1,7 @@
 //! The directory a TaskManager keeps, and who may use it.
 //!
 //! ```text
-//! <dir>/taskmanager.lock      held while the process lives; names it
+//! <dir>/taskmanager.lock      held while the process lives; names it, and marks the directory as a TaskManager's
 //! <dir>/resource-id           the name given when none was configured
 //! <dir>/followed.json         the highest epoch a leader of which was followed, and its cluster
 //! <dir>/artifacts/<sha256>    executables of jobs, by their digest
@@ -21,6 +21,8 @@ use perennial_types::{ClusterId, JobId, LeaderEpoch, TaskManagerId};
 
 use crate::settings::Settings;
 
+const LOCK: &str = "taskmanager.lock";
+const RESOURCE_ID: &str = "resource-id";
 const FOLLOWED: &str = "followed.json";
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -40,6 +42,12 @@ pub enum WorkingDirError {
         /// Why.
         #[source]
         source: io::Error,
+    },
+    /// It has files that no TaskManager wrote, where a TaskManager deletes.
+    #[error("{} has files that no TaskManager wrote, and that it might delete; move them, or set another `process.working-dir`", path.display())]
+    Foreign {
+        /// The subdirectory with the files.
+        path: PathBuf,
     },
     /// Another TaskManager has it.
     #[error(
@@ -79,6 +87,9 @@ impl WorkingDir {
             let path = path.to_owned();
             move |source| WorkingDirError::Unusable { path, source }
         };
+        if settings.working_dir.is_some() {
+            check_owner(&path)?;
+        }
         for dir in [path.clone(), path.join("artifacts"), path.join("executors"), path.join("output")] {
             fs::create_dir_all(&dir).map_err(unusable(&dir))?;
         }
@@ -94,7 +105,7 @@ impl WorkingDir {
                 path.display()
             );
         }
-        let id_file = path.join("resource-id");
+        let id_file = path.join(RESOURCE_ID);
         let id = match (&settings.resource_id, fs::read_to_string(&id_file)) {
             (None, Ok(kept)) if !kept.trim().is_empty() => kept.trim().to_owned(),
             _ => {
@@ -166,8 +177,20 @@ impl WorkingDir {
     }
 }
 
+/// Refuses a directory that no TaskManager has used if a garbage-collected subdirectory has files, such as a user's `checkpoints`.
+fn check_owner(dir: &Path) -> Result<(), WorkingDirError> {
+    if [LOCK, RESOURCE_ID].iter().any(|marker| dir.join(marker).exists()) {
+        return Ok(());
+    }
+    let has_files = |path: &PathBuf| {
+        fs::read_dir(path).into_iter().flatten().flatten().any(|entry| entry.file_name() != "lost+found")
+    };
+    let collected = ["artifacts", "checkpoints", "executors", "output"].map(|name| dir.join(name));
+    collected.into_iter().find(has_files).map_or(Ok(()), |path| Err(WorkingDirError::Foreign { path }))
+}
+
 fn lock(dir: &Path) -> Result<File, WorkingDirError> {
-    let path = dir.join("taskmanager.lock");
+    let path = dir.join(LOCK);
     let unusable = |source| WorkingDirError::Unusable { path: path.clone(), source };
     let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let file = file.as_mut().map_err(|error| unusable(io::Error::new(error.kind(), error.to_string())))?;
@@ -227,6 +250,23 @@ mod tests {
             config.set(key, value, Origin::Flag((*key).to_owned())).unwrap();
         }
         Settings::read(&config).await
+    }
+
+    #[tokio::test]
+    async fn files_are_accepted_only_in_a_directory_that_a_taskmanager_has_used() {
+        for name in ["artifacts", "checkpoints", "executors", "output"] {
+            let tmp = tempfile::tempdir().unwrap();
+            let settings = settings(&[("process.working-dir", tmp.path().to_str().unwrap())]).await;
+            let content = tmp.path().join(name).join("content");
+            fs::create_dir_all(&content).unwrap();
+            for _ in 0..2 {
+                assert!(matches!(WorkingDir::open(&settings), Err(WorkingDirError::Foreign { .. })), "{name}");
+            }
+            fs::remove_dir(&content).unwrap();
+            let _running = WorkingDir::open(&settings).unwrap();
+            fs::create_dir(&content).unwrap();
+            check_owner(tmp.path()).unwrap();
+        }
     }
 
     #[tokio::test]
