@@ -8,6 +8,7 @@
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
 
+mod damage;
 mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -59,6 +60,7 @@ pub(crate) struct Courier {
     jobs: Arc<Mutex<HashMap<JobId, Job>>>,
     peers: BlobPeers,
     under_way: Arc<Semaphore>,
+    damaged_count: Arc<AtomicU64>,
 }
 
 /// What is known of the files of a job.
@@ -96,7 +98,7 @@ impl Courier {
     /// A courier that keeps its files below this directory.
     pub(crate) fn new(dir: PathBuf) -> Self {
         let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
-        Self { dir, jobs: Arc::default(), peers: BlobPeers::default(), under_way }
+        Self { dir, jobs: Arc::default(), peers: BlobPeers::default(), under_way, damaged_count: Arc::default() }
     }
 
     /// Where an executor writes what the cluster is to keep of a checkpoint. The directory is there when this returns, and tells from then on that
@@ -203,30 +205,6 @@ impl Courier {
         self.verify(job, of, blob.bytes, crc).map(|()| blob.digest)
     }
 
-    /// Refuses a file whose length or CRC-32 is not what its task reported.
-    fn verify(&self, job: JobId, of: &Parcel, bytes: u64, crc: u32) -> Result<(), Declined> {
-        if (bytes, crc) == (of.bytes, of.crc) {
-            return Ok(());
-        }
-        let problem = if bytes == of.bytes { "checksum" } else { "length" };
-        Err(self.damaged(job, of, &format!("its {problem} is wrong")))
-    }
-
-    fn damaged(&self, job: JobId, of: &Parcel, problem: &str) -> Declined {
-        let damage = format!("state file {} is damaged: {problem}", of.path.display());
-        self.job(job, |job| {
-            // Files of earlier checkpoints may be hard links to this one, so a restore trusts none of them.
-            job.sent.values_mut().for_each(|digest| *digest = None);
-            job.damage = Some(damage.clone());
-        });
-        Declined::Failed(damage)
-    }
-
-    /// Describes a damaged file that an upload of this job has found, once.
-    pub(crate) fn take_damage(&self, job: JobId) -> Option<String> {
-        lock(&self.jobs).get_mut(&job)?.damage.take()
-    }
-
     /// Has the store keep files that it may have, and sends it the others.
     async fn claim(
         &self,
@@ -254,6 +232,8 @@ impl Courier {
                     let mut digests = Vec::new();
                     for (((of, _), blob), is_there) in all {
                         if !is_there {
+                            // It may have been damaged since its first upload.
+                            self.verified_digest(job, &of).await?;
                             self.put(&of, blob.digest, jobmanagers).await?;
                         }
                         digests.push((of.name, blob.digest));
@@ -372,6 +352,7 @@ impl Courier {
         uses_relay: bool,
         shared: &HashSet<String>,
     ) -> Result<Way, String> {
+        self.check_local_copy(job, path, file);
         let may_come_later = uses_relay && file.is_run();
         match (&file.inline, file.digest) {
             (Some(content), _) => Ok(Way::Inline(content.clone())),
@@ -394,9 +375,11 @@ impl Courier {
     async fn fetch(&self, path: &Path, blob: Blob, jobmanagers: &[String]) -> Result<usize, String> {
         // Never closed.
         let _under_way = self.under_way.acquire().await;
-        if fs::metadata(path).is_ok_and(|file| file.len() == blob.bytes) && digest(path).await.ok() == Some(blob.digest)
-        {
-            return Ok(0);
+        if fs::metadata(path).is_ok_and(|file| file.len() == blob.bytes) {
+            if digest(path).await.ok() == Some(blob.digest) {
+                return Ok(0);
+            }
+            self.count_damage(&format!("{} has the wrong digest", path.display()));
         }
         let disk = |error: io::Error| self.unusable(&error);
         fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(disk)?;
@@ -465,7 +448,8 @@ impl Courier {
             match name.parse() {
                 Ok(job) if jobs.contains(&job) => {}
                 Ok(job) => self.forget(job),
-                Err(_) => remove(&self.dir.join(name)),
+                Err(_) if name.ends_with(REMOVED) => remove(&self.dir.join(name)),
+                Err(_) => {}
             }
         }
     }

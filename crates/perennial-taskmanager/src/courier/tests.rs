@@ -381,3 +381,36 @@ async fn a_file_that_differs_from_what_its_task_wrote_enters_no_checkpoint() {
     let earlier = &files(&first)[0];
     assert!(!courier.trusts(JOB, &courier.path(JOB, CheckpointId(1), earlier), earlier));
 }
+
+#[tokio::test]
+async fn a_file_that_the_store_has_lost_is_verified_before_its_second_upload() {
+    let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+    let courier = Courier::new(directory.path().to_owned());
+    let jobmanagers = vec![store.serve().await];
+    courier.bring_out(take(&courier, 1, &[]), jobmanagers.clone()).await;
+    lock(&store.0).files.clear();
+    fs::write(courier.path(JOB, CheckpointId(1), &file(1)), content(7)).unwrap();
+    courier.bring_out(take(&courier, 2, &[1]), jobmanagers).await.result.unwrap_err();
+    assert!(courier.take_damage(JOB).is_some());
+    assert_eq!(courier.damaged_count(), 1);
+}
+
+#[tokio::test]
+async fn damage_that_a_restore_or_a_task_finds_is_counted() {
+    let damages: [fn(&Courier, &Path); 4] = [
+        |_, path| fs::remove_file(path).unwrap(),
+        |_, path| fs::write(path, b"state").unwrap(),
+        |_, path| fs::write(path, content(7)).unwrap(),
+        |courier, path| courier.task_failed(JOB, &format!("{} is damaged at byte 8", path.display())),
+    ];
+    for (row, damage) in damages.into_iter().enumerate() {
+        let directory = tempfile::tempdir().unwrap();
+        let courier = Courier::new(directory.path().join("checkpoints"));
+        let jobmanagers = vec![Store::default().serve().await];
+        let report = courier.bring_out(take(&courier, 2, &[]), jobmanagers.clone()).await;
+        courier.task_failed(JOB, "s3://bucket/input is damaged");
+        damage(&courier, &courier.path(JOB, CheckpointId(2), &file(2)));
+        courier.bring_in(JOB, CLUSTER, deployment(&report), true, jobmanagers).await.unwrap();
+        assert_eq!(courier.damaged_count(), 1, "row {row}");
+    }
+}

@@ -250,6 +250,9 @@ impl Owner {
         for report in checkpoints {
             self.checkpoint(report);
         }
+        if let Some(failure) = report.failure.as_ref().filter(|_| is_new) {
+            self.courier.task_failed(report.job, failure);
+        }
         if is_new && !self.finishes_later(&report) {
             self.changed(report);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use perennial_base::exposition::{Exposition, Labels};
+use perennial_base::exposition::{Exposition, Kind, Labels};
 use perennial_rpc::executor::JobNames;
 use perennial_rpc::taskmanager::TaskProgress;
 use perennial_types::{
@@ -55,6 +55,7 @@ impl Owner {
             host: self.settings.host.clone(),
             process: self.process,
             segment_bytes: self.settings.segment_bytes,
+            damaged_count: self.courier.damaged_count(),
             jobs: jobs.collect(),
         }
     }
@@ -68,6 +69,7 @@ pub(crate) struct Measured {
     process: ProcessMetrics,
     /// Size of a batch between tasks.
     segment_bytes: u64,
+    damaged_count: u64,
     jobs: Vec<(JobId, MeasuredExecutor)>,
 }
 
@@ -97,6 +99,8 @@ impl Measured {
         let labels = Labels::default().with("host", &self.host).with("tm_id", &self.id);
         all.add("taskmanager", &labels, self.process.values());
         all.add("taskmanager", &labels, self.segments());
+        let help = "Times that this TaskManager or its tasks have found a local state file damaged or missing.";
+        all.add_own("local_state_damaged_total", help, Kind::Counter, &labels, MetricValue::count(self.damaged_count));
         for (job, MeasuredExecutor { names, tasks, .. }) in &self.jobs {
             let labels = labels.with("job_id", job).with("job_name", &names.job);
             for (attempt, metrics) in tasks {

@@ -1,0 +1,68 @@
+//! Finds and counts damage to the state files on this machine. A restore then downloads them from the JobManagers.
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use perennial_types::{Declined, JobId, StateFile};
+use tracing::warn;
+
+use super::{Courier, Parcel, lock};
+
+impl Courier {
+    /// How often damage was found since the process started.
+    pub(crate) fn damaged_count(&self) -> u64 {
+        self.damaged_count.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_damage(&self, damage: &str) {
+        self.damaged_count.fetch_add(1, Ordering::Relaxed);
+        warn!(damage, "a local state file is damaged or missing");
+    }
+
+    /// Refuses a file whose length or CRC-32 is not what its task reported.
+    pub(super) fn verify(&self, job: JobId, of: &Parcel, bytes: u64, crc: u32) -> Result<(), Declined> {
+        if (bytes, crc) == (of.bytes, of.crc) {
+            return Ok(());
+        }
+        let problem = if bytes == of.bytes { "checksum" } else { "length" };
+        let damage = format!("state file {} is damaged: its {problem} is wrong", of.path.display());
+        self.distrust(job);
+        // An upload is tried several times.
+        if self.job(job, |job| job.damage.replace(damage.clone())).is_none() {
+            self.count_damage(&damage);
+        }
+        Err(Declined::Failed(damage))
+    }
+
+    /// Describes a damaged file that an upload of this job has found, once.
+    pub(crate) fn take_damage(&self, job: JobId) -> Option<String> {
+        lock(&self.jobs).get_mut(&job)?.damage.take()
+    }
+
+    /// Counts the damage that a task has failed for, if any. Executors report failures only as text, which is that of `perennial-state`.
+    pub(crate) fn task_failed(&self, job: JobId, failure: &str) {
+        let is_local = self.dir.parent().is_some_and(|working_dir| failure.contains(&*working_dir.to_string_lossy()));
+        if is_local && [" is damaged", "state cannot be read from "].iter().any(|words| failure.contains(words)) {
+            self.distrust(job);
+            self.count_damage(failure);
+        }
+    }
+
+    /// Before a restore, counts a file that was uploaded from here and has been deleted or truncated since.
+    pub(super) fn check_local_copy(&self, job: JobId, path: &Path, file: &StateFile) {
+        let is_damaged = match fs::metadata(path) {
+            Ok(found) => found.len() != file.bytes,
+            // A savepoint that was made of a checkpoint has its files under another path.
+            Err(_) => file.shared,
+        };
+        if is_damaged && self.job(job, |job| job.sent.remove(&file.name)).is_some() {
+            self.count_damage(&format!("{} is missing or has the wrong length", path.display()));
+        }
+    }
+
+    /// Files of earlier checkpoints may be hard links to a damaged one, so a restore trusts none of them.
+    fn distrust(&self, job: JobId) {
+        self.job(job, |job| job.sent.values_mut().for_each(|digest| *digest = None));
+    }
+}
