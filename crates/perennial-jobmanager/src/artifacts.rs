@@ -5,6 +5,7 @@
 //! that has not the bytes passes them on from one that has.
 
 mod inspect;
+mod scrub;
 mod store;
 mod uploads;
 
@@ -30,6 +31,7 @@ use crate::leader::{unreadable, unwritten};
 use crate::role::{Role, RoleWatch, Route, lead_here, route};
 use crate::room::Room;
 
+pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::ArtifactStore;
 
 /// How often bytes that no record names are looked for.
@@ -166,7 +168,7 @@ impl ArtifactHandle {
             let failed =
                 |error: String| format!("artifact {digest} could not be copied to {}: {error}; try again", member.name);
             let artifact = PutArtifact { digest, name: name.clone(), size, scope: PutScope::LocalOnly };
-            if !self.store.contains(digest) {
+            if self.store.size(digest).is_none() {
                 let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
                 self.store.write(&artifact, content.bytes).await.map_err(|error| failed(error.to_string()))?;
             }

@@ -8,10 +8,14 @@
 //! applied it, does not need ([`wanted`]).
 
 mod checksums;
+mod cluster;
+mod disk;
 mod files;
 pub(crate) mod owner;
 mod repair;
-mod scrub;
+pub(crate) mod scrub;
+#[cfg(test)]
+mod sim;
 mod spread;
 mod store;
 mod wanted;
@@ -20,20 +24,23 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use perennial_base::{OnError, TaskGroup, boxed};
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
-use perennial_rpc::blob::{Blob, BlobClient, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
+use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{FileDigest, JobManagerId};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tracing::{debug, warn};
 
-pub(crate) use files::{Draft, Files, UNFINISHED, read};
+use cluster::{Log, Peers};
+pub(crate) use files::{Draft, Files, UNFINISHED};
 pub(crate) use repair::{Repair, spawn_repair};
 pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::{BlobStore, StoreCounts};
@@ -81,7 +88,8 @@ impl Roster {
 pub struct BlobHandle {
     roster: Arc<dyn Fn() -> Roster + Send + Sync>,
     store: Arc<BlobStore>,
-    peers: BlobPeers,
+    peers: Arc<dyn Peers>,
+    repaired_count: Arc<AtomicU64>,
 }
 
 impl std::fmt::Debug for BlobHandle {
@@ -92,21 +100,27 @@ impl std::fmt::Debug for BlobHandle {
 
 impl BlobHandle {
     /// The store of a member of this group.
-    pub(crate) fn new(meta: MetaStore, store: Arc<BlobStore>) -> Self {
-        Self::among(move || Roster::of(&meta), store)
+    pub(crate) fn new(meta: MetaStore, store: Arc<BlobStore>, peers: BlobPeers) -> Self {
+        Self::among(move || Roster::of(&meta), store, peers)
     }
 
-    fn among(roster: impl Fn() -> Roster + Send + Sync + 'static, store: Arc<BlobStore>) -> Self {
-        Self { roster: Arc::new(roster), store, peers: BlobPeers::default() }
+    fn among(
+        roster: impl Fn() -> Roster + Send + Sync + 'static,
+        store: Arc<BlobStore>,
+        peers: impl Peers + 'static,
+    ) -> Self {
+        Self { roster: Arc::new(roster), store, peers: Arc::new(peers), repaired_count: Arc::default() }
     }
 
-    fn client(&self, member: &Member) -> Result<BlobClient, Unavailable> {
+    fn client(&self, member: &Member) -> Result<Arc<dyn BlobGateway>, Unavailable> {
         self.peers.client(&member.address)
     }
 
-    /// The other members, and which of them do not answer.
-    pub(crate) fn peers(&self) -> BlobPeers {
-        self.peers.clone()
+    /// These members with the silent ones last, and otherwise in the same order.
+    fn silent_last(&self, members: impl IntoIterator<Item = Member>) -> Vec<Member> {
+        let mut members = Vec::from_iter(members);
+        members.sort_by_cached_key(|member| self.peers.is_silent(&member.address));
+        members
     }
 
     /// What this member keeps, and the damage that it has found.
@@ -254,8 +268,8 @@ impl BlobGateway for BlobHandle {
             return Ok(content);
         }
         let (roster, mut reasons) = ((self.roster)(), Vec::new());
-        let others = roster.members.iter().filter(|member| member.id != roster.this);
-        for member in self.peers.silent_last(others, |member| &member.address) {
+        let others = roster.members.into_iter().filter(|member| member.id != roster.this);
+        for member in &self.silent_last(others) {
             match self.get_at(member, digest, range.clone()).await {
                 Err(GetBlobError::NotFound { .. }) => {}
                 Err(GetBlobError::Unavailable(error)) => reasons.push(format!("{}: {error}", member.name)),
@@ -275,30 +289,29 @@ impl BlobGateway for BlobHandle {
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
         let store = Arc::clone(&self.store);
-        let listed = perennial_base::spawn_blocking(move || store.list()).await;
+        let listed = self.store.disk().run(move || Ok(store.list())).await;
         listed.map_err(|error| Unavailable::Store { reason: error.to_string() })
     }
 }
 
 /// Removes what this member need not keep, until the group of tasks stops.
-pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, handle: BlobHandle) {
+pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: BlobHandle) {
     let token = tasks.token().clone();
     tasks.spawn("blob-sweep", OnError::Report, async move {
         let sweep = async {
             let (mut reader, mut known, mut is_unknown) = (wanted::Reader::default(), None, false);
-            let (mut changes, mut took) = (meta.applied(), Duration::ZERO);
+            let (mut changes, mut took) = (log.applied(), Duration::ZERO);
             loop {
                 tokio::time::sleep((took * SWEEP_PART).max(SWEEP_PAUSE)).await;
                 _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
                 let began = Instant::now();
                 // The log may have entries that this member does not know, and that name its files.
-                let Some(staleness) = meta.staleness().filter(|_| handle.counts().files > 0) else { continue };
+                let Some(staleness) = log.staleness().filter(|_| handle.counts().files > 0) else { continue };
                 let Some(heard) = Instant::now().checked_sub(staleness + LATENCY_MAX) else { continue };
-                let state = meta.state();
-                let applied = state.applied();
+                let applied = *changes.borrow();
                 let wanted = match known.take().filter(|(at, _)| *at == applied) {
                     Some((_, wanted)) => wanted,
-                    None => match reader.look(&state, &handle).await {
+                    None => match reader.look(&log, &handle).await {
                         Ok(wanted) if wanted.unreadable.is_empty() => Arc::new(wanted),
                         unknown => {
                             let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
@@ -313,8 +326,11 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, handle: BlobHandle
                 // Removing files does not count: a longer pause would only leave more of them for the next time.
                 took = began.elapsed();
                 let store = Arc::clone(&handle.store);
-                // It has nothing to say.
-                _ = perennial_base::spawn_blocking(move || store.sweep(&wanted, heard)).await;
+                let sweep = move || {
+                    store.sweep(&wanted, heard);
+                    Ok(())
+                };
+                _ = handle.store.disk().run(sweep).await;
             }
         };
         token.run_until_cancelled(sweep).await;

@@ -11,7 +11,7 @@ use perennial_base::{BoxFuture, OnError, TaskGroup};
 use perennial_meta::{ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::attendance::AttendanceServer;
-use perennial_rpc::blob::BlobServer;
+use perennial_rpc::blob::{BlobPeers, BlobServer};
 use perennial_rpc::dispatcher::DispatcherServer;
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::taskmanager::TaskManagerServer;
@@ -117,9 +117,12 @@ impl JobManager {
             let min_free = config.get(&options::JOBMANAGER_BLOBS_MIN_FREE_SPACE);
             let blobs = BlobStore::open(blob_dir.clone(), name.clone(), min_free, meta.gate())
                 .map_err(|source| StartError::Files { path: blob_dir.clone(), source })?;
-            let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs));
+            let peers = BlobPeers::default();
+            let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs), peers.clone());
             let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone()));
             let artifact_dir = data_dir.join("artifacts");
+            let artifacts_lock = ArtifactStore::lock(&artifact_dir)
+                .map_err(|source| StartError::Files { path: artifact_dir.clone(), source })?;
             let store = ArtifactStore::open(artifact_dir.clone(), settings.artifact_bytes_max, meta.gate())
                 .map_err(|source| StartError::Files { path: artifact_dir, source })?;
             let store = Arc::new(store);
@@ -140,8 +143,7 @@ impl JobManager {
                 peers: Peers::spawn(&tasks, meta.clone(), watched.clone()),
                 repair: repair.clone(),
             };
-            let artifacts =
-                ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, blobs.peers());
+            let artifacts = ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, peers);
             let attendance = Attendance::default();
             let attachments = Attachments {
                 this,
@@ -166,12 +168,13 @@ impl JobManager {
             AttendanceServer::new(answering).add_to(&mut routes);
             let server = transport::serve(listener, Port::Members, routes.routes(), tasks.token().clone());
             tasks.spawn("rpc-server", OnError::StopProcess, server);
-            artifacts::spawn_sweep(&tasks, meta.clone(), store);
+            artifacts::spawn_sweep(&tasks, meta.clone(), Arc::clone(&store));
+            artifacts::spawn_scrub(&tasks, artifacts.clone());
             artifacts::spawn_completion(&tasks, artifacts.clone());
             owner::spawn_marking(&tasks, blob_dir, meta.clone(), name.clone());
             blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone());
             blobs::spawn_scrub(&tasks, &blobs);
-            blobs::spawn_repair(&tasks, repair.clone(), watched.clone());
+            blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
             attendance::spawn_watch(&tasks, attendance, settings.heartbeat_timeout, watched.clone(), meta.clone());
             let ended = EndedJobs::default();
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
@@ -183,6 +186,7 @@ impl JobManager {
                 role: watched.clone(),
                 process,
                 blobs: blobs.clone(),
+                artifacts: store,
                 local: local.clone(),
             };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
@@ -194,7 +198,7 @@ impl JobManager {
                 rpc_address,
                 address,
                 _held: perennial_base::hold(&data_dir),
-                _blobs_lock: blobs_lock,
+                _locks: [blobs_lock, artifacts_lock],
                 data_dir,
                 meta,
                 dispatcher,
@@ -272,8 +276,8 @@ pub struct JobManagerHandle {
     data_dir: PathBuf,
     /// Nobody removes old files in there.
     _held: Option<File>,
-    /// No other JobManager uses the directory of checkpoint files.
-    _blobs_lock: File,
+    /// No other JobManager uses the directories of checkpoint files and artifacts.
+    _locks: [File; 2],
     meta: MetaStore,
     dispatcher: DispatcherHandle,
     group: GroupHandle,

@@ -1,6 +1,7 @@
 //! What a JobManager shows Prometheus: its process, its place in the Raft group, and the cluster while it leads.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
@@ -11,6 +12,7 @@ use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use crate::artifacts::ArtifactStore;
 use crate::blobs::{BlobHandle, StoreCounts};
 use crate::dispatcher::Local;
 use crate::health;
@@ -42,6 +44,7 @@ pub struct JobManagerMetrics {
     pub(crate) role: RoleWatch,
     pub(crate) process: watch::Receiver<ProcessMetrics>,
     pub(crate) blobs: BlobHandle,
+    pub(crate) artifacts: Arc<ArtifactStore>,
     pub(crate) local: Local,
 }
 
@@ -79,6 +82,12 @@ impl JobManagerMetrics {
         let StoreCounts { files, bytes, quarantined, damaged } = self.blobs.counts();
         let help = "Replicas of checkpoint files that this JobManager has found damaged or missing.";
         all.add_own("stored_files_damaged_total", help, Kind::Counter, &none, MetricValue::count(damaged));
+        let help = "Replicas of checkpoint files that this JobManager has re-replicated as the leader.";
+        let repaired = MetricValue::count(self.local.repair.repaired_count());
+        all.add_own("stored_files_repaired_total", help, Kind::Counter, &none, repaired);
+        let help = "Artifacts that this JobManager has found damaged or missing.";
+        let damaged = MetricValue::count(self.artifacts.damaged_count());
+        all.add_own("artifacts_damaged_total", help, Kind::Counter, &none, damaged);
         let stored = self.local.repair.copies().map(|stored| stored.short.values().sum());
         let gauges = [
             ("stored_files", "Files of checkpoints that this JobManager keeps.", Some(files)),

@@ -1,10 +1,11 @@
 //! Artifacts as files of one directory, named by their digest. A file is there whole and durable, or not at all.
 
 use std::collections::HashSet;
-use std::fs::File;
+use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,28 +18,85 @@ use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
 use super::inspect::Inspection;
-use crate::blobs::{Draft, Files, UNFINISHED, read};
+use crate::blobs::scrub::pause_after_read;
+use crate::blobs::{Draft, Files, UNFINISHED};
 
 /// The directory of this member.
 #[derive(Debug)]
 pub(crate) struct ArtifactStore {
     files: Files,
     bytes_max: u64,
+    damage: Mutex<Damage>,
+}
+
+#[derive(Debug, Default)]
+struct Damage {
+    unrepaired: HashSet<ArtifactDigest>,
+    /// Since the process started.
+    count: u64,
 }
 
 impl ArtifactStore {
+    /// Keeps other JobManagers out of the directory for as long as the result lives. Its owner is that of the data directory, but a
+    /// mount or link could share it.
+    pub(crate) fn lock(dir: &Path) -> io::Result<File> {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let lock = File::open(dir)?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(io::Error::other("it is in use by another JobManager")),
+            // Some network file systems cannot lock directories.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(lock),
+        }
+    }
+
     /// Opens the directory, making it if needed. Uploads that were interrupted are removed.
     pub(crate) fn open(dir: PathBuf, bytes_max: u64, gate: DiskGate) -> io::Result<Self> {
-        Ok(Self { files: Files::open(dir, gate)?, bytes_max })
+        Ok(Self { files: Files::open(dir, gate.into())?, bytes_max, damage: Mutex::default() })
     }
 
     fn path(&self, digest: ArtifactDigest) -> PathBuf {
         self.files.dir.join(digest.to_string())
     }
 
-    /// Whether the bytes are here.
+    /// Whether the bytes are here, and not known to be damaged.
     pub(crate) fn contains(&self, digest: ArtifactDigest) -> bool {
-        self.size(digest).is_some()
+        self.size(digest).is_some() && !self.damage().unrepaired.contains(&digest)
+    }
+
+    fn damage(&self) -> MutexGuard<'_, Damage> {
+        self.damage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many artifacts were found damaged or missing.
+    pub(crate) fn damaged_count(&self) -> u64 {
+        self.damage().count
+    }
+
+    /// Lets the next write replace an artifact.
+    pub(super) fn mark_damaged(&self, digest: ArtifactDigest) {
+        let mut damage = self.damage();
+        if damage.unrepaired.insert(digest) {
+            damage.count += 1;
+            warn!(%digest, "this JobManager's copy of an artifact is damaged or missing");
+        }
+    }
+
+    /// Compares an artifact with its digest, at the pace of a scrub.
+    pub(super) async fn verify(&self, digest: ArtifactDigest) {
+        let hashed = async {
+            let mut bytes = self.read(digest).await?;
+            let mut hash = Sha256::new();
+            while let Some(chunk) = bytes.next().await.transpose()? {
+                hash.update(&chunk);
+                tokio::time::sleep(pause_after_read(chunk.len() as u64)).await;
+            }
+            io::Result::Ok(ArtifactDigest::from_bytes(hash.finalize().into()))
+        };
+        if hashed.await.is_ok_and(|actual| actual == digest) {
+            self.damage().unrepaired.remove(&digest);
+        } else {
+            self.mark_damaged(digest);
+        }
     }
 
     /// Number of bytes, if they are here.
@@ -59,7 +117,9 @@ impl ArtifactStore {
         }
         let mut draft = self.files.begin().map_err(|error| self.failed(&error))?;
         self.receive(&mut draft, artifact, bytes).await?;
-        draft.keep(self.path(artifact.digest)).await.map_err(|error| self.failed(&error))
+        draft.keep(self.path(artifact.digest)).await.map_err(|error| self.failed(&error))?;
+        self.damage().unrepaired.remove(&artifact.digest);
+        Ok(())
     }
 
     async fn receive(
@@ -127,7 +187,7 @@ impl ArtifactStore {
     pub(crate) async fn take_pieces(&self, digest: ArtifactDigest) -> Result<ArtifactBytes, PutArtifactError> {
         let path = self.pieces(digest);
         let taken = async {
-            let bytes = read(&path, 0, u64::MAX).await?;
+            let bytes = self.files.read(&path, 0, u64::MAX).await?;
             tokio::fs::remove_file(&path).await?;
             Ok::<_, io::Error>(bytes)
         };
@@ -136,7 +196,7 @@ impl ArtifactStore {
 
     /// The bytes, read as they are taken.
     pub(crate) async fn read(&self, digest: ArtifactDigest) -> io::Result<ArtifactBytes> {
-        read(&self.path(digest), 0, u64::MAX).await
+        self.files.read(&self.path(digest), 0, u64::MAX).await
     }
 
     /// Removes files that no record names and that are older than `age`.
@@ -163,8 +223,6 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use perennial_rpc::artifact::PutScope;
-
-    use std::path::Path;
 
     use super::super::inspect::testing::artifact_bytes;
     use super::*;
@@ -223,6 +281,30 @@ mod tests {
         let broken: ArtifactBytes = Box::pin(tokio_stream::iter([Err(io::ErrorKind::ConnectionReset.into())]));
         assert!(store.write(&put(&content), broken).await.is_err());
         assert_eq!(files(dir.path()), 0);
+    }
+
+    #[tokio::test]
+    async fn a_flipped_bit_is_counted_once_and_the_next_write_repairs_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ArtifactStore::open(dir.path().to_owned(), 1 << 20, DiskGate::default()).unwrap();
+        let content = artifact_bytes(1000);
+        let artifact = put(&content);
+        let mut flipped = content.clone();
+        flipped[500] ^= 1;
+        for (on_disk, count) in [(&content, 0), (&flipped, 1), (&flipped, 1)] {
+            std::fs::write(store.path(artifact.digest), on_disk).unwrap();
+            store.verify(artifact.digest).await;
+            assert_eq!((store.contains(artifact.digest), store.damaged_count()), (count == 0, count));
+        }
+        store.write(&artifact, stream(&content)).await.unwrap();
+        assert!(store.contains(artifact.digest) && std::fs::read(store.path(artifact.digest)).unwrap() == content);
+    }
+
+    #[test]
+    fn a_directory_in_use_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let _lock = ArtifactStore::lock(dir.path()).unwrap();
+        ArtifactStore::lock(dir.path()).unwrap_err();
     }
 
     /// As the client sends them, and begins anew after a failure.

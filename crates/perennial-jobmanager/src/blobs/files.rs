@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use perennial_base::{DiskGate, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_types::sync_directory;
 use tokio_stream::wrappers::ReceiverStream;
+
+use super::disk::Disk;
 
 /// Ending of files that are being written.
 pub(crate) const UNFINISHED: &str = ".part";
@@ -24,7 +25,7 @@ const READ_AHEAD: usize = 2;
 #[derive(Debug)]
 pub(crate) struct Files {
     pub(crate) dir: PathBuf,
-    gate: DiskGate,
+    pub(super) disk: Disk,
     /// Directories whose names are durable.
     durable: Arc<Mutex<HashSet<PathBuf>>>,
     next_draft: AtomicU64,
@@ -32,7 +33,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Opens the directory, making it if needed. What was not finished is removed.
-    pub(crate) fn open(dir: PathBuf, gate: DiskGate) -> io::Result<Self> {
+    pub(crate) fn open(dir: PathBuf, disk: Disk) -> io::Result<Self> {
         // Job state and artifacts may contain secrets.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         // What a killed process has renamed but not synced is built upon from now on, and so is the directory's own name.
@@ -46,7 +47,7 @@ impl Files {
             }
         }
         let durable = Arc::new(Mutex::new(HashSet::from([dir.clone()])));
-        Ok(Self { dir, gate, durable, next_draft: AtomicU64::new(0) })
+        Ok(Self { dir, disk, durable, next_draft: AtomicU64::new(0) })
     }
 
     /// A name for a file that is gone after the next start.
@@ -55,13 +56,41 @@ impl Files {
         self.dir.join(format!("{number}{UNFINISHED}"))
     }
 
+    /// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
+    /// thousands of single blocks.
+    pub(crate) async fn read(&self, path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
+        let path = path.to_owned();
+        let disk = self.disk.clone();
+        let first = disk.run(move || {
+            let mut file = File::open(path)?;
+            file.seek(io::SeekFrom::Start(from))?;
+            next_chunk(file.take(length))
+        });
+        let mut next = Ok(first.await?);
+        let (sender, receiver) = tokio::sync::mpsc::channel(READ_AHEAD);
+        perennial_base::spawn(async move {
+            loop {
+                let (chunk, rest) = match next {
+                    Ok(read) => read,
+                    Err(error) => return drop(sender.send(Err(error)).await),
+                };
+                let is_last = chunk.len() < CHUNK_BYTES_MAX;
+                if chunk.is_empty() || sender.send(Ok(chunk)).await.is_err() || is_last {
+                    return;
+                }
+                next = disk.run(move || next_chunk(rest)).await;
+            }
+        });
+        Ok(Box::pin(ReceiverStream::new(receiver)))
+    }
+
     /// Begins a file. It is gone again unless it is kept.
     pub(crate) fn begin(&self) -> io::Result<Draft> {
         let path = self.unused_name();
         // For nobody else to read: there may be files of a job behind its program, and secrets in its state.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        let (file, gate, durable) = (Arc::new(file), self.gate.clone(), Arc::clone(&self.durable));
-        Ok(Draft { path, file, gate, durable, waiting: Vec::new(), waiting_bytes: 0, is_begun: false, is_kept: false })
+        let (file, disk, durable) = (Arc::new(file), self.disk.clone(), Arc::clone(&self.durable));
+        Ok(Draft { path, file, disk, durable, waiting: Vec::new(), waiting_bytes: 0, is_begun: false, is_kept: false })
     }
 }
 
@@ -69,7 +98,7 @@ impl Files {
 pub(crate) struct Draft {
     path: PathBuf,
     file: Arc<File>,
-    gate: DiskGate,
+    disk: Disk,
     durable: Arc<Mutex<HashSet<PathBuf>>>,
     waiting: Vec<Bytes>,
     waiting_bytes: usize,
@@ -82,7 +111,7 @@ impl Draft {
     pub(crate) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         self.waiting_bytes += bytes.len();
         self.waiting.push(bytes);
-        if self.waiting_bytes < self.gate.piece_bytes(!self.is_begun) {
+        if self.waiting_bytes < self.disk.piece_bytes(!self.is_begun) {
             return Ok(());
         }
         self.is_begun = true;
@@ -112,14 +141,17 @@ impl Draft {
             waiting.iter().try_for_each(|bytes| (&*file).write_all(bytes))?;
             sync(&file)
         };
-        self.gate.write(std::mem::take(&mut self.waiting_bytes), write).await
+        self.disk.write(std::mem::take(&mut self.waiting_bytes), write).await
     }
 }
 
 /// Makes a directory whose name is durable, unless it is there. Who holds the lock lets nobody build upon a name that may vanish.
 fn make_directory(path: &Path, durable: &mut HashSet<PathBuf>) -> io::Result<()> {
-    if !durable.contains(path) {
-        std::fs::create_dir_all(path)?;
+    // It may have been deleted while the process runs.
+    if !durable.contains(path) || !path.is_dir() {
+        durable.remove(path);
+        // Never the directories above it: their disk may be unmounted.
+        std::fs::create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })?;
         sync_directory(path.parent().unwrap_or(Path::new("/")))?;
         durable.insert(path.to_owned());
     }
@@ -132,33 +164,6 @@ impl Drop for Draft {
             _ = std::fs::remove_file(&self.path);
         }
     }
-}
-
-/// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
-/// thousands of single blocks.
-pub(crate) async fn read(path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
-    let path = path.to_owned();
-    let first = spawn_blocking(move || {
-        let mut file = File::open(path)?;
-        file.seek(io::SeekFrom::Start(from))?;
-        next_chunk(file.take(length))
-    });
-    let mut next = Ok(first.await.map_err(io::Error::other)??);
-    let (sender, receiver) = tokio::sync::mpsc::channel(READ_AHEAD);
-    perennial_base::spawn(async move {
-        loop {
-            let (chunk, rest) = match next {
-                Ok(read) => read,
-                Err(error) => return drop(sender.send(Err(error)).await),
-            };
-            let is_last = chunk.len() < CHUNK_BYTES_MAX;
-            if chunk.is_empty() || sender.send(Ok(chunk)).await.is_err() || is_last {
-                return;
-            }
-            next = spawn_blocking(move || next_chunk(rest)).await.map_err(io::Error::other).flatten();
-        }
-    });
-    Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
 /// A chunk, and what follows it. Only the last chunk is short.

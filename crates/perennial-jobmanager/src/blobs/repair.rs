@@ -2,22 +2,27 @@
 //!
 //! A member that was lost, replaced or added needs nothing else.
 
+mod verify;
+
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{Member, MetaStore, ReadError};
+use perennial_meta::{Member, MembershipWatch, ReadError};
 use perennial_rpc::blob::Blob;
 use perennial_rpc::dispatcher::query::{StoredAt, StoredFiles};
 use perennial_types::{ByteSize, FileDigest, JobManagerId};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
+use self::verify::Verifier;
 use super::wanted::{Named, Reader, Unreadable, Wanted};
-use super::{BlobHandle, Roster};
+use super::{BlobHandle, Log, Roster};
 use crate::role::{Role, RoleWatch};
 
 /// How often the copies are counted, at least and at most. Operators see what the last count has found.
@@ -39,7 +44,7 @@ const COPIES_AT_ONCE: usize = 4;
 /// Makes copies that are missing. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Repair {
-    meta: MetaStore,
+    log: Arc<dyn Log>,
     handle: BlobHandle,
     known: Arc<Mutex<Known>>,
     copies: watch::Sender<Option<StoredFiles>>,
@@ -49,13 +54,14 @@ pub(crate) struct Repair {
 struct Known {
     reader: Reader,
     lists: Lists,
+    verifier: Verifier,
 }
 
 /// What members have.
 #[derive(Default)]
 struct Lists {
     /// Files with their lengths, of those that have answered.
-    files: HashMap<JobManagerId, HashMap<FileDigest, u64>>,
+    files: BTreeMap<JobManagerId, HashMap<FileDigest, u64>>,
     /// Since when others have not.
     silent: HashMap<JobManagerId, Instant>,
 }
@@ -121,6 +127,7 @@ enum Begin {
 }
 
 /// What has come of a repair.
+#[derive(Default)]
 struct Repaired {
     short: Vec<Short>,
     /// Members that did not list their files.
@@ -129,6 +136,8 @@ struct Repaired {
     reasons: Vec<String>,
     /// Checkpoints whose files were not looked at, although a member has their metadata.
     unreadable: Vec<Unreadable>,
+    /// Files of a leaving voter of which no remaining replica could be read.
+    unverified: usize,
 }
 
 impl Repaired {
@@ -136,6 +145,11 @@ impl Repaired {
     fn allows_change(&self, roster: &Roster) -> Result<(), String> {
         if let Some(unreadable) = self.unreadable.first() {
             return Err(format!("{unreadable}; try again"));
+        }
+        if let count @ 1.. = self.unverified {
+            return Err(format!(
+                "{count} files of checkpoints could not be verified on the remaining members; try again"
+            ));
         }
         let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();
         if let left @ 1.. = self.short.len() - unseen {
@@ -154,8 +168,8 @@ impl Repaired {
 }
 
 impl Repair {
-    pub(crate) fn new(meta: MetaStore, handle: BlobHandle) -> Self {
-        Self { meta, handle, known: Arc::default(), copies: watch::Sender::new(None) }
+    pub(crate) fn new(log: impl Log + 'static, handle: BlobHandle) -> Self {
+        Self { log: Arc::new(log), handle, known: Arc::default(), copies: watch::Sender::new(None) }
     }
 
     /// What this member has found last as a leader; `None` when it does not lead, or has not looked yet.
@@ -163,9 +177,14 @@ impl Repair {
         self.copies.borrow().clone()
     }
 
+    /// How many replicas this member has created as a leader.
+    pub(crate) fn repaired_count(&self) -> u64 {
+        self.handle.repaired_count.load(Ordering::Relaxed)
+    }
+
     /// Has every file at as many of these voters as have to have it when they are the voters. The error says what is in the way.
     pub(crate) async fn bring(&self, voters: &[JobManagerId]) -> Result<(), String> {
-        let mut roster = Roster::of(&self.meta);
+        let mut roster = (self.handle.roster)();
         roster.members.iter_mut().for_each(|member| member.voter = voters.contains(&member.id));
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, self.repair(&roster, Begin::Now)).await else {
             return Err("files of checkpoints are still being copied; try again".to_owned());
@@ -173,21 +192,39 @@ impl Repair {
         repaired.map_err(|error| error.to_string())?.allows_change(&roster)
     }
 
+    /// Repairs once, and returns the time until the next round. `reported` is the last logged number of under-replicated files.
+    pub(super) async fn round(&self, reported: &mut usize) -> Duration {
+        let repaired = self.repair(&(self.handle.roster)(), Begin::WhenSettled).await;
+        // Garbage collection logs this error.
+        let Ok(Repaired { short, silent, reasons, .. }) = repaired else { return PERIOD_SHORT };
+        let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
+        if *reported != short.len() && !short.is_empty() {
+            warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");
+        }
+        *reported = short.len();
+        let files = self.copies().map_or(0, |copies| copies.needed);
+        if short.is_empty() && silent.is_empty() { pause(files) } else { PERIOD_SHORT }
+    }
+
     /// Makes copies until nothing is short, as far as that goes.
     async fn repair(&self, roster: &Roster, begin: Begin) -> Result<Repaired, ReadError> {
         let Wanted { named: before, mut unreadable, .. } =
-            self.known.lock().await.reader.look(&self.meta.state(), &self.handle).await?;
+            self.known.lock().await.reader.look(&*self.log, &self.handle).await?;
         if begin == Begin::Now && before.is_empty() {
             // Nobody has to wait for members that do not answer.
-            return Ok(Repaired { short: Vec::new(), silent: Vec::new(), reasons: Vec::new(), unreadable: Vec::new() });
+            return Ok(Repaired::default());
         }
         let answers = self.handle.lists(&roster.members).await;
         let mut known = self.known.lock().await;
-        let Known { reader, lists } = &mut *known;
+        let Known { reader, lists, verifier } = &mut *known;
         lists.note(answers, Instant::now());
         // What was needed before and after was needed all the time, and members had no reason to lack it.
-        let mut named = reader.look(&self.meta.state(), &self.handle).await?.named;
+        let mut named = reader.look(&*self.log, &self.handle).await?.named;
         named.retain(|file, _| before.contains_key(file));
+        let mut unverified = 0;
+        if begin == Begin::Now {
+            unverified = verifier.verify_remaining(&self.handle, roster, &named, lists).await;
+        }
         let mut short = find_short(&named, lists, roster);
         self.tell(&named, lists, &short);
         let mut reasons = Vec::new();
@@ -199,7 +236,7 @@ impl Repair {
         // Metadata that no member has stays unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
-        Ok(Repaired { short, silent: lists.silent.keys().copied().collect(), reasons, unreadable })
+        Ok(Repaired { short, silent: lists.silent.keys().copied().collect(), reasons, unreadable, unverified })
     }
 
     fn tell(&self, named: &Named, lists: &Lists, short: &[Short]) {
@@ -229,6 +266,7 @@ async fn make_copies(handle: &BlobHandle, roster: &Roster, short: Vec<Short>, li
         let Ok((file, takers, failures)) = copied else { continue };
         for taker in takers {
             (made, bytes) = (made + 1, bytes + file.bytes);
+            handle.repaired_count.fetch_add(1, Ordering::Relaxed);
             lists.files.entry(taker).or_default().insert(file.digest, file.bytes);
         }
         for failure in failures {
@@ -275,11 +313,11 @@ fn pause(files: u64) -> Duration {
 }
 
 /// Looks after the copies while this member leads, until the group of tasks stops.
-pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatch) {
+pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut membership: MembershipWatch, mut role: RoleWatch) {
     let token = tasks.token().clone();
     tasks.spawn("blob-repair", OnError::Report, async move {
         let work = async {
-            let (mut membership, mut said) = (repair.meta.membership(), 0);
+            let mut reported = 0;
             loop {
                 if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {
                     repair.copies.send_replace(None);
@@ -288,19 +326,7 @@ pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut role: RoleWatc
                     }
                     continue;
                 }
-                let again = match repair.repair(&Roster::of(&repair.meta), Begin::WhenSettled).await {
-                    Ok(Repaired { short, silent, reasons, .. }) => {
-                        let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
-                        if said != short.len() && !short.is_empty() {
-                            warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");
-                        }
-                        said = short.len();
-                        let files = repair.copies().map_or(0, |copies| copies.needed);
-                        if short.is_empty() && silent.is_empty() { pause(files) } else { PERIOD_SHORT }
-                    }
-                    // Each member says so itself.
-                    Err(_) => PERIOD_SHORT,
-                };
+                let again = repair.round(&mut reported).await;
                 tokio::select! {
                     () = tokio::time::sleep(again) => {}
                     () = membership.changed() => {}

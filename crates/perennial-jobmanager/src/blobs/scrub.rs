@@ -2,9 +2,10 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup};
+use tokio::time::Instant;
 
 use super::BlobHandle;
 use super::store::{BlobStore, Condition, Replica};
@@ -14,11 +15,19 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// The pause after a pass is so many times as long as the pass, within the bounds below. Small stores are thus verified often.
 const PAUSE_FACTOR: u32 = 20;
-const PAUSE_MIN: Duration = Duration::from_secs(60);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The shortest pause between passes over suspect and missing replicas, which may be the last copies. Also the time before any first pass.
 const SUSPECT_PAUSE_MIN: Duration = Duration::from_secs(5);
+
+pub(crate) fn pause_after_read(bytes: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)
+}
+
+pub(crate) fn pause_after_pass(took: Duration, min: Duration) -> Duration {
+    (took * PAUSE_FACTOR).clamp(min, PAUSE_MAX)
+}
 
 /// Scrubs this member's store until the group of tasks stops.
 pub(crate) fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
@@ -32,7 +41,7 @@ pub(crate) fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
                 loop {
                     let began = Instant::now();
                     pass(&store, is_due).await;
-                    tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(pause_min, PAUSE_MAX)).await;
+                    tokio::time::sleep(pause_after_pass(began.elapsed(), pause_min)).await;
                 }
             };
             token.run_until_cancelled(passes).await;
@@ -49,11 +58,11 @@ pub(super) async fn pass(store: &Arc<BlobStore>, is_due: fn(&Replica) -> bool) {
         return;
     }
     let sorting = Arc::clone(store);
-    let sorted = perennial_base::spawn_blocking(move || {
+    let sorted = store.disk().run(move || {
         due.sort_by_cached_key(|replica| sorting.has_checksums(*replica));
-        due
+        Ok(due)
     });
     for replica in sorted.await.unwrap_or_default() {
-        store.verify(replica, |bytes| Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).await;
+        store.verify(replica, pause_after_read).await;
     }
 }

@@ -56,7 +56,7 @@ impl BlobHandle {
     ) -> Result<(), PutBlobError> {
         let roster = (self.roster)();
         let needed = roster.needed();
-        let mut takers = VecDeque::from(self.peers.silent_last(roster.takers(file.digest), |member| &member.address));
+        let mut takers = VecDeque::from(self.silent_last(roster.takers(file.digest)));
         let (ask, mut asked) = mpsc::channel::<(JobManagerId, Feed)>(takers.len().max(1));
         let (mut puts, mut offered) = (JoinSet::new(), Vec::<Taker>::new());
         let (mut ready, mut holders, mut refused) = (Vec::<(Taker, Feed)>::new(), Vec::<Member>::new(), Vec::new());

@@ -8,27 +8,28 @@
 
 mod integrity;
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use perennial_base::DiskGate;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, sync_directory};
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tracing::warn;
 
 use self::integrity::{CHECKSUMS, Checked, QUARANTINE, VERIFY_FIRST_BYTES_MAX};
 pub(super) use self::integrity::{Condition, Replica};
-use super::checksums::Hasher;
-use super::files::{Files, read};
+use super::checksums::{Hashed, Hasher};
+use super::disk::{Disk, Space};
+use super::files::{Draft, Files};
 use super::wanted::Wanted;
 
 /// A file that is claimed for a time has the end of this time as that of its last change, so the next process knows of the claim. That process
@@ -47,7 +48,7 @@ pub(crate) struct BlobStore {
     min_free: Option<ByteSize>,
     /// Whether there was room for the last file that came.
     has_room: AtomicBool,
-    held: Mutex<HashMap<FileDigest, Held>>,
+    held: Mutex<BTreeMap<FileDigest, Held>>,
     /// Held while a whole replica is verified for a reader.
     verifying: tokio::sync::Mutex<()>,
     damaged_count: AtomicU64,
@@ -102,9 +103,14 @@ impl Held {
 
 impl BlobStore {
     /// Opens the directory, making it if needed.
-    pub(crate) fn open(dir: PathBuf, name: String, min_free: Option<ByteSize>, gate: DiskGate) -> io::Result<Self> {
-        let files = Files::open(dir, gate)?;
-        let mut held = HashMap::new();
+    pub(crate) fn open(
+        dir: PathBuf,
+        name: String,
+        min_free: Option<ByteSize>,
+        disk: impl Into<Disk>,
+    ) -> io::Result<Self> {
+        let files = Files::open(dir, disk.into())?;
+        let mut held = BTreeMap::new();
         for shelf in shelves(&files.dir)? {
             for (digest, path) in digests_in(&shelf)? {
                 held.insert(digest, Held::found(digest, &path, Condition::Intact)?);
@@ -133,6 +139,10 @@ impl BlobStore {
         })
     }
 
+    pub(super) fn disk(&self) -> &Disk {
+        &self.files.disk
+    }
+
     fn replica(&self, digest: FileDigest) -> Option<Replica> {
         self.held().get(&digest).map(|held| held.replica)
     }
@@ -154,7 +164,7 @@ impl BlobStore {
         is_whole
     }
 
-    fn held(&self) -> MutexGuard<'_, HashMap<FileDigest, Held>> {
+    fn held(&self) -> MutexGuard<'_, BTreeMap<FileDigest, Held>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,7 +199,12 @@ impl BlobStore {
     }
 
     /// Stores what arrives, if it is what was announced. Durable when it returns.
-    pub(crate) async fn write(&self, file: Blob, keep: Duration, mut bytes: ArtifactBytes) -> Result<(), PutBlobError> {
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        file: Blob,
+        keep: Duration,
+        mut bytes: ArtifactBytes,
+    ) -> Result<(), PutBlobError> {
         if self.claim(&[file], keep) == [true] {
             return Ok(());
         }
@@ -217,9 +232,17 @@ impl BlobStore {
         if digest != file.digest {
             return Err(PutBlobError::DigestMismatch { actual: digest });
         }
-        draft.keep(self.path(digest)).await.map_err(failed)?;
+        // An upload that is cancelled now must not leave a file that garbage collection does not know.
+        let committed = perennial_base::spawn(Arc::clone(self).commit(draft, hashed, keep));
+        Ok(committed.await.map_err(io::Error::other).flatten().map_err(failed)?)
+    }
+
+    /// Makes a verified file durable, and takes it into use.
+    async fn commit(self: Arc<Self>, draft: Draft, hashed: Hashed, keep: Duration) -> io::Result<()> {
+        let Hashed { digest, bytes, .. } = hashed;
+        draft.keep(self.path(digest)).await?;
         self.note_claim(digest, keep);
-        let replaced = self.admit(Blob { digest, bytes: length }, keep).map_err(failed)?;
+        let replaced = self.admit(Blob { digest, bytes }, keep)?;
         if let Some(replaced) = replaced {
             // It goes at the next start at the latest.
             _ = std::fs::remove_file(replaced);
@@ -232,12 +255,17 @@ impl BlobStore {
     fn admit(&self, file: Blob, keep: Duration) -> io::Result<Option<PathBuf>> {
         let mut held = self.held();
         // It may have been moved in place of its predecessor.
-        if !has_length(&self.path(file.digest), file.bytes) {
-            return Err(io::ErrorKind::NotFound.into());
+        let path = self.path(file.digest);
+        if std::fs::metadata(&path)?.len() != file.bytes {
+            // Garbage collection would not know of it.
+            std::fs::remove_file(path)?;
+            return Err(io::Error::other("it was truncated right after it was written"));
         }
         let known = held.entry(file.digest).or_insert(Held::new(file, Condition::Intact, keep));
         let was_quarantined = known.replica.condition != Condition::Intact;
-        if was_quarantined || known.replica.bytes != file.bytes {
+        let was_truncated = !was_quarantined && known.replica.bytes != file.bytes;
+        self.damaged_count.fetch_add(u64::from(was_truncated), Ordering::Relaxed);
+        if was_quarantined || was_truncated {
             known.replica.change(file.bytes, Condition::Intact);
         }
         known.claim(keep);
@@ -247,10 +275,8 @@ impl BlobStore {
     /// Refuses what leaves too little room. A disk that cannot be asked is taken to have room: the first write finds out what is wrong with
     /// it.
     fn check_room(&self, bytes: u64) -> Result<(), PutBlobError> {
-        let Ok(space) = rustix::fs::statvfs(&self.files.dir) else { return Ok(()) };
-        let size = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-        let (free, whole) = (size(space.f_bavail), size(space.f_blocks));
-        let keeps = self.min_free.unwrap_or(ByteSize((whole / 20).min(MIN_FREE_MAX)));
+        let Ok(Space { free_bytes: free, total_bytes }) = self.disk().space(&self.files.dir) else { return Ok(()) };
+        let keeps = self.min_free.unwrap_or(ByteSize((total_bytes / 20).min(MIN_FREE_MAX)));
         let has_room = free >= keeps.0.saturating_add(bytes);
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             let (dir, free) = (self.files.dir.display(), ByteSize(free));
@@ -272,7 +298,7 @@ impl BlobStore {
         if (range.is_some() || size <= VERIFY_FIRST_BYTES_MAX) && !self.check(replica, start..end).await {
             return None;
         }
-        let bytes = read(&self.path(digest), start, end.saturating_sub(start)).await;
+        let bytes = self.files.read(&self.path(digest), start, end.saturating_sub(start)).await;
         let bytes = bytes.inspect_err(|error| self.read_failed(replica, error)).ok()?;
         let bytes = match range {
             Some(_) => bytes,

@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use perennial_base::DiskGate;
 use perennial_rpc::artifact::bytes_after;
-use perennial_rpc::blob::BlobServer;
+use perennial_rpc::blob::{BlobClient, BlobServer};
 use perennial_rpc::transport::{self, Port};
-use perennial_types::ByteSize;
+use perennial_types::{
+    ByteSize, CheckpointId, CheckpointMetadata, JobId, OperatorId, OperatorSnapshot, SnapshotKind, StateFile,
+    TaskSnapshot, VertexId, VertexSnapshot,
+};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -50,7 +53,7 @@ impl Group {
         let dir = self.dirs[at].path().join("blobs");
         let store = BlobStore::open(dir, member.name, min_free, DiskGate::default()).unwrap();
         let roster = move || Roster { this: member.id, leader: Some(JobManagerId(1)), members: members.clone() };
-        let handle = BlobHandle::among(roster, Arc::new(store));
+        let handle = BlobHandle::among(roster, Arc::new(store), BlobPeers::default());
         let mut routes = tonic::service::RoutesBuilder::default();
         BlobServer::new(handle.clone()).add_to(&mut routes);
         perennial_base::spawn(transport::serve(listener, Port::Members, routes.routes(), token.clone()));
@@ -96,6 +99,46 @@ impl Group {
 
 pub(super) fn blob(content: &[u8]) -> Blob {
     Blob { digest: FileDigest::from_bytes(Sha256::digest(content).into()), bytes: content.len() as u64 }
+}
+
+/// The metadata of a checkpoint whose files have these digests and lengths.
+pub(super) fn metadata(
+    checkpoint: CheckpointId,
+    files: impl IntoIterator<Item = (Option<FileDigest>, u64)>,
+) -> Vec<u8> {
+    let file = |(digest, bytes)| StateFile {
+        name: "a".to_owned(),
+        shared: true,
+        bytes,
+        crc: 0,
+        key_groups: None,
+        digest,
+        inline: None,
+    };
+    let operator = OperatorSnapshot {
+        operator: OperatorId::of_uid("a"),
+        keyed: files.into_iter().map(file).collect(),
+        list: Vec::new(),
+        union_list: Vec::new(),
+        broadcast: None,
+    };
+    let vertex = VertexSnapshot {
+        vertex: VertexId::from_bytes([1; 16]),
+        name: String::new(),
+        operators: Vec::new(),
+        max_parallelism: 1,
+        subtasks: vec![TaskSnapshot { operators: vec![operator], ..TaskSnapshot::default() }],
+    };
+    let metadata = CheckpointMetadata {
+        job: JobId::from_bytes([7; 16]),
+        checkpoint,
+        kind: SnapshotKind::Checkpoint,
+        at_ms: 0,
+        vertices: vec![vertex],
+        counts: Default::default(),
+        output: None,
+    };
+    serde_json::to_vec(&metadata).unwrap()
 }
 
 fn stream(content: &'static [u8]) -> ArtifactBytes {

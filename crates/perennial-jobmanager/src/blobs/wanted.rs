@@ -1,19 +1,19 @@
 //! Which files the log needs, as far as this member has applied it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use perennial_meta::{CompletedCheckpoint, ReadError, StateReader};
+use perennial_meta::{CompletedCheckpoint, ReadError};
 use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, Home, JobId, JobStatus};
 
-use super::BlobHandle;
+use super::{BlobHandle, Log};
 use crate::checkpoints::stored_files;
 
 /// What locations of checkpoints begin with that the cluster keeps.
 const CLUSTER: &str = "cluster:";
 
 /// Files by digest, with their length where that is known.
-pub(super) type Named = HashMap<FileDigest, Option<u64>>;
+pub(super) type Named = BTreeMap<FileDigest, Option<u64>>;
 
 /// What is needed now.
 #[derive(Debug, Default)]
@@ -60,24 +60,30 @@ pub(super) struct Reader {
 
 impl Reader {
     /// What is needed now, as far as that is known.
-    pub(super) async fn look(&mut self, state: &StateReader, store: &BlobHandle) -> Result<Wanted, ReadError> {
+    pub(super) async fn look(&mut self, log: &dyn Log, store: &BlobHandle) -> Result<Wanted, ReadError> {
         let (mut wanted, mut read, mut in_flight) = (Wanted::default(), BTreeMap::new(), BTreeMap::new());
-        for job in state.job_heads()? {
+        let mut jobs = log.jobs()?;
+        let mut seen = BTreeSet::from_iter(jobs.iter().map(|(job, _)| *job));
+        while let Some((job, status)) = jobs.pop() {
             // In this order: a checkpoint that is completed between both is found twice, and not at all in the other order.
-            let head = state.checkpoint_head(job.job)?;
+            let head = log.checkpoint_head(job)?;
             let restored = head.as_ref().and_then(|head| Some(head.restored.as_ref()?.checkpoint));
             for reserved in head.into_iter().flat_map(|head| head.in_flight) {
-                let key = (job.job, reserved.id);
+                let key = (job, reserved.id);
                 let number = self.in_flight.get(&key).copied().unwrap_or_else(|| {
                     self.newest += 1;
                     self.newest
                 });
                 in_flight.insert(key, number);
             }
-            let mut checkpoints = state.checkpoints(job.job)?;
-            drop_outgrown(job.job, job.status, restored, &mut checkpoints);
+            let mut checkpoints = log.checkpoints(job)?;
+            drop_outgrown(job, status, restored, &mut checkpoints);
             for completed in checkpoints {
-                self.add(&mut wanted, &mut read, job.job, completed, store).await;
+                self.add(&mut wanted, &mut read, job, completed, store).await;
+            }
+            // Meanwhile, a job may have started from a savepoint that was disposed of before it was read here.
+            if jobs.is_empty() {
+                jobs.extend(log.jobs()?.into_iter().filter(|(job, _)| seen.insert(*job)));
             }
         }
         (self.read, self.in_flight) = (read, in_flight);
@@ -153,9 +159,11 @@ async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{
-        OperatorId, OperatorSnapshot, SnapshotKind, StateFile, TaskSnapshot, VertexId, VertexSnapshot,
-    };
+    use std::time::Duration;
+
+    use perennial_meta::CheckpointHead;
+    use perennial_types::SnapshotKind;
+    use tokio::sync::watch;
 
     use super::super::tests::{Group, blob};
     use super::*;
@@ -169,32 +177,7 @@ mod tests {
 
     /// The metadata of a checkpoint with one file, which has this digest.
     fn metadata(digest: Option<FileDigest>) -> Vec<u8> {
-        let file =
-            StateFile { name: "a".to_owned(), shared: true, bytes: 5, crc: 0, key_groups: None, digest, inline: None };
-        let operator = OperatorSnapshot {
-            operator: OperatorId::of_uid("a"),
-            keyed: vec![file],
-            list: Vec::new(),
-            union_list: Vec::new(),
-            broadcast: None,
-        };
-        let vertex = VertexSnapshot {
-            vertex: VertexId::from_bytes([1; 16]),
-            name: String::new(),
-            operators: Vec::new(),
-            max_parallelism: 1,
-            subtasks: vec![TaskSnapshot { operators: vec![operator], ..TaskSnapshot::default() }],
-        };
-        let metadata = CheckpointMetadata {
-            job: JOB,
-            checkpoint: CheckpointId(42),
-            kind: SnapshotKind::Checkpoint,
-            at_ms: 0,
-            vertices: vec![vertex],
-            counts: Default::default(),
-            output: None,
-        };
-        serde_json::to_vec(&metadata).unwrap()
+        super::super::tests::metadata(CheckpointId(42), [(digest, 5)])
     }
 
     #[tokio::test]
@@ -210,6 +193,41 @@ mod tests {
         assert!(unknown.to_string().contains("checkpoint 42"), "{unknown}");
         let kept = group.put(1, encoded).await.unwrap().digest;
         assert_eq!(files(JOB, large, store).await.unwrap(), Named::from([(state, Some(5)), (kept, None)]));
+    }
+
+    /// Right after the jobs were first listed, a job starts from a savepoint of `JOB`, which is then disposed of.
+    struct Upgrading(watch::Sender<u64>);
+
+    impl Log for Upgrading {
+        fn applied(&self) -> watch::Receiver<u64> {
+            self.0.subscribe()
+        }
+
+        fn staleness(&self) -> Option<Duration> {
+            None
+        }
+
+        fn jobs(&self) -> Result<Vec<(JobId, JobStatus)>, ReadError> {
+            let successor = (self.0.send_replace(1) == 1).then_some((JobId::from_bytes([8; 16]), JobStatus::Running));
+            Ok([(JOB, JobStatus::Finished)].into_iter().chain(successor).collect())
+        }
+
+        fn checkpoint_head(&self, _: JobId) -> Result<Option<CheckpointHead>, ReadError> {
+            Ok(None)
+        }
+
+        fn checkpoints(&self, job: JobId) -> Result<Vec<CompletedCheckpoint>, ReadError> {
+            let savepoint =
+                completed(format!("cluster:/{JOB}/savepoint-1"), Some(metadata(Some(blob(b"state").digest))));
+            Ok(Vec::from_iter((job != JOB).then_some(savepoint)))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_job_that_starts_while_the_log_is_read_keeps_its_savepoint() {
+        let group = Group::start(1, &[]).await;
+        let wanted = Reader::default().look(&Upgrading(watch::Sender::new(0)), &group.handles[0]).await.unwrap();
+        assert!(wanted.named.contains_key(&blob(b"state").digest));
     }
 
     #[test]
@@ -253,7 +271,7 @@ mod tests {
             Reader::default().add(&mut wanted, &mut Read::new(), JOB, completed, &group.handles[0]).await;
         }
         assert_eq!(wanted.named, Named::from([(lost, None), (state.digest, Some(5))]));
-        group.handles[0].store.sweep(&wanted, std::time::Instant::now());
+        group.handles[0].store.sweep(&wanted, tokio::time::Instant::now());
         assert_eq!(group.holders(unknown), [1]);
     }
 

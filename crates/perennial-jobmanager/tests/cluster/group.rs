@@ -133,3 +133,19 @@ async fn losing_the_quorum_stops_no_task() {
     assert_eq!(taskmanager.running(id).len(), 2);
     leader.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_and_truncated_artifacts_are_repaired_from_the_last_copy() {
+    let group = Group::start().await;
+    let digest = upload(&group.standby().await.artifacts()).await.to_string();
+    let paths =
+        Vec::from_iter(group.members.iter().map(|(_, member)| member.data_dir().join("artifacts").join(&digest)));
+    let are_intact = async || paths.iter().all(|path| std::fs::read(path).is_ok_and(|bytes| bytes == artifact_bytes()));
+    until("every member has it", are_intact).await;
+    std::fs::remove_file(&paths[0]).unwrap();
+    std::fs::write(&paths[1], &artifact_bytes()[..10]).unwrap();
+    until("every member has it again", are_intact).await;
+    for (_, member) in &group.members {
+        member.shutdown().await;
+    }
+}

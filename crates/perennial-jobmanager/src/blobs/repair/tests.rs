@@ -77,6 +77,7 @@ async fn a_damaged_file_is_copied_again() {
     let short = find_short(&named, &lists, &roster(&group));
     assert_eq!(make_copies(&group.handles[0], &roster(&group), short, &mut lists).await, Vec::<String>::new());
     assert_eq!(group.holders(file), [2, 3]);
+    assert_eq!(group.handles[0].repaired_count.load(Ordering::Relaxed), 1);
     assert_eq!(group.handles[1].read_whole(file.digest).await.unwrap(), b"state");
 }
 
@@ -122,8 +123,7 @@ fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
     ] {
         let ids = |ids: &[u64]| ids.iter().copied().map(JobManagerId).collect();
         let short = holders.map(|from| Short { file: blob(b"state"), copies: 0, from: ids(from), to: Vec::new() });
-        let repaired =
-            Repaired { short: Vec::from_iter(short), silent: ids(silent), reasons: Vec::new(), unreadable: Vec::new() };
+        let repaired = Repaired { short: Vec::from_iter(short), silent: ids(silent), ..Repaired::default() };
         match (repaired.allows_change(&roster), refusal) {
             (Ok(()), None) => {}
             (Err(said), Some(refusal)) if said.contains(refusal) => {}

@@ -17,7 +17,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use perennial_base::spawn_blocking;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_types::FileDigest;
 use sha2::{Digest, Sha256};
@@ -25,7 +24,6 @@ use tokio_stream::{Stream, StreamExt};
 use tracing::{info, warn};
 
 use super::super::checksums::{self, BLOCK_BYTES, Hashed, Hasher};
-use super::super::files::read;
 use super::BlobStore;
 
 /// Directories below that of the store, and the extensions of their files. Released versions take any file whose name is a digest
@@ -103,8 +101,8 @@ impl BlobStore {
 
     async fn matches(&self, replica: Replica, range: Range<u64>) -> bool {
         let (file, checksums) = (self.path(replica.digest), self.path_in(CHECKSUMS, replica.digest));
-        let compared = spawn_blocking(move || checksums::matches(&file, &checksums, replica.bytes, range));
-        matches!(compared.await, Ok(Ok(true)))
+        let compared = self.disk().run(move || checksums::matches(&file, &checksums, replica.bytes, range));
+        matches!(compared.await, Ok(true))
     }
 
     /// Whether ranges of a replica can be verified without reading all of it.
@@ -115,7 +113,7 @@ impl BlobStore {
     /// Compares a replica with its digest, then quarantines or reinstates it. `pause` gives the time to wait after so many bytes.
     pub(in crate::blobs) async fn verify(&self, replica: Replica, pause: impl Fn(u64) -> Duration) -> bool {
         let hashed = async {
-            let mut bytes = read(&self.location(replica), 0, u64::MAX).await?;
+            let mut bytes = self.files.read(&self.location(replica), 0, u64::MAX).await?;
             let mut hasher = Hasher::default();
             while let Some(chunk) = bytes.next().await.transpose()? {
                 hasher.update(&chunk);
@@ -149,14 +147,13 @@ impl BlobStore {
         let (path, draft) = (self.path_in(CHECKSUMS, digest), self.files.unused_name());
         let save = move || {
             if std::fs::read(&path).is_ok_and(|saved| saved == checksums) {
-                return;
+                return Ok(());
             }
             _ = path.parent().map(std::fs::create_dir);
-            if std::fs::write(&draft, checksums).and_then(|()| std::fs::rename(&draft, path)).is_err() {
-                _ = std::fs::remove_file(draft);
-            }
+            let saved = std::fs::write(&draft, checksums).and_then(|()| std::fs::rename(&draft, path));
+            saved.inspect_err(|_| _ = std::fs::remove_file(draft))
         };
-        _ = spawn_blocking(save).await;
+        _ = self.disk().run(save).await;
     }
 
     /// What is left goes at the next start.

@@ -2,6 +2,7 @@ use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 
 use bytes::Bytes;
+use perennial_base::DiskGate;
 use sha2::{Digest, Sha256};
 
 use super::super::scrub;
@@ -20,7 +21,7 @@ fn open(dir: &Path, min_free: Option<ByteSize>) -> Arc<BlobStore> {
     Arc::new(BlobStore::open(dir.join("blobs"), "jm-1".to_owned(), min_free, DiskGate::default()).unwrap())
 }
 
-async fn put(store: &BlobStore, content: &[u8]) -> Blob {
+async fn put(store: &Arc<BlobStore>, content: &[u8]) -> Blob {
     let file = blob(content);
     store.write(file, Duration::ZERO, stream(content)).await.unwrap();
     file
@@ -284,4 +285,25 @@ fn other_users_cannot_read_the_store() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path(), None);
     assert_eq!(dir.path().join("blobs").metadata().unwrap().permissions().mode() & 0o777, 0o700);
+}
+
+#[tokio::test]
+async fn a_replica_that_was_truncated_between_two_processes_is_counted_when_it_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    std::fs::write(store.path(put(&store, b"state").await.digest), b"st").unwrap();
+    let store = open(dir.path(), None);
+    let file = put(&store, b"state").await;
+    assert_eq!((store.list(), store.counts().damaged), (vec![file], 1));
+}
+
+#[tokio::test]
+async fn a_file_that_is_truncated_before_it_is_in_use_leaves_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    let path = store.path(blob(b"state").digest);
+    std::fs::create_dir(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, b"st").unwrap();
+    store.admit(blob(b"state"), Duration::ZERO).unwrap_err();
+    assert!(!path.exists());
 }

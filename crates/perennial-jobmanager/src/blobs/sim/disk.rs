@@ -1,0 +1,47 @@
+//! A disk that does real file operations on the simulation's thread, after a simulated delay.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use rustix::io::Errno;
+
+use super::node::Health;
+use super::{Random, lock};
+use crate::blobs::disk::Space;
+
+#[derive(Debug)]
+pub(crate) struct Disk {
+    pub(super) random: Arc<Random>,
+    pub(super) health: Arc<Mutex<Health>>,
+}
+
+impl Disk {
+    /// The larger files of the simulation take several writes.
+    pub(in crate::blobs) const PIECE_BYTES: usize = 32 << 10;
+
+    pub(in crate::blobs) async fn run<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.delay().await?;
+        if *lock(&self.health) == Health::IoErrors && self.random.one_in(2) {
+            return Err(Errno::IO.into());
+        }
+        let result = work();
+        // As with a thread pool, a caller may be cancelled after its work was done.
+        self.delay().await?;
+        result
+    }
+
+    pub(in crate::blobs) async fn write(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.run(|| if self.space().free_bytes == 0 { Err(Errno::NOSPC.into()) } else { work() }).await
+    }
+
+    pub(in crate::blobs) fn space(&self) -> Space {
+        let total_bytes = 1 << 40;
+        Space { free_bytes: if *lock(&self.health) == Health::FullDisk { 0 } else { total_bytes }, total_bytes }
+    }
+
+    async fn delay(&self) -> io::Result<()> {
+        let limit_ms = if *lock(&self.health) == Health::SlowDisk { 4000 } else { 5 };
+        self.random.sleep_ms(0..limit_ms).await;
+        if *lock(&self.health) == Health::Down { Err(io::Error::other("the process has ended")) } else { Ok(()) }
+    }
+}

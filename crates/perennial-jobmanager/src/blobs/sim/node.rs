@@ -1,0 +1,117 @@
+//! One process of a member, with the store's real background tasks.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use perennial_base::TaskGroup;
+use perennial_meta::Member;
+use perennial_types::JobManagerId;
+
+use super::jobs::File;
+use super::log::View;
+use super::network::Network;
+use super::{Disk, World, lock};
+use crate::blobs::{BlobHandle, BlobStore, Repair, Roster, disk, spawn_scrub, spawn_sweep};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Health {
+    Healthy,
+    SlowDisk,
+    FullDisk,
+    IoErrors,
+    Partitioned,
+    Down,
+}
+
+pub(super) struct Node {
+    pub(super) id: JobManagerId,
+    pub(super) dir: PathBuf,
+    pub(super) health: Arc<Mutex<Health>>,
+    pub(super) view: Arc<View>,
+    pub(super) handle: BlobHandle,
+    pub(super) repair: Repair,
+    tasks: TaskGroup,
+}
+
+impl Node {
+    pub(super) fn health(&self) -> Health {
+        *lock(&self.health)
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        !matches!(self.health(), Health::Partitioned | Health::Down)
+    }
+
+    pub(super) fn kill(&self) {
+        *lock(&self.health) = Health::Down;
+        self.tasks.token().cancel();
+    }
+
+    /// Runs work in this process. `None` if the process ends first.
+    pub(super) async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.tasks.token().run_until_cancelled(work).await
+    }
+
+    pub(super) fn path(&self, file: &File) -> PathBuf {
+        let name = file.blob.digest.to_string();
+        self.dir.join(&name[..2]).join(name)
+    }
+
+    /// Whether the disk has the right bytes outside quarantine, whatever the store believes.
+    pub(super) fn has_in_use(&self, file: &File) -> bool {
+        file.is_at(&self.path(file))
+    }
+
+    pub(super) fn has_good_copy(&self, file: &File) -> bool {
+        self.has_in_use(file) || file.is_at(&self.dir.join(format!("quarantine/{}.damaged", file.blob.digest)))
+    }
+}
+
+impl World {
+    pub(super) fn node(&self, id: JobManagerId) -> Arc<Node> {
+        Arc::clone(&lock(&self.nodes)[&id])
+    }
+
+    pub(super) fn members(&self) -> Vec<Arc<Node>> {
+        self.state().members.iter().map(|member| self.node(member.id)).collect()
+    }
+
+    /// Adds a member with an empty disk.
+    pub(super) fn add_member(self: &Arc<Self>, voter: bool) -> JobManagerId {
+        let id = JobManagerId(lock(&self.nodes).len() as u64 + 1);
+        self.start(id, View::new(Arc::default()));
+        let member = Member { id, name: id.to_string(), address: id.0.to_string(), voter, lag: None };
+        self.commit(|state| state.members.push(member));
+        id
+    }
+
+    pub(super) fn start(self: &Arc<Self>, id: JobManagerId, view: View) {
+        let dir = self.dir.path().join(id.to_string());
+        let health = Arc::new(Mutex::new(Health::Healthy));
+        let disk = Arc::new(Disk { random: Arc::clone(&self.random), health: Arc::clone(&health) });
+        let store = BlobStore::open(dir.clone(), id.to_string(), None, disk::Disk::Simulated(disk)).unwrap();
+        let view = Arc::new(view);
+        let seen = Arc::clone(&view);
+        let roster = move || Roster { this: id, leader: seen.state().leader, members: seen.state().members.clone() };
+        let handle = BlobHandle::among(roster, Arc::new(store), Network::new(self, id));
+        let tasks = TaskGroup::new();
+        spawn_sweep(&tasks, Arc::clone(&view), handle.clone());
+        spawn_scrub(&tasks, &handle);
+        let repair = Repair::new(Arc::clone(&view), handle.clone());
+        let node = Arc::new(Node { id, dir, health, view, handle, repair, tasks });
+        lock(&self.nodes).insert(id, Arc::clone(&node));
+        let world = Arc::clone(self);
+        perennial_base::spawn(async move {
+            node.run(async { tokio::join!(world.replicate_log(&node), repair_while_leading(&node)) }).await;
+        });
+    }
+}
+
+/// A deposed leader keeps repairing until it hears of its successor.
+async fn repair_while_leading(node: &Node) {
+    loop {
+        let leads = node.view.state().leader == Some(node.id);
+        tokio::time::sleep(if leads { node.repair.round(&mut 0).await } else { Duration::from_secs(1) }).await;
+    }
+}

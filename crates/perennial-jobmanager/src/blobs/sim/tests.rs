@@ -1,0 +1,45 @@
+use std::collections::BTreeMap;
+
+use super::run;
+
+/// Seeds of every test run. `PERENNIAL_SIM_SEEDS=10000` runs more, `PERENNIAL_SIM_FROM=1000` others.
+const SEEDS: u64 = 150;
+
+/// A run in which one of these never happens proves too little.
+const EVENTS: &str = "completed, aborted, upgraded, disposed, read, unavailable, elected, promoted, removed, replaced, refused, \
+    slow disk, full disk, I/O errors, partitioned, crashed, wiped, deleted, truncated, flipped";
+
+fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
+}
+
+#[test]
+fn retained_snapshots_restore_while_one_good_copy_exists() {
+    let from = number("PERENNIAL_SIM_FROM", 0);
+    let count = number("PERENNIAL_SIM_SEEDS", SEEDS);
+    let mut coverage = BTreeMap::<&str, u64>::new();
+    let mut failed = Vec::new();
+    for seed in from..from + count {
+        let report = run(seed);
+        if let Some(violation) = report.violations.first() {
+            if failed.is_empty() {
+                println!("{}", report.trace.join("\n"));
+            }
+            println!("seed {seed}: {violation}");
+            failed.push(seed);
+        }
+        report.coverage.into_iter().for_each(|(event, times)| *coverage.entry(event).or_default() += times);
+    }
+    println!("{coverage:?}");
+    assert!(failed.is_empty(), "repeat one of {failed:?} with PERENNIAL_SIM_FROM=SEED PERENNIAL_SIM_SEEDS=1");
+    for event in EVENTS.split(", ").filter(|_| count >= SEEDS) {
+        assert!(coverage.contains_key(event), "no seed has the event `{event}`");
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_trace() {
+    for seed in 0..10 {
+        assert_eq!(run(seed).trace, run(seed).trace, "seed {seed}");
+    }
+}
