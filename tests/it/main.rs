@@ -9,6 +9,7 @@ mod checkpoint_files;
 mod checkpoint_store;
 mod checkpoints;
 mod command_line;
+mod damage;
 mod demo;
 mod deploy;
 mod exceptions;
