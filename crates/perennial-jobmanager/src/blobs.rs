@@ -302,7 +302,8 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: Bl
             let (mut reader, mut known, mut is_unknown) = (wanted::Reader::default(), None, false);
             let (mut changes, mut took) = (log.applied(), Duration::ZERO);
             loop {
-                tokio::time::sleep((took * SWEEP_PART).max(SWEEP_PAUSE)).await;
+                // Only once: a round that is skipped must not repeat the long pause after a slow one.
+                tokio::time::sleep((std::mem::take(&mut took) * SWEEP_PART).max(SWEEP_PAUSE)).await;
                 _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
                 let began = Instant::now();
                 // The log may have entries that this member does not know, and that name its files.
