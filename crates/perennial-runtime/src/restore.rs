@@ -3,12 +3,14 @@
 mod keyed;
 pub(crate) mod pages;
 
+use std::io;
 use std::sync::Arc;
 
 use perennial_state::{Places, StateFileError, StateFileReader, StateHome};
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{
-    CheckpointId, JobOrigin, KeyGroupRange, OperatorId, OperatorInfo, OperatorRestore, Record, StateFile,
+    CheckpointId, JobOrigin, KeyGroupRange, MISSING_STATE_HINT, OperatorId, OperatorInfo, OperatorRestore, Record,
+    StateFile, error_chain,
 };
 
 use crate::{OperatorMeters, TaskError};
@@ -73,13 +75,23 @@ impl OperatorState {
         let (runs, others): (Vec<_>, Vec<_>) = of.keyed.iter().cloned().partition(|(_, file)| file.is_run());
         for (location, file) in &others {
             let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
-            files.push(StateFileReader::open(storage, name, file.bytes)?);
+            files.push(StateFileReader::open(storage, name, file.bytes).map_err(hint_if_missing)?);
         }
         let (list, union_list, broadcast) = (of.list.clone(), of.union_list.clone(), of.broadcast.clone());
         let taken = of.taken.clone().unwrap_or_else(|| OperatorInfo { id: of.operator, ..OperatorInfo::new("", "") });
         let taken = Box::new(taken);
         let (job_went_on, origin, places) = (false, None, places.clone());
         Ok(Self { taken, files, runs, places, groups, checkpoint, job_went_on, origin, list, union_list, broadcast })
+    }
+}
+
+fn hint_if_missing(error: StateFileError) -> StateFileError {
+    match error {
+        StateFileError::Read(error) if error.kind() == io::ErrorKind::NotFound => {
+            let text = format!("{}; {MISSING_STATE_HINT}", error_chain(&error));
+            StateFileError::Read(io::Error::new(error.kind(), text))
+        }
+        other => other,
     }
 }
 

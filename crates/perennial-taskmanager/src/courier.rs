@@ -21,10 +21,11 @@ use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
-use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, PutBlobError, persist};
+use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, persist};
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
-    CLUSTER_MARK, CheckpointId, ClusterId, Declined, FileDigest, Home, JobId, SHARED_DIRECTORY, StateFile, TaskSnapshot,
+    CLUSTER_MARK, CheckpointId, ClusterId, Declined, FileDigest, Home, JobId, MISSING_STATE_HINT, SHARED_DIRECTORY,
+    StateFile, TaskSnapshot,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -384,11 +385,13 @@ impl Courier {
         let disk = |error: io::Error| self.unusable(&error);
         fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(disk)?;
         let (partial, mut reasons) = (path.with_extension(PARTIAL), Vec::new());
+        let mut is_missing = false;
         for jobmanager in self.silent_last(jobmanagers) {
             let content = match self.peers.client(jobmanager) {
                 Ok(client) => client.get(blob.digest, None).await,
                 Err(error) => Err(error.into()),
             };
+            is_missing |= matches!(content, Err(GetBlobError::NotFound { .. }));
             let written = match content {
                 Ok(content) => write(content.bytes, *blob.digest.as_bytes(), blob.bytes, &partial).await,
                 Err(error) => Err(Refused::Peer(error.to_string())),
@@ -401,6 +404,7 @@ impl Courier {
                 }
             }
         }
+        reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
         Err(format!("no JobManager gives the file {}: {}", blob.digest, reasons.join("; ")))
     }
 

@@ -236,6 +236,11 @@ pub enum PreparedOutput {
     Doubtful,
 }
 
+/// The next step for a job that cannot restore because a file of its checkpoint does not exist.
+pub const MISSING_STATE_HINT: &str = "if the file is lost, the job cannot resume from this checkpoint: cancel it and \
+    submit it again from a savepoint (`perennial run -s PATH`) or without state, or restore a backup that has the file \
+    (`perennial backup restore`)";
+
 /// What a job was started from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobOrigin {

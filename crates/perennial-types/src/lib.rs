@@ -44,9 +44,9 @@ pub use attached::{AttachedFile, attach_files, attached_files};
 pub use calendar::{civil, utc};
 pub use certificate_end::CertificateEnd;
 pub use checkpoint::{
-    CLUSTER_MARK, CheckpointCounts, CheckpointMetadata, ClaimMode, Declined, FileDigest, JobOrigin, OperatorRestore,
-    OperatorSnapshot, PreparedOutput, RestoreSettings, SHARED_DIRECTORY, SnapshotKind, StateFile, TaskRestore,
-    TaskSnapshot, VertexSnapshot,
+    CLUSTER_MARK, CheckpointCounts, CheckpointMetadata, ClaimMode, Declined, FileDigest, JobOrigin, MISSING_STATE_HINT,
+    OperatorRestore, OperatorSnapshot, PreparedOutput, RestoreSettings, SHARED_DIRECTORY, SnapshotKind, StateFile,
+    TaskRestore, TaskSnapshot, VertexSnapshot,
 };
 pub use checkpoint_statistics::{
     CheckpointProgress, CheckpointStatistics, CheckpointStats, RestoredCheckpoint, SubtaskCheckpoint, VertexCheckpoint,

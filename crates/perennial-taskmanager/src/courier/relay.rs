@@ -7,9 +7,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use perennial_base::boxed;
+use perennial_rpc::blob::GetBlobError;
 use perennial_rpc::blob_bytes;
 use perennial_rpc::executor::relay::{GIVEN, Question, REFUSED, decode};
-use perennial_types::FileDigest;
+use perennial_types::{FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -79,6 +80,7 @@ async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) 
 
 async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {
     let mut reasons = Vec::new();
+    let mut is_missing = false;
     for keeper in courier.silent_last(keepers) {
         let read = async {
             let client = courier.peers.client(keeper).map_err(io::Error::other)?;
@@ -87,8 +89,12 @@ async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers:
         };
         match read.await {
             Ok(bytes) => return Ok(bytes),
-            Err(error) => reasons.push(format!("{keeper}: {error}")),
+            Err(error) => {
+                reasons.push(format!("{keeper}: {error}"));
+                is_missing |= matches!(error.downcast(), Ok(GetBlobError::NotFound { .. }));
+            }
         }
     }
+    reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
     Err(format!("no JobManager gives it: {}", reasons.join("; ")))
 }

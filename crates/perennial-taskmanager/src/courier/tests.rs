@@ -267,7 +267,8 @@ async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
     let answers = spawn_blocking(move || [digest_of_bytes(&content(2)), digest_of_bytes(b"")].map(ask));
     let [given, refused] = answers.await.unwrap();
     assert_eq!(given.unwrap(), content(2)[3..11]);
-    assert!(refused.unwrap_err().to_string().contains("is not in the cluster's store"));
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("is not in the cluster's store") && refused.ends_with(MISSING_STATE_HINT), "{refused}");
 }
 
 #[test]
