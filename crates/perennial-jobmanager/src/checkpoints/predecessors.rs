@@ -77,17 +77,18 @@ impl Verdict {
     }
 }
 
-/// Decides from the newest answers, and from how long the trace has not changed. `interval` is that of the job's checkpoints.
-fn judge(answers: &[Answer], is_signed: bool, unchanged: Duration, interval: Duration) -> Verdict {
+/// Decides from the newest answers, and from how long the trace has not changed. `interval` is that of the job's checkpoints,
+/// `period` that of the cluster's heartbeat file, if it has one.
+fn judge(answers: &[Answer], period: Option<Duration>, unchanged: Duration, interval: Duration) -> Verdict {
     if answers.contains(&Answer::Lives) {
         return Verdict::Lives;
     }
     let are_gone = answers.iter().all(|answer| *answer == Answer::Gone);
-    let needed = match (are_gone, is_signed) {
-        (true, true) => SILENCE,
-        (true, false) => (interval * 2).clamp(SILENCE, SILENCE_UNSIGNED),
-        (false, true) => SILENCE_UNASKED,
-        (false, false) => (interval * 3).max(SILENCE_UNSIGNED),
+    let needed = match (are_gone, period.map(|period| period.saturating_sub(sign::PERIOD))) {
+        (true, Some(slower)) => SILENCE + slower,
+        (true, None) => (interval * 2).clamp(SILENCE, SILENCE_UNSIGNED),
+        (false, Some(slower)) => SILENCE_UNASKED + slower * 2,
+        (false, None) => (interval * 3).max(SILENCE_UNSIGNED),
     };
     match needed.checked_sub(unchanged).filter(|rest| !rest.is_zero()) {
         Some(rest) => Verdict::Silent(rest),
@@ -122,9 +123,10 @@ impl Predecessors {
     }
 
     /// The first of those clusters that lives, or may live, of all that may run a job whose checkpoints each cluster keeps itself.
-    pub(crate) async fn alive(&self, directory: &str, interval: Duration) -> io::Result<Option<(ClusterId, Verdict)>> {
+    pub(crate) async fn alive(&self, directory: &str) -> io::Result<Option<(ClusterId, Verdict)>> {
         for known in self.meta.state().predecessors().map_err(io::Error::other)? {
-            match self.look(known.cluster, directory, interval).await? {
+            // Its checkpoints cannot be seen from here, so waiting for the next one would only delay the recovery.
+            match self.look(known.cluster, directory, Duration::ZERO).await? {
                 None | Some(Verdict::Gone) => {}
                 Some(verdict) => return Ok(Some((known.cluster, verdict))),
             }
@@ -153,11 +155,11 @@ impl Predecessors {
         if seen.asked.is_none_or(|asked| asked.elapsed() >= ANSWERS_COUNT) {
             (seen.answers, seen.asked) = (ask(&known).await, Some(Instant::now()));
         }
-        let is_signed = matches!(trace, Trace::Sign(_));
+        let period = if let Trace::Sign(content) = &trace { Some(sign::period_of(content)) } else { None };
         let (before, since) =
             seen.traces.entry(directory.to_owned()).or_insert_with(|| (trace.clone(), Instant::now()));
         let verdict = match *before == trace {
-            true => judge(&seen.answers, is_signed, since.elapsed(), interval),
+            true => judge(&seen.answers, period, since.elapsed(), interval),
             false => Verdict::Lives,
         };
         drop(all);
@@ -236,8 +238,11 @@ mod tests {
             (&[Unknown], false, 59, 1, Verdict::Silent(s(1))),
             (&[Unknown], false, 60, 600, Verdict::Silent(s(1740))),
         ] {
-            let verdict = judge(answers, is_signed, s(unchanged), s(interval));
+            let verdict = judge(answers, is_signed.then_some(sign::PERIOD), s(unchanged), s(interval));
             assert_eq!(verdict, expected, "{answers:?} {is_signed} {unchanged} {interval}");
         }
+        // A rare heartbeat is not taken for silence.
+        assert_eq!(judge(&[Gone], Some(s(60)), s(60), s(1)), Verdict::Silent(s(3)));
+        assert_eq!(judge(&[Unknown], Some(s(60)), s(60), s(1)), Verdict::Silent(s(64)));
     }
 }

@@ -3,20 +3,40 @@
 //! ```text
 //! {execution.checkpointing.dir}/cluster-{cluster}
 //! ```
-//! Its leader writes the file anew every few seconds. Whoever finds the mark of a cluster in the directory of a job can tell by it whether that
-//! cluster lives ([`super::predecessors`]). One file is enough for all jobs, so that it costs next to nothing in an object store.
+//! Its leader writes the file periodically. Whoever finds the mark of a cluster in the directory of a job can tell by it whether that
+//! cluster lives ([`super::predecessors`]). The file has two lines: the time, and the period in seconds, which released
+//! versions do not write.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use perennial_base::unix_ms;
-use perennial_state::Places;
-use perennial_types::{CLUSTER_MARK, ClusterId, Home, error_chain};
+use perennial_state::{Places, Storage};
+use perennial_types::{CLUSTER_MARK, ClusterId, Home, error_chain, local_path};
+use tokio::task::JoinHandle;
 use tracing::debug;
 
-/// How often the file is written.
+/// How often the file is written in a directory, and how soon a failed write is retried.
 pub(super) const PERIOD: Duration = Duration::from_secs(2);
+
+/// How often it is written in an object store, where each write costs money and a versioned bucket keeps all of them.
+const OBJECT_STORE_PERIOD: Duration = Duration::from_secs(60);
+
+fn period_in(directory: &str) -> Duration {
+    if local_path(directory).is_ok() { PERIOD } else { OBJECT_STORE_PERIOD }
+}
+
+fn content(period: Duration) -> Vec<u8> {
+    format!("{}\n{}\n", unix_ms(), period.as_secs()).into_bytes()
+}
+
+/// How often the file with this content is written.
+pub(super) fn period_of(content: &[u8]) -> Duration {
+    let seconds = String::from_utf8_lossy(content).lines().nth(1).and_then(|line| line.parse::<u32>().ok());
+    seconds.map_or(PERIOD, |seconds| Duration::from_secs(seconds.into()))
+}
 
 /// The directories in which jobs of this leader keep checkpoints.
 #[derive(Debug, Default)]
@@ -62,33 +82,82 @@ pub(super) fn name(cluster: ClusterId) -> String {
 /// Leaves the sign in every directory in use, and takes it away from those that no job uses any more. Ends with the leadership.
 pub(crate) async fn leave(places: Places, in_use: Arc<InUse>, cluster: ClusterId) {
     // Each has a task of its own: a storage that hangs does not make another one look deserted.
-    let mut writing: BTreeMap<String, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    let mut heartbeats: BTreeMap<String, Heartbeat> = BTreeMap::new();
     loop {
         let used =
             in_use.change(|all| all.keys().filter(|used| Home::of(used) == Home::Storage).cloned().collect::<Vec<_>>());
-        let left = writing.keys().filter(|known| !used.contains(known)).cloned().collect::<Vec<_>>();
-        for (directory, is_used) in
-            used.into_iter().map(|used| (used, true)).chain(left.into_iter().map(|left| (left, false)))
+        for (directory, _) in heartbeats.extract_if(.., |known, heartbeat| !used.contains(known) && heartbeat.is_idle())
         {
-            if writing.get(&directory).is_some_and(|writing| !writing.is_finished()) {
-                continue;
+            spawn_update(&places, directory, move |storage| storage.delete_all(&name(cluster)));
+        }
+        for directory in used {
+            let period = period_in(&directory);
+            let heartbeat = heartbeats.entry(directory.clone()).or_default();
+            if heartbeat.is_due(period).await {
+                let put = move |storage: &dyn Storage| storage.put(&name(cluster), &mut [content(period)].into_iter());
+                heartbeat.writing = Some(spawn_update(&places, directory, put));
             }
-            let (places, at) = (places.clone(), directory.clone());
-            let write = perennial_base::spawn_blocking(move || {
-                let name = name(cluster);
-                let written = places.open(&at).and_then(|storage| match is_used {
-                    true => storage.put(&name, &mut [format!("{}\n", unix_ms()).into_bytes()].into_iter()),
-                    false => storage.delete_all(&name),
-                });
-                if let Err(error) = written {
-                    debug!(directory = at, error = error_chain(&error), "the sign of life cannot be left");
-                }
-            });
-            match is_used {
-                true => writing.insert(directory, write),
-                false => writing.remove(&directory),
-            };
         }
         tokio::time::sleep(PERIOD).await;
+    }
+}
+
+/// The writes to one directory.
+#[derive(Default)]
+struct Heartbeat {
+    writing: Option<JoinHandle<Option<Instant>>>,
+    /// When the last write began, if it succeeded.
+    written: Option<Instant>,
+}
+
+impl Heartbeat {
+    fn is_idle(&self) -> bool {
+        self.writing.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    async fn is_due(&mut self, period: Duration) -> bool {
+        if let Some(finished) = self.writing.take_if(|writing| writing.is_finished()) {
+            self.written = finished.await.ok().flatten();
+        }
+        self.writing.is_none() && self.written.is_none_or(|written| written.elapsed() >= period)
+    }
+}
+
+/// Resolves to the time of this call if the update succeeds.
+fn spawn_update(
+    places: &Places,
+    directory: String,
+    update: impl FnOnce(&dyn Storage) -> io::Result<()> + Send + 'static,
+) -> JoinHandle<Option<Instant>> {
+    let places = places.clone();
+    let began = Instant::now();
+    perennial_base::spawn_blocking(move || {
+        let updated = places.open(&directory).and_then(|storage| update(&*storage));
+        updated
+            .inspect_err(|error| debug!(directory, error = error_chain(error), "the heartbeat file cannot be updated"))
+            .ok()?;
+        Some(began)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_states_its_period_unless_a_release_wrote_it() {
+        assert_eq!(period_of(&content(period_in("s3://bucket/a"))), OBJECT_STORE_PERIOD);
+        assert_eq!(period_of(&content(period_in("file:///a"))), PERIOD);
+        assert_eq!(period_of(b"1798509853000\n"), PERIOD);
+    }
+
+    #[tokio::test]
+    async fn a_bucket_is_written_rarely_unless_the_last_write_failed() {
+        let recently = Some(Instant::now() - PERIOD);
+        for (directory, written, is_due) in
+            [("/a", recently, true), ("s3://b/a", recently, false), ("s3://b/a", None, true)]
+        {
+            assert_eq!(Heartbeat { writing: None, written }.is_due(period_in(directory)).await, is_due, "{directory}");
+        }
     }
 }

@@ -93,7 +93,7 @@ impl Claiming {
             return Ok(false);
         }
         let directory = self.at.path.clone();
-        match self.predecessors.alive(&directory, self.interval).await? {
+        match self.predecessors.alive(&directory).await? {
             Some((owner, verdict)) => Err(CannotClaim::Predecessor { directory, owner, silent: verdict.silent() }),
             None => Ok(true),
         }
