@@ -107,7 +107,7 @@ impl<T> Sink<T> {
             }
         }
         let since = self.start.begin(restored, &written);
-        if let (0, Some(checkpoint)) = (self.attempt, restored) {
+        if let Some(checkpoint) = restored.filter(|_| self.attempt == 0 || self.start.is_of_job()) {
             if let Some(since) = since {
                 self.start.refuse_written(&self.place.directory, since, later.len(), checkpoint)?;
             }
@@ -187,7 +187,8 @@ impl<T> TwoPhaseSink<T> for Sink<T> {
         let directory = self.place.directory.join(&self.notes);
         let directory = address(&directory)?.key;
         notes::clean(&bucket, directory, self.subtask, self.attempt, checkpoint).map_err(FileError::S3)?;
-        let first_counter = match self.attempt == 0 || restored.is_none() || self.start.accepts_all() {
+        let is_start = self.attempt == 0 || restored.is_none() || self.start.is_of_job();
+        let first_counter = match is_start || self.start.accepts_all() {
             true => self.refuse_finished(&bucket, checkpoint)?,
             false => {
                 self.start.begin(checkpoint, &[]);
