@@ -152,6 +152,23 @@
 # Takes a string.
 # jobmanager.archive.fs.dir: ~
 
+# Shared directory or `s3://` URI to which the leader writes scheduled backups. Without this option it writes none.
+# Takes a string.
+# jobmanager.backup.dir: ~
+
+# Time from the start of one scheduled backup to the start of the next. 0 disables the schedule.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# jobmanager.backup.interval: 1 h
+
+# Number of backups to retain. Older ones are deleted after each successful backup.
+# Takes a whole number, at least 1.
+# jobmanager.backup.num-retained: 3
+
+# Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for its newest
+# backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.
+# Takes a string.
+# jobmanager.backup.restore-from: ~
+
 # Address that the JobManager's RPC port listens on.
 # Takes a string.
 # jobmanager.bind-host: 0.0.0.0

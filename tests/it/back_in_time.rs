@@ -41,7 +41,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Restores a backup as `docs/disaster-recovery.md` says.
+/// Restores a metadata snapshot as `docs/disaster-recovery.md` says.
 fn restore(cluster: &Cluster, backup: &Path, artifacts: &Path) -> Result<()> {
     let (data, file) = (data_of(cluster, 0)?, backup.display().to_string());
     let peers = format!("jm-1={}", cluster.rpc_address(0)?);

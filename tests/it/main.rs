@@ -3,6 +3,7 @@
 mod alignment;
 mod application;
 mod back_in_time;
+mod backup;
 mod bad_input;
 mod chaos;
 mod checkpoint_files;

@@ -42,13 +42,13 @@ fn life_of(cluster: &Cluster, job: &Submission) -> Result<(Vec<u32>, String, u64
 }
 
 /// Has a directory belong to another user, and returns that one. Only root can; for others it stays their own.
-fn give_away(dir: &Path) -> Result<u32> {
+pub(crate) fn give_away(dir: &Path) -> Result<u32> {
     Command::new("chown").args(["-R", "12345"]).arg(dir).output()?;
     Ok(dir.metadata()?.uid())
 }
 
 /// Makes sure that everything in a directory belongs to a user.
-fn belongs_to(dir: &Path, user: u32) -> Result<()> {
+pub(crate) fn belongs_to(dir: &Path, user: u32) -> Result<()> {
     let others = Command::new("find").arg(dir).args(["!", "-uid", &user.to_string()]).output()?;
     ensure!(others.status.success() && others.stdout.is_empty(), "not of user {user}: {others:?}");
     Ok(())

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, ClusterBuilder, Process, needs, verify_exactly_once, wait_for};
@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::application::run_to_end;
+use crate::backup::{self, RESTORE_FROM, destroy, more_output, wait_exception};
 use crate::checkpoint_store::{never_restarted, submit, wait_failed};
 use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
 use crate::files::{Incoming, kill_an_executor};
@@ -344,4 +345,44 @@ fn a_directory_in_a_bucket_is_one() -> Result<()> {
     let elsewhere = places.open("s3://nowhere/x")?.list("").err().context("there is no such bucket")?;
     ensure!(elsewhere.to_string().contains("NoSuchBucket"), "{elsewhere}");
     Ok(())
+}
+
+#[test]
+fn a_slow_backup_outlasts_garbage_collection_and_a_restored_s3_sink_refuses_duplicates() -> Result<()> {
+    const BACKUPS: &str = "s3://bucket/backups";
+    let server = Server::start()?;
+    let mut cluster = server.cluster().taskmanagers(1, 2).start()?;
+    let options = ["-D", "execution.checkpointing.incremental=false"];
+    let out = cluster.dir().join("out");
+    let job = backup::submit(&cluster, &out, &options)?;
+    more_output(&out)?;
+    // The server is slow with large objects, so the artifact is written and read through its directory.
+    let directory = server.dir.path().join("buckets/bucket/backups").display().to_string();
+    cluster.run_cli(&["backup", "create", &directory])?;
+    more(&mut cluster, 1)?;
+    // The backup takes its snapshot, then waits for the bucket while that checkpoint is replaced.
+    server.process.signal(Signal::STOP)?;
+    let mut create = cluster.cli(&["backup", "create", BACKUPS]);
+    let create =
+        create.env("FLINK_PROPERTIES", server.properties()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    more(&mut cluster, 12)?;
+    server.process.signal(Signal::CONT)?;
+    let created = create.wait_with_output()?;
+    ensure!(
+        created.status.success() && !String::from_utf8_lossy(&created.stderr).contains("retrying the backup"),
+        "{created:?}"
+    );
+    cluster.run_cli(&["cancel", &job.job])?;
+
+    let job = backup::submit(&cluster, Path::new("s3://bucket/out"), &options)?;
+    let out = server.dir.path().join("buckets/bucket/out");
+    more_output(&out)?;
+    server.cli(&cluster, &["backup", "create", BACKUPS, "--keep", "1"])?;
+    more(&mut cluster, 3)?;
+    more_output(&out)?;
+    destroy(&mut cluster)?;
+    cluster.set_config(RESTORE_FROM, &directory);
+    cluster.start_all()?;
+    cluster.wait_state(&job, "FAILED", LIMIT)?;
+    wait_exception(&cluster, &job, "which this job would write again")
 }

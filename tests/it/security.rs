@@ -175,6 +175,8 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
         ["run", "-d", "-D", "security.ssl.rest.truststore-password=CLASSIFIED", "--job-classname", "idle", &binary];
     let copy = dir.path().join("metadata");
     let (list, save) = (["list"], ["snapshot", "save", text(&copy)]);
+    let backups = dir.path().join("backups");
+    let back_up = ["backup", "create", text(&backups)];
     wait_for("a leader", LIMIT, || {
         let output = cluster.cli(&["status"]).env("PERENNIAL_TOKEN", &viewer).output()?;
         ensure!(all(&output).contains("jm-1"), "{}", all(&output));
@@ -188,6 +190,8 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
         (&submitter, &run, ""),
         (&submitter, &save, "needs the role operator"),
         (&operator, &save, ""),
+        (&submitter, &back_up, "needs the role operator"),
+        (&operator, &back_up, ""),
     ] {
         let output = cluster.cli(args).env("PERENNIAL_TOKEN", token).output()?;
         let code = if expect.is_empty() { 0 } else { 4 };

@@ -1,5 +1,6 @@
 //! Commands that read and write the files of the metadata.
 
+mod backup;
 mod recover;
 mod snapshot;
 
@@ -10,6 +11,7 @@ use perennial_commands::{Exit, Failure, client, settings};
 pub(crate) fn run(command: MetadataCommand, global: &Global) -> Result<Exit, Failure> {
     let config = settings::load(global)?;
     match command {
+        MetadataCommand::Backup { command } => client(&config, backup::run(command, global, &config)),
         MetadataCommand::Snapshot { command } => client(&config, snapshot::run(command, global, &config)),
         MetadataCommand::Recover { command } => client(&config, recover::run(command)),
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use perennial_base::{Backoff, BoxFuture, Patience};
-use perennial_rpc::artifact::{ArtifactClient, PutArtifactError};
+use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, PutArtifactError};
 use perennial_rpc::blob::BlobClient;
 use perennial_rpc::dispatcher::query::ClusterHealth;
 use perennial_rpc::dispatcher::{
@@ -16,8 +16,8 @@ use perennial_rpc::dispatcher::{
     Query, RequestSnapshotError, RescaleJobError, SubmitJob, SubmitJobError, TakeSnapshot, Unavailable,
 };
 use perennial_rpc::group::{
-    ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, MemberChange, Node, Place,
-    SnapshotContent,
+    ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
+    Place, SnapshotContent,
 };
 use perennial_rpc::transport::{self, AddressError, Channel, GetError, channel};
 use perennial_types::{JobId, Parallelism, RequestId};
@@ -218,8 +218,17 @@ impl Client {
     /// # Panics
     /// Never: there is an endpoint.
     pub fn blobs(&self) -> BlobClient {
-        let (endpoints, preferred) = (&self.shared.endpoints, self.shared.preferred.load(Ordering::Relaxed));
-        endpoints.get(preferred).expect("it is the index of an endpoint").blobs.clone()
+        self.preferred().blobs.clone()
+    }
+
+    /// The artifact store at the endpoint that answered last.
+    pub fn artifacts(&self) -> Arc<dyn ArtifactGateway> {
+        Arc::new(self.preferred().artifacts.clone())
+    }
+
+    fn preferred(&self) -> &Endpoint {
+        let preferred = self.shared.preferred.load(Ordering::Relaxed);
+        self.shared.endpoints.get(preferred).expect("it is the index of an endpoint")
     }
 
     /// What REST answers to `GET` of a path, at the first endpoint that can say.
@@ -287,6 +296,10 @@ impl GroupGateway for Client {
 
     async fn save_snapshot(&self) -> Result<SnapshotContent, GroupError> {
         self.at_any("snapshot", |endpoint| async move { endpoint.group.save_snapshot().await }).await
+    }
+
+    async fn lease_files(&self, lease: RequestId, step: LeaseStep) -> Result<(), GroupError> {
+        self.at_any("lease", |endpoint| async move { endpoint.group.lease_files(lease, step).await }).await
     }
 
     async fn shut_down(&self) -> Result<(), GroupError> {

@@ -27,8 +27,8 @@ pub use perennial_rpc::dispatcher::{
     TakeSnapshot, TaskManagerSummary, Unavailable, cluster_metrics,
 };
 pub use perennial_rpc::group::{
-    ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, MemberChange, Node, Place,
-    SnapshotContent,
+    ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
+    Place, SnapshotContent,
 };
 pub use perennial_rpc::taskmanager::{Finding, Hardware, Inquiry, LogFile, LogLevel, LogName, ThreadState, look};
 pub use perennial_rpc::transport::{AddressError, GetError};

@@ -3,6 +3,7 @@
 #![expect(missing_docs, reason = "a field that is a group of options has no help of its own")]
 
 mod access;
+mod backup;
 mod chaos;
 mod cluster;
 mod demo;
@@ -19,6 +20,7 @@ use crate::job_name::JobName;
 use crate::words::with_ours;
 
 pub use access::{TlsCommand, TokenCommand};
+pub use backup::BackupCommand;
 pub use chaos::{ChaosBackend, ChaosCommand, ChaosRun};
 pub use cluster::{
     AutopilotCommand, DebugCommand, EndpointCommand, JobManager, LogCommand, MaintenanceCommand, MemberCommand,
@@ -152,7 +154,12 @@ impl Process {
 /// Commands about the metadata of JobManagers.
 #[derive(Debug, Subcommand)]
 pub enum MetadataCommand {
-    /// Back up, inspect or restore the cluster's metadata
+    /// Back up or restore a cluster with its artifacts, checkpoints and savepoints
+    Backup {
+        #[command(subcommand)]
+        command: BackupCommand,
+    },
+    /// Save, inspect or restore only the cluster's metadata
     Snapshot {
         #[command(subcommand)]
         command: SnapshotCommand,

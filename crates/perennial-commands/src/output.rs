@@ -49,14 +49,15 @@ pub(crate) fn fields(fields: impl IntoIterator<Item = (&'static str, String)>) -
 
 /// One line about what goes on, written over as it does, and gone when it is over. Shown to people only: on standard error, if that is a
 /// terminal.
-pub(crate) struct Progress<W: Write> {
+pub struct Progress<W: Write> {
     to: Option<W>,
     shown: String,
 }
 
 impl Progress<io::Stderr> {
     /// On standard error, when that is a terminal.
-    pub(crate) fn new() -> Self {
+    #[expect(clippy::new_without_default, reason = "it looks at the terminal")]
+    pub fn new() -> Self {
         Self::on(io::stderr(), io::stderr().is_terminal())
     }
 }
@@ -67,7 +68,7 @@ impl<W: Write> Progress<W> {
     }
 
     /// Shows this instead of what was shown before. A terminal that is gone is no error.
-    pub(crate) fn show(&mut self, text: &str) {
+    pub fn show(&mut self, text: &str) {
         let Some(to) = self.to.as_mut().filter(|_| self.shown != text) else { return };
         _ = write!(to, "\r{text}\x1b[K").and_then(|()| to.flush());
         text.clone_into(&mut self.shown);
@@ -97,7 +98,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
 }
 
 /// A time as Flink's command line writes it, `30.11.2020 16:02:29`, in UTC.
-pub(crate) fn date(ms: u64) -> String {
+pub fn date(ms: u64) -> String {
     let (second, days) = (ms / 1000 % 86_400, ms / 86_400_000);
     let (year, month, day) = civil(days as i64);
     format!("{day:02}.{month:02}.{year} {:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)

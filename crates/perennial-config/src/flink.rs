@@ -9,8 +9,9 @@ use perennial_types::config::{Origin, options};
 static OPTIONS: &str = include_str!("flink.txt");
 
 /// Families that only exist here: a key in them that nobody knows is a mistake, and no option of another program.
-const OURS: [&str; 8] = [
+const OURS: [&str; 9] = [
     "executor.",
+    "jobmanager.backup.",
     "jobmanager.blobs.",
     "jobmanager.data-dir.",
     "jobmanager.raft.",

@@ -39,6 +39,8 @@ use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tracing::{debug, warn};
 
+use crate::backup::Leases;
+
 use cluster::{Log, Peers};
 pub(crate) use files::{Draft, Files, UNFINISHED};
 pub(crate) use repair::{Repair, spawn_repair};
@@ -295,7 +297,7 @@ impl BlobGateway for BlobHandle {
 }
 
 /// Removes what this member need not keep, until the group of tasks stops.
-pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: BlobHandle) {
+pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: BlobHandle, leases: Leases) {
     let token = tasks.token().clone();
     tasks.spawn("blob-sweep", OnError::Report, async move {
         let sweep = async {
@@ -326,8 +328,11 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: Bl
                 (is_unknown, known) = (false, Some((applied, Arc::clone(&wanted))));
                 // Removing files does not count: a longer pause would only leave more of them for the next time.
                 took = began.elapsed();
+                let Some(leased) = leases.files(Instant::now().into_std()) else { continue };
                 let store = Arc::clone(&handle.store);
                 let sweep = move || {
+                    // A file that is claimed after `heard` survives this sweep.
+                    store.claim(&leased, Duration::ZERO);
                     store.sweep(&wanted, heard);
                     Ok(())
                 };

@@ -105,18 +105,24 @@ pub(crate) fn open_requests(state: &StateReader, job: JobId) -> Result<Vec<Snaps
 }
 
 /// What a job was started from, with its number; `None` for a job that began anew, or that has a checkpoint of its own.
+///
+/// A checkpoint from a restored snapshot counts as such a start. The lost cluster may have written more output, and sinks check
+/// for that only when they are given an origin.
 pub(crate) fn origin(
     state: &StateReader,
     job: JobId,
     newest: Option<&StoredCheckpoint>,
 ) -> Result<Option<(CheckpointId, JobOrigin)>, ReadError> {
+    let Some(newest) = newest else { return Ok(None) };
     let from = state.checkpoint_head(job)?.and_then(|head| head.restored);
-    let Some((from, newest)) = from.zip(newest).filter(|(from, newest)| from.checkpoint == newest.id) else {
+    let is_start = from.is_some_and(|from| from.checkpoint == newest.id);
+    let is_inherited = state.inherited(job)?.is_some_and(|counter| newest.id <= counter);
+    if !is_start && !is_inherited {
         return Ok(None);
-    };
+    }
     let (of, output) = (newest.metadata.job, newest.metadata.prepared_output());
-    let newer = latest_after(state, job, newest, &from.location)?;
-    Ok(Some((from.checkpoint, JobOrigin { job: Some(of), output, newer })))
+    let newer = latest_after(state, job, newest, &newest.location)?;
+    Ok(Some((newest.id, JobOrigin { job: Some(of), output, newer })))
 }
 
 /// Where the newest checkpoint or savepoint is that was taken after this one: of the same job, or of one that has started from any of these. Their

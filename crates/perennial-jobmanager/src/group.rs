@@ -3,25 +3,33 @@
 //! [`GroupHandle`] is for clients and goes to the leader wherever that is; other members are offered the same without
 //! forwarding, so no request can travel in circles.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use perennial_base::telemetry;
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::{
-    ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, MemberChange, Node, Place,
-    SnapshotContent,
+    ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
+    Place, SnapshotContent,
 };
 use perennial_rpc::taskmanager::LogLevel;
 use perennial_rpc::transport;
+use perennial_types::RequestId;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::artifacts::ArtifactHandle;
-use crate::blobs::Repair;
+use crate::backup::Leases;
+use crate::blobs::{BlobHandle, Repair};
 use crate::dispatcher::{ATTEMPTS, CHANGE_WAIT, OfLeader};
 use crate::leader::to_the_end;
 use crate::maintenance::{self, Maintenance};
 use crate::role::{Role, RoleWatch, Route, lead_here, route};
+
+/// Time another member has to confirm a step of a lease.
+const LEASE_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The group, wherever the leader is. Cheap to clone.
 #[derive(Clone)]
@@ -35,6 +43,8 @@ pub struct GroupHandle {
     /// Cancelled when this process is to end.
     told_to_end: CancellationToken,
     maintenance: Maintenance,
+    blobs: BlobHandle,
+    leases: Leases,
 }
 
 impl std::fmt::Debug for GroupHandle {
@@ -57,8 +67,20 @@ impl GroupHandle {
         repair: Repair,
         role: RoleWatch,
         maintenance: Maintenance,
+        blobs: BlobHandle,
+        leases: Leases,
     ) -> Self {
-        Self { meta, artifacts, repair, role, forwards: true, told_to_end: CancellationToken::new(), maintenance }
+        Self {
+            meta,
+            artifacts,
+            repair,
+            role,
+            forwards: true,
+            told_to_end: CancellationToken::new(),
+            maintenance,
+            blobs,
+            leases,
+        }
     }
 
     /// The same for other members.
@@ -226,6 +248,17 @@ impl GroupGateway for GroupHandle {
             }
         })
         .await
+    }
+
+    async fn lease_files(&self, lease: RequestId, step: LeaseStep) -> Result<(), GroupError> {
+        self.leases.apply(lease, step, &self.blobs).await?;
+        let mut calls = JoinSet::new();
+        for member in self.meta.members().into_iter().filter(|member| self.forwards && member.id != self.meta.this()) {
+            calls.spawn(perennial_base::boxed(async move { client(&member.address)?.lease_files(lease, step).await }));
+        }
+        // Each file is on a majority, so a minority may be down. A backup that misses a file fails by itself.
+        _ = tokio::time::timeout(LEASE_STEP_TIMEOUT, calls.join_all()).await;
+        Ok(())
     }
 
     async fn instruct(&self, node: Node, instruction: Instruction) -> Result<(), GroupError> {

@@ -27,6 +27,7 @@ use tracing::{error, info, warn};
 
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
 use crate::attendance::{self, Answering, Attendance};
+use crate::backup::{Leases, Schedule};
 use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, BlobHandle, BlobStore, Repair};
 use crate::conversation::Attachments;
@@ -154,8 +155,16 @@ impl JobManager {
                 tracker: TaskTracker::new(),
                 token: tasks.token().clone(),
             };
-            let group =
-                GroupHandle::new(meta.clone(), artifacts.clone(), repair.clone(), watched.clone(), maintenance.clone());
+            let leases = Leases::default();
+            let group = GroupHandle::new(
+                meta.clone(),
+                artifacts.clone(),
+                repair.clone(),
+                watched.clone(),
+                maintenance.clone(),
+                blobs.clone(),
+                leases.clone(),
+            );
             let mut routes = RoutesBuilder::default();
             routes.add_service(meta.raft_service());
             TaskManagerServer::new(attachments).add_to(&mut routes);
@@ -172,7 +181,7 @@ impl JobManager {
             artifacts::spawn_scrub(&tasks, artifacts.clone());
             artifacts::spawn_completion(&tasks, artifacts.clone());
             owner::spawn_marking(&tasks, blob_dir, meta.clone(), name.clone());
-            blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone());
+            blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone(), leases);
             blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
             attendance::spawn_watch(&tasks, attendance, settings.heartbeat_timeout, watched.clone(), meta.clone());
@@ -180,11 +189,19 @@ impl JobManager {
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
             tasks.spawn("roles", OnError::StopProcess, roles);
             maintenance.spawn(&tasks, meta.clone(), watched.clone());
+            let schedule = Schedule {
+                config: config.clone(),
+                meta: meta.clone(),
+                group: group.clone(),
+                artifacts: artifacts.clone(),
+                blobs: blobs.clone(),
+            };
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {
                 meta: meta.clone(),
                 role: watched.clone(),
                 process,
+                backups: schedule.spawn(&tasks, watched.clone()),
                 blobs: blobs.clone(),
                 artifacts: store,
                 local: local.clone(),

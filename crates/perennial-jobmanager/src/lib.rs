@@ -24,6 +24,7 @@
 mod alignment;
 mod artifacts;
 mod attendance;
+pub mod backup;
 mod blobs;
 mod checkpoints;
 mod conversation;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::artifacts::ArtifactStore;
+use crate::backup::ScheduleStatus;
 use crate::blobs::{BlobHandle, StoreCounts};
 use crate::dispatcher::Local;
 use crate::health;
@@ -43,6 +44,7 @@ pub struct JobManagerMetrics {
     pub(crate) meta: MetaStore,
     pub(crate) role: RoleWatch,
     pub(crate) process: watch::Receiver<ProcessMetrics>,
+    pub(crate) backups: watch::Receiver<ScheduleStatus>,
     pub(crate) blobs: BlobHandle,
     pub(crate) artifacts: Arc<ArtifactStore>,
     pub(crate) local: Local,
@@ -72,6 +74,7 @@ impl JobManagerMetrics {
             }
             self.show_raft(&mut all).await;
             self.show_files(&mut all);
+            self.show_backups(&mut all);
             all
         })
     }
@@ -104,6 +107,21 @@ impl JobManagerMetrics {
                 all.add_own(name, help, Kind::Gauge, &none, MetricValue::count(value));
             }
         }
+    }
+
+    fn show_backups(&self, all: &mut Exposition) {
+        let none = Labels::default();
+        let ScheduleStatus { failures, newest_ms } = *self.backups.borrow();
+        let help = "Scheduled backups that have failed on this JobManager.";
+        all.add_own("backup_failures_total", help, Kind::Counter, &none, MetricValue::count(failures));
+        let help = "Unix time of the newest scheduled backup that this JobManager knows; 0 if it knows none.";
+        all.add_own(
+            "backup_last_success_timestamp_seconds",
+            help,
+            Kind::Gauge,
+            &none,
+            MetricValue::count(newest_ms / 1000),
+        );
     }
 
     async fn show_raft(&self, all: &mut Exposition) {

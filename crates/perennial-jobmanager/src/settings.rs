@@ -23,6 +23,9 @@ const COMMAND_MARGIN: Duration = Duration::from_secs(60);
 /// on the way to a TaskManager, which has its own for its executors.
 pub(crate) const STORE_OPTIONS: &str = "s3.";
 
+/// Prefixes of options that jobs are not given. A compiled job refuses to start with a key that its version does not know.
+const PROCESS_OPTIONS: [&str; 3] = [STORE_OPTIONS, "jobmanager.backup.", options::PROCESS_MEMORY_SIZE.key];
+
 /// What the parts of a JobManager need to know.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
@@ -54,10 +57,6 @@ impl Settings {
         let heartbeat_timeout = config.get(&options::HEARTBEAT_TIMEOUT);
         // Other processes take it for the same place.
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-        let mut cluster_options = config.overrides();
-        cluster_options.retain(|key, _| !key.starts_with(STORE_OPTIONS));
-        // Each TaskManager has its own. An older one would pass it to executors that reject it.
-        cluster_options.remove(options::PROCESS_MEMORY_SIZE.key);
         Self {
             patience: Patience {
                 slots: config.get(&options::SLOT_REQUEST_TIMEOUT),
@@ -73,11 +72,17 @@ impl Settings {
             checkpoints_shown: config.get(&options::WEB_CHECKPOINTS_HISTORY),
             artifact_bytes_max: config.get(&options::REST_MAX_CONTENT_LENGTH).0,
             checkpoint_dir: format!("file://{}", data_dir.join("checkpoints").display()),
-            cluster_options,
+            cluster_options: cluster_options(config),
             places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
             blobs,
         }
     }
+}
+
+fn cluster_options(config: &Configuration) -> BTreeMap<String, String> {
+    let mut options = config.overrides();
+    options.retain(|key, _| !PROCESS_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
+    options
 }
 
 /// Options below `prefix` that a job has. One that does not make sense was set by the job itself, after it was planned: it is
@@ -128,6 +133,15 @@ pub(crate) fn default_to_incremental(job: &mut BTreeMap<String, String>) {
     }
 }
 
+/// Whether a restored job may run only if the backup has a checkpoint of it: its later checkpoints were lost with the cluster, and
+/// it does not accept duplicates.
+pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>) -> bool {
+    let config = options_of(job, "execution.");
+    checkpoint::Settings::new(&config).interval.is_some()
+        && config.get(&options::CHECKPOINTING_DIR).is_none()
+        && !config.get(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT)
+}
+
 /// The restart strategy that a job's options name; `checkpoints` says whether it takes any.
 pub(crate) fn restart_policy(job: &BTreeMap<String, String>, checkpoints: bool) -> Policy {
     Policy::new(&options_of(job, "restart-strategy."), checkpoints)
@@ -173,6 +187,15 @@ mod tests {
             default_to_incremental(&mut job);
             assert_eq!(job.get(key).map(String::as_str), expected, "{option:?}");
         }
+    }
+
+    #[test]
+    fn jobs_are_not_given_backup_options() {
+        let mut config = Configuration::new();
+        for key in [options::JOBMANAGER_BACKUP_DIR.key, options::CHECKPOINTING_DIR.key] {
+            config.set(key, "/dir", Origin::Flag(key.to_owned())).unwrap();
+        }
+        assert_eq!(Vec::from_iter(cluster_options(&config).keys()), [options::CHECKPOINTING_DIR.key]);
     }
 
     /// Every key of Flink's, set to something else than its default.

@@ -37,7 +37,7 @@ pub enum OpenError {
     /// A file cannot be read.
     #[error(
         "{} is damaged: {what}; move the directory aside and replace this JobManager: perennial member replace NAME. Without a majority \
-         of other members, restore a backup: perennial snapshot restore", path.display()
+         of other members, restore a backup: perennial backup restore", path.display()
     )]
     Damaged {
         /// The file or directory.

@@ -12,6 +12,7 @@
 //! | `04` | [`removed_member`] | number | a member that was removed |
 //! | `05` | [`predecessor`] | cluster | a cluster whose metadata this one began with |
 //! | `06` | [`level`] | – | which commands every member has to read |
+//! | `07` | [`inherited`] | job, submission time | its checkpoint counter in the restored snapshot |
 //! | `10` | [`job`] | job | what changes of a job |
 //! | `11` | [`job_graph`] | job | plan and graph |
 //! | `12` | [`request`] | request | the job it made |
@@ -39,6 +40,7 @@ pub(crate) mod cluster;
 pub(crate) mod discarded;
 pub(crate) mod exceptions;
 pub(crate) mod execution;
+pub(crate) mod inherited;
 pub(crate) mod job;
 pub(crate) mod job_graph;
 pub(crate) mod leadership;

@@ -37,6 +37,7 @@ mod files;
 mod follow;
 mod ground;
 mod identity;
+mod inventory;
 mod join;
 mod kv;
 mod lateness;
@@ -73,6 +74,7 @@ pub use command::{
 };
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};
+pub use inventory::{Inventory, JobInventory};
 pub use leadership::{Beginning, Leader, LeadershipView};
 pub use meters::{Counts, Durations};
 pub use offline::{

@@ -17,6 +17,7 @@ use crate::config::{MetaConfig, Peer, peer_list};
 use crate::error::OpenError;
 use crate::files;
 use crate::identity::group_hash;
+use crate::inventory::Inventory;
 use crate::kv::{self, Kind, StateError};
 use crate::log::LogStore;
 use crate::marker::{Floor, Marker, MarkerFile};
@@ -174,6 +175,8 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
         };
         let source = SnapshotFile::open(path.to_owned()).map_err(damaged(path))?;
         let snapshot = summary(path, &source)?;
+        let inventory = std::fs::File::open(path).and_then(|mut file| Inventory::read(&mut file));
+        let inventory = inventory.map_err(damaged(path))?;
         let cluster = new_cluster(&snapshot, &config.peers);
         let founding = Members::founding(&config.peers);
         let nodes: BTreeMap<u64, _> =
@@ -216,6 +219,10 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
                 let key = kv::predecessor::Predecessors::key(&cluster);
                 put(&key, &kv::predecessor::Predecessors::encode(&predecessor))?;
             }
+            for job in inventory.jobs.iter().filter(|job| !job.head.status.is_globally_terminal()) {
+                let key = kv::inherited::Inherited::key(&(job.head.job, job.head.submitted_ms));
+                put(&key, &kv::inherited::Inherited::encode(&job.checkpoint_head.counter))?;
+            }
             while let Some((key, value)) = reader.next_pair()? {
                 if let Some(value) = renewed(&key, value, cluster, &meta)? {
                     put(&key, &value)?;
@@ -236,6 +243,8 @@ fn renewed(key: &[u8], value: Vec<u8>, cluster: ClusterId, meta: &SnapshotMeta) 
         Some(&kv::membership::Membership::PREFIX) => Some(kv::membership::Membership::encode(&meta.last_membership)),
         // Numbers begin anew, and so does what they refer to.
         Some(&kv::removed_member::RemovedMember::PREFIX) => None,
+        // Those of an earlier restore.
+        Some(&kv::inherited::Inherited::PREFIX) => None,
         Some(&kv::artifact::Artifact::PREFIX) => {
             let mut record = kv::artifact::Artifact::decode(&value)?;
             record.holders.clear();

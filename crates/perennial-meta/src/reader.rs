@@ -1,7 +1,7 @@
 //! Reads of the applied state.
 
 use perennial_types::{
-    ArtifactDigest, ClusterId, JobExceptions, JobId, LeaderEpoch, RequestId, Rescale, TakeOver, Upload,
+    ArtifactDigest, CheckpointId, ClusterId, JobExceptions, JobId, LeaderEpoch, RequestId, Rescale, TakeOver, Upload,
 };
 use tokio::sync::watch;
 
@@ -47,6 +47,12 @@ impl StateReader {
     /// The clusters whose metadata this one began with, one restored from the other.
     pub fn predecessors(&self) -> Result<Vec<Predecessor>, ReadError> {
         Ok(list::<kv::predecessor::Predecessors>(&Shared(&self.state), &[])?)
+    }
+
+    /// If this cluster has inherited a job from a restored snapshot, the job's checkpoint counter in that snapshot.
+    pub fn inherited(&self, job: JobId) -> Result<Option<CheckpointId>, ReadError> {
+        let Some(head) = self.job_head(job)? else { return Ok(None) };
+        Ok(read::<kv::inherited::Inherited>(&Shared(&self.state), &(job, head.submitted_ms))?)
     }
 
     /// One job.

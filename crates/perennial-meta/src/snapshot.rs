@@ -191,8 +191,8 @@ impl SnapshotFile {
 }
 
 /// Reads the pairs of a file.
-pub(crate) struct SnapshotReader {
-    input: Checked<BufReader<File>>,
+pub(crate) struct SnapshotReader<R = BufReader<File>> {
+    input: Checked<R>,
     /// What the file says of itself.
     pub(crate) meta: SnapshotMeta,
 }
@@ -200,7 +200,14 @@ pub(crate) struct SnapshotReader {
 impl SnapshotReader {
     fn new(mut file: File) -> io::Result<Self> {
         io::Seek::rewind(&mut file)?;
-        let mut input = Checked::new(BufReader::new(file));
+        Self::over(BufReader::new(file))
+    }
+}
+
+impl<R: Read> SnapshotReader<R> {
+    /// Reads the header.
+    pub(crate) fn over(input: R) -> io::Result<Self> {
+        let mut input = Checked::new(input);
         if input.bytes::<5>()? != MAGIC {
             return Err(damaged("it is no snapshot of a version this build reads"));
         }

@@ -9,7 +9,7 @@ use std::pin::Pin;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use perennial_types::{ClusterId, JobManagerId, LeaderEpoch, TaskManagerId};
+use perennial_types::{ClusterId, JobManagerId, LeaderEpoch, RequestId, TaskManagerId};
 use tokio_stream::Stream;
 
 use crate::dispatcher::Unavailable;
@@ -43,6 +43,26 @@ pub trait GroupGateway: Send + Sync + 'static {
 
     /// Tells one process something about itself, which it forgets when it ends. Resolves once it was told.
     async fn instruct(&self, node: Node, instruction: Instruction) -> Result<(), GroupError>;
+
+    /// Protects checkpoint files from garbage collection on all reachable members, so that a backup can copy them. A lease
+    /// expires a minute after its last step.
+    ///
+    /// Refused by default, and by JobManagers of older versions.
+    async fn lease_files(&self, _lease: RequestId, _step: LeaseStep) -> Result<(), GroupError> {
+        Err(GroupError::Refused("this gateway does not lease files".to_owned()))
+    }
+}
+
+/// What to do with a lease on checkpoint files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaseStep {
+    /// Protect all files, including future ones.
+    Acquire,
+    /// Extend the lease. The first renewal narrows it to the files that exist then.
+    Renew,
+    /// End the lease.
+    Release,
 }
 
 /// Why the group did not do what it was asked.

@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use perennial_client::{GroupGateway, SnapshotContent};
-use perennial_meta::{MetaConfig, OpenError, SnapshotSummary};
-use perennial_types::Configuration;
+use perennial_jobmanager::backup::{JobSummary, running_jobs};
+use perennial_meta::{Inventory, MetaConfig, OpenError, SnapshotSummary};
 use perennial_types::config::{Origin, options};
+use perennial_types::{Configuration, Home};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
-const NOT_INSIDE: &str = "bytes of artifacts are not in it: keep the directory artifacts of a data directory beside it";
+const NOT_INSIDE: &str =
+    "checkpoint files, savepoints and artifacts are not in it: perennial backup create copies them too";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     match command {
@@ -57,12 +59,13 @@ async fn save(file: &Path, global: &Global, config: &Configuration) -> Result<()
     };
     std::fs::rename(&beside, file).with_context(|| format!("could not rename {}", beside.display()))?;
     output::line(format_args!(
-        "saved {} bytes as of log index {} (term {}) to {}\nsha256 {}\n{NOT_INSIDE}",
+        "saved {} bytes as of log index {} (term {}) to {}\nsha256 {}\n{NOT_INSIDE}{}",
         summary.bytes,
         summary.index,
         summary.term,
         file.display(),
-        sha256(file)?
+        sha256(file)?,
+        jobs_without_state(file)?
     ))
 }
 
@@ -85,7 +88,21 @@ fn inspect(file: &Path, format: Format) -> Result<(), Failure> {
         "bytes": summary.bytes,
         "sha256": sha256,
     });
-    output::show(format, summary.cluster, &answer, || format!("{}\nsha256     {sha256}\n{NOT_INSIDE}", text(&summary)))
+    let warnings = jobs_without_state(file)?;
+    output::show(format, summary.cluster, &answer, || {
+        format!("{}\nsha256     {sha256}\n{NOT_INSIDE}{warnings}", text(&summary))
+    })
+}
+
+/// A line for each job whose checkpoints would be lost with the cluster.
+fn jobs_without_state(file: &Path) -> Result<String, Failure> {
+    let inventory = std::fs::File::open(file).and_then(|mut file| Inventory::read(&mut file));
+    let jobs = running_jobs(&inventory.with_context(|| format!("could not read {}", file.display()))?);
+    let line = |JobSummary { id, name, checkpoint, .. }| {
+        let location = checkpoint.filter(|location| Home::of(location) == Home::Cluster)?;
+        Some(format!("\njob {id} ({name}) needs the files of {location}, or a savepoint from perennial savepoint get"))
+    };
+    Ok(jobs.into_iter().filter_map(line).collect())
 }
 
 fn text(summary: &SnapshotSummary) -> String {
@@ -144,13 +161,15 @@ async fn restore(
     }
     output::line(format_args!(
         "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nbytes of artifacts are not restored: copy the \
-         directory artifacts of an old data directory to {}\nstart it: {start}",
+         directory artifacts of an old data directory to {}\ncheckpoint files and savepoints are not restored either: \
+         perennial backup restore does that, from a backup{}\nstart it: {start}",
         restored.snapshot.index,
         restored.snapshot.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string()),
         data_dir.display(),
         restored.cluster,
         members.join(", "),
-        data_dir.join("artifacts").display()
+        data_dir.join("artifacts").display(),
+        jobs_without_state(file)?
     ))
 }
 

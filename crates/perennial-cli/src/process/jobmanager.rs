@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use perennial_base::{OnError, TaskGroup};
-use perennial_jobmanager::{JobManager, StartError};
+use perennial_jobmanager::{JobManager, StartError, backup};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::blob::BlobServer;
 use perennial_rpc::dispatcher::DispatcherServer;
@@ -45,7 +45,14 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     for problem in settings::unserved_places(config) {
         warn!(problem, "jobs that need this place are refused");
     }
-    // First of all, so that requests wait in the listener's queue instead of being refused while the store opens.
+    tokio::select! {
+        restored = backup::restore_at_startup(config) => restored.map_err(anyhow::Error::from)?,
+        (name, _) = signals.next() => {
+            info!(cause = name, "stopping before it had started");
+            return Ok(Exit::Done);
+        }
+    }
+    // Early, so that requests wait in the listener's queue instead of being refused while the store opens.
     let rest = listener::bind(config).await?;
     let rest_address = rest.local_addr().map_err(anyhow::Error::from)?;
     // One that joins a group waits until it was added, and may be told to give up.

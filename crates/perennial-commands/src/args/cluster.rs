@@ -205,7 +205,7 @@ pub enum EndpointCommand {
 /// Commands about snapshot files.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Save the current metadata to a file, which names artifacts but does not contain them
+    /// Save the current metadata to a file, without artifacts, checkpoints and savepoints; `backup create` includes them
     Save {
         /// File to write
         #[arg(value_name = "FILE")]

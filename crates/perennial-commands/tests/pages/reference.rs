@@ -12,7 +12,7 @@ const SUBJECTS: [(&str, &[&str]); 6] = [
     ),
     ("Processes", &["jobmanager", "taskmanager", "standalone-job", "history-server", "demo", "chaos"]),
     ("The cluster", &["status", "health", "tm", "log", "debug"]),
-    ("The JobManager group", &["member", "maintenance", "raft", "endpoint", "snapshot", "recover"]),
+    ("The JobManager group", &["member", "maintenance", "raft", "endpoint", "backup", "snapshot", "recover"]),
     ("Security", &["tls", "token"]),
     ("Configuration and tools", &["config", "completion", "man", "version"]),
 ];

@@ -23,7 +23,7 @@ use super::Leader;
 use super::history::Awaited;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
-use crate::settings::{checkpointing, default_to_incremental, restart_policy};
+use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
 
 /// A job as a new leader finds it.
 pub(super) struct Found {
@@ -38,6 +38,8 @@ pub(super) struct Found {
     index: u64,
     /// Whether a user has just submitted it to this leader.
     is_new: bool,
+    /// Whether it comes from a restored snapshot.
+    is_inherited: bool,
 }
 
 /// Reads every job that has not ended, which slots they hold, and which they have lost.
@@ -80,7 +82,8 @@ fn find(places: &Places, meta: &MetaStore, job: JobId) -> Result<Option<Found>, 
     let (executions, exceptions) = (state.executions(job)?, state.exceptions(job)?.unwrap_or_default());
     let rescale = state.rescale(job)?;
     let (index, is_new) = (state.applied(), false);
-    Ok(Some(Found { executions, artifact, checkpoints, exceptions, rescale, record, index, is_new }))
+    let is_inherited = state.inherited(job)?.is_some();
+    Ok(Some(Found { executions, artifact, checkpoints, exceptions, rescale, record, index, is_new, is_inherited }))
 }
 
 fn assignment(placed: &PlacedExecution) -> Assignment {
@@ -107,12 +110,17 @@ impl Leader {
 
     /// Gives a job of the log its JobMaster, or ends it with the reason why it cannot have one. `lost` are promises that hold no slot.
     pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>) {
-        let Found { record, executions, artifact, checkpoints, exceptions, rescale, index, is_new } = found;
+        let Found { record, executions, artifact, checkpoints, exceptions, rescale, index, is_new, is_inherited } =
+            found;
         let job_id = record.job;
+        let mut config = self.effective_config(&record.plan, &record.graph);
         let problem = match (validate(&record.graph), &artifact, &checkpoints) {
             (Err(error), ..) => Some(format!("it cannot be recovered: {error}")),
             (_, None, _) => Some(format!("it cannot be recovered: artifact {} is not recorded", record.artifact)),
             (.., Err(error)) => Some(format!("it cannot be recovered: {error}")),
+            (.., Ok((checkpoints, _))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config) => Some(
+                "it had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
+                 output; check the output, then submit the job again".to_owned()),
             _ => None,
         };
         let (None, Some(artifact), Ok((checkpoints, recorded))) = (&problem, artifact, checkpoints) else {
@@ -149,7 +157,6 @@ impl Leader {
             rescale,
             index,
         };
-        let mut config = self.effective_config(&record.plan, &record.graph);
         let mut checkpointing = checkpointing(&config, &self.settings.checkpoint_dir);
         let is_named = config.contains_key(options::CHECKPOINTING_DIR.key);
         default_to_incremental(&mut config);

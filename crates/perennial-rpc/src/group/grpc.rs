@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use perennial_types::RequestId;
 use tokio_stream::StreamExt;
 use tonic::service::RoutesBuilder;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{
-    ChangedMember, GroupError, GroupGateway, Instruction, LeaderTransfer, MemberChange, Node, Place, SnapshotBytes,
-    SnapshotContent,
+    ChangedMember, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node, Place,
+    SnapshotBytes, SnapshotContent,
 };
 use crate::WireError;
 use crate::artifact::CHUNK_BYTES_MAX;
@@ -18,7 +20,7 @@ use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
 use crate::grpc::server::Answers;
 use crate::transport::{Channel, explain, malformed, unanswered};
-use crate::wire::pb;
+use crate::wire::{id, pb};
 
 /// Deadline of a call that changes nothing but who leads, and of the first message of a snapshot.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -120,6 +122,22 @@ impl pb::group_server::Group for GroupServer {
         let refusal = self.gateway.instruct(node, instruction.into()).await.err().map(Into::into);
         Ok(Response::new(pb::InstructResponse { refusal }))
     }
+
+    async fn lease_files(
+        &self,
+        request: Request<pb::LeaseFilesRequest>,
+    ) -> Result<Response<pb::LeaseFilesResponse>, Status> {
+        use pb::lease_files_request::Step;
+        let pb::LeaseFilesRequest { lease, step } = request.into_inner();
+        let lease = id(&lease, "lease_files.lease").map_err(malformed)?;
+        let step = match step.ok_or(WireError::missing("lease_files.step")).map_err(malformed)? {
+            Step::Acquire(_) => LeaseStep::Acquire,
+            Step::Renew(_) => LeaseStep::Renew,
+            Step::Release(_) => LeaseStep::Release,
+        };
+        let refusal = self.gateway.lease_files(lease, step).await.err().map(Into::into);
+        Ok(Response::new(pb::LeaseFilesResponse { refusal }))
+    }
 }
 
 /// The group as one JobManager offers it. Connects when first used and again after a loss.
@@ -213,6 +231,26 @@ impl GroupGateway for GroupClient {
             Some(Part::Refusal(refusal)) => Err(self.refusal(refusal)),
             Some(Part::Chunk(_)) | None => Err(self.not_understood(WireError::missing("save_snapshot.header"))),
         }
+    }
+
+    async fn lease_files(&self, lease: RequestId, step: LeaseStep) -> Result<(), GroupError> {
+        use pb::lease_files_request::{Empty, Step};
+        let step = Some(match step {
+            LeaseStep::Acquire => Step::Acquire(Empty {}),
+            LeaseStep::Renew => Step::Renew(Empty {}),
+            LeaseStep::Release => Step::Release(Empty {}),
+        });
+        let request = pb::LeaseFilesRequest { lease: Bytes::copy_from_slice(lease.as_bytes()), step };
+        let call = async {
+            match self.client.lease_files(request).await {
+                Ok(response) => Ok(response.into_inner().refusal.map(|refusal| self.refusal(refusal))),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    Ok(Some(GroupError::Refused(format!("{} is of an older version", self.endpoint))))
+                }
+                Err(status) => Err(status),
+            }
+        };
+        self.answer(CALL_DEADLINE, call).await?.map_or(Ok(()), Err)
     }
 
     async fn shut_down(&self) -> Result<(), GroupError> {

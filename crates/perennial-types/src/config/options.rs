@@ -52,6 +52,15 @@ options! {
     JOBMANAGER_BLOBS_MIN_FREE_SPACE: Option<ByteSize> = "jobmanager.blobs.min-free-space", "",
         "Free space that a JobManager leaves on the disk of `jobmanager.blobs.dir`. With less it accepts no \
          checkpoint files: they go to the other JobManagers. By default 1 gb, or 5 % of a disk of less than 20 gb.";
+    JOBMANAGER_BACKUP_DIR: Option<String> = "jobmanager.backup.dir", "",
+        "Shared directory or `s3://` URI to which the leader writes scheduled backups. Without this option it writes none.";
+    JOBMANAGER_BACKUP_INTERVAL: Duration = "jobmanager.backup.interval", "1 h",
+        "Time from the start of one scheduled backup to the start of the next. 0 disables the schedule.";
+    JOBMANAGER_BACKUP_RETAINED: NonZeroU32 = "jobmanager.backup.num-retained", "3",
+        "Number of backups to retain. Older ones are deleted after each successful backup.";
+    JOBMANAGER_BACKUP_RESTORE_FROM: Option<String> = "jobmanager.backup.restore-from", "",
+        "Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for \
+         its newest backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.";
     JOBMANAGER_RAFT_HEARTBEAT_INTERVAL: Duration = "jobmanager.raft.heartbeat-interval", "50 ms",
         "Interval between the leader's heartbeats to the other JobManagers.";
     JOBMANAGER_RAFT_ELECTION_TIMEOUT_MIN: Duration = "jobmanager.raft.election-timeout.min", "150 ms",

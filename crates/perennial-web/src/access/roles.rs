@@ -65,7 +65,8 @@ pub(super) const GRPC: &[(&str, Role, &[&str])] = &[
     // Artifacts and job state may contain secrets, so viewers cannot read them.
     ("Artifacts", Submitter, &["GetArtifact", "HasArtifact", "PutArtifact", "PutPiece"]),
     ("Blobs", Submitter, &["ClaimBlobs", "GetBlob", "ListBlobs", "PutBlob"]),
-    ("Group", Operator, &["ChangeMember", "FindPlace", "Instruct", "SaveSnapshot", "ShutDown", "TransferLeader"]),
+    ("Group", Operator, &["ChangeMember", "FindPlace", "Instruct", "ShutDown", "TransferLeader"]),
+    ("Group", Operator, &["LeaseFiles", "SaveSnapshot"]),
 ];
 
 pub(super) fn needed(method: &Method, path: &str) -> Needed {

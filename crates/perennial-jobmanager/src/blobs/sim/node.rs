@@ -12,6 +12,7 @@ use super::jobs::File;
 use super::log::View;
 use super::network::Network;
 use super::{Disk, World, lock};
+use crate::backup::Leases;
 use crate::blobs::{BlobHandle, BlobStore, Repair, Roster, disk, spawn_scrub, spawn_sweep};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +97,7 @@ impl World {
         let roster = move || Roster { this: id, leader: seen.state().leader, members: seen.state().members.clone() };
         let handle = BlobHandle::among(roster, Arc::new(store), Network::new(self, id));
         let tasks = TaskGroup::new();
-        spawn_sweep(&tasks, Arc::clone(&view), handle.clone());
+        spawn_sweep(&tasks, Arc::clone(&view), handle.clone(), Leases::default());
         spawn_scrub(&tasks, &handle);
         let repair = Repair::new(Arc::clone(&view), handle.clone());
         let node = Arc::new(Node { id, dir, health, view, handle, repair, tasks });

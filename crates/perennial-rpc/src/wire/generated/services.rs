@@ -1833,6 +1833,32 @@ pub struct InstructResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<GroupRefusal>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseFilesRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub lease: ::prost::bytes::Bytes,
+    #[prost(oneof = "lease_files_request::Step", tags = "2, 3, 4")]
+    pub step: ::core::option::Option<lease_files_request::Step>,
+}
+/// Nested message and enum types in `LeaseFilesRequest`.
+pub mod lease_files_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Empty {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "2")]
+        Acquire(Empty),
+        #[prost(message, tag = "3")]
+        Renew(Empty),
+        #[prost(message, tag = "4")]
+        Release(Empty),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseFilesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub refusal: ::core::option::Option<GroupRefusal>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShutDownRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2055,6 +2081,12 @@ pub mod group_client {
         ) -> Result<Response<InstructResponse>, Status> {
             self.0.unary("/perennial.v1.Group/Instruct", question).await
         }
+        pub(crate) async fn lease_files(
+            &self,
+            question: LeaseFilesRequest,
+        ) -> Result<Response<LeaseFilesResponse>, Status> {
+            self.0.unary("/perennial.v1.Group/LeaseFiles", question).await
+        }
     }
 }
 pub mod group_server {
@@ -2089,6 +2121,10 @@ pub mod group_server {
             &self,
             request: Request<InstructRequest>,
         ) -> Result<Response<InstructResponse>, Status>;
+        async fn lease_files(
+            &self,
+            request: Request<LeaseFilesRequest>,
+        ) -> Result<Response<LeaseFilesResponse>, Status>;
     }
     #[derive(Debug)]
     pub struct Name;
@@ -2146,6 +2182,14 @@ pub mod group_server {
                         server::unary(
                             call,
                             move |it| Box::pin(async move { service.instruct(it).await }),
+                        )
+                    }
+                    "LeaseFiles" => {
+                        server::unary(
+                            call,
+                            move |it| Box::pin(async move {
+                                service.lease_files(it).await
+                            }),
                         )
                     }
                     _ => return None,

@@ -1,0 +1,214 @@
+//! Writes a backup: copy what is new, commit the manifest, prune.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial_base::BoxFuture;
+use perennial_types::config::options;
+use perennial_types::{Configuration, FileDigest, RequestId, error_chain};
+use tracing::warn;
+
+use super::lock::{Lock, with_lock};
+use super::manifest::{StoredFile, VERSION};
+use super::repository::{manifest_name, path_of};
+use super::source::{Plan, PlannedFile, Source, download_failed};
+use super::transfer::{Chunks, verified};
+use super::{BackupError, Cluster, Manifest, Repository, Transfer};
+
+/// A download fails if its JobManager dies or its replica is damaged. The next attempt reuses what was copied.
+const ATTEMPTS: u32 = 3;
+
+/// How long the lock of a killed backup delays the next one.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A backup that was written.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Created {
+    /// Where its manifest is.
+    pub location: String,
+    /// What it consists of.
+    pub manifest: Manifest,
+    /// Bytes that the directory did not have before.
+    pub copied_bytes: u64,
+}
+
+/// Backs up a running cluster, then deletes all but the newest `retained` backups; by default as many as the last backup retained.
+pub fn create(
+    cluster: Arc<dyn Cluster>,
+    repository: Repository,
+    retained: Option<NonZeroU32>,
+    transfer: Transfer,
+) -> BoxFuture<'static, Result<Created, BackupError>> {
+    Box::pin(transfer.run(move |transfer| {
+        let attempt = || {
+            let source = Source::open(&cluster, transfer)?;
+            let plan = source.plan()?;
+            write(&repository, &plan, &|file| source.read(file), retained, transfer)
+        };
+        for _ in 1..ATTEMPTS {
+            match attempt() {
+                Err(error @ BackupError::Download { .. }) => warn!(error = error_chain(&error), "retrying the backup"),
+                result => return result,
+            }
+        }
+        attempt()
+    }))
+}
+
+pub(super) fn write<'a>(
+    repository: &Repository,
+    plan: &'a Plan,
+    download: &dyn Fn(&'a PlannedFile) -> Result<Chunks<'a>, BackupError>,
+    retained: Option<NonZeroU32>,
+    transfer: &Transfer,
+) -> Result<Created, BackupError> {
+    // Before the lock, which would disturb the owner's backups.
+    repository.check_owner(plan.cluster)?;
+    with_lock(&*repository.storage, LOCK_TIMEOUT, transfer, |lock| {
+        repository.claim(plan.cluster)?;
+        let writer = Writer { repository, lock, transfer };
+        let existing = Existing::read(repository)?;
+        // Otherwise the leftovers of failed backups could fill the disk, and no backup would succeed again.
+        writer.collect_garbage(&existing, &plan.files.iter().map(|file| file.blob.digest).collect())?;
+
+        transfer.begin(plan.files.iter().map(|file| file.blob.bytes).sum());
+        let mut files = Vec::new();
+        let mut copied_bytes = 0;
+        for planned in &plan.files {
+            if let Some(file) = writer.reuse(planned, &existing)? {
+                files.push(file);
+            } else {
+                files.push(writer.upload(planned, download(planned)?)?);
+                copied_bytes += planned.blob.bytes;
+            }
+        }
+
+        let default = || Configuration::new().get(&options::JOBMANAGER_BACKUP_RETAINED);
+        let retained = retained.or(existing.retained).unwrap_or_else(default);
+        let Plan { cluster, created_ms, .. } = *plan;
+        let manifest = Manifest { version: VERSION, cluster, created_ms, jobs: plan.jobs.clone(), retained, files };
+        let number = writer.commit(&manifest)?;
+        if let Err(error) = writer.prune(retained) {
+            warn!(error = error_chain(&error), "the backup is complete, but old backups were not pruned");
+        }
+        Ok(Created { location: repository.location_of(number), manifest, copied_bytes })
+    })
+}
+
+/// What a backup directory contains.
+#[derive(Default)]
+struct Existing {
+    /// The uploads of each digest, with their paths.
+    uploads: HashMap<FileDigest, Vec<(RequestId, String)>>,
+    /// Paths that manifests reference.
+    referenced: HashSet<String>,
+    /// If so, any file may belong to that backup.
+    has_damaged_manifest: bool,
+    retained: Option<NonZeroU32>,
+}
+
+impl Existing {
+    fn read(repository: &Repository) -> Result<Self, BackupError> {
+        let mut existing = Self::default();
+        for file in repository.files()? {
+            existing.uploads.entry(file.digest).or_default().push((file.upload, file.path));
+        }
+        for number in repository.numbers()? {
+            match repository.manifest(number) {
+                Ok(manifest) => {
+                    existing.referenced.extend(manifest.files.iter().map(path_of));
+                    existing.retained = Some(manifest.retained);
+                }
+                Err(BackupError::Damaged { path, .. }) => {
+                    warn!(path, "a manifest is damaged; no file is deleted until that backup is pruned");
+                    existing.has_damaged_manifest = true;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(existing)
+    }
+}
+
+struct Writer<'a> {
+    repository: &'a Repository,
+    lock: &'a Lock<'a>,
+    transfer: &'a Transfer,
+}
+
+fn stored(planned: &PlannedFile, upload: RequestId) -> StoredFile {
+    StoredFile { kind: planned.kind, digest: planned.blob.digest, bytes: planned.blob.bytes, upload }
+}
+
+impl Writer<'_> {
+    /// Finds a usable copy of a file in the directory.
+    fn reuse(&self, planned: &PlannedFile, existing: &Existing) -> Result<Option<StoredFile>, BackupError> {
+        for (upload, path) in existing.uploads.get(&planned.blob.digest).into_iter().flatten() {
+            let file = stored(planned, *upload);
+            // What an interrupted backup has left may never have been verified.
+            let was_verified = existing.referenced.contains(path);
+            let checked = if was_verified { self.repository.check_length(&file) } else { self.read_back(file) };
+            match checked {
+                Ok(()) => return self.transfer.advance(file.bytes).map(|()| Some(file)),
+                Err(BackupError::Damaged { .. }) if was_verified => {
+                    warn!(path, "a file of an earlier backup is damaged")
+                }
+                Err(BackupError::Damaged { .. }) => self.delete(path)?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    fn upload(&self, planned: &PlannedFile, chunks: Chunks<'_>) -> Result<StoredFile, BackupError> {
+        let file = stored(planned, RequestId::random());
+        let mismatch = io::Error::other(format!("file {} has the wrong checksum", file.digest));
+        let counted =
+            chunks.map(|chunk| chunk.and_then(|chunk| self.transfer.advance(chunk.len() as u64).map(|()| chunk)));
+        self.repository
+            .write(&file, verified(Box::new(counted), file.digest, download_failed(&planned.what, mismatch)))?;
+        self.read_back(file)?;
+        Ok(file)
+    }
+
+    fn read_back(&self, file: StoredFile) -> Result<(), BackupError> {
+        self.repository.read(file).try_for_each(|chunk| chunk.and_then(|_| self.transfer.check()))
+    }
+
+    /// Writes the manifest, and returns the number of the backup.
+    fn commit(&self, manifest: &Manifest) -> Result<u64, BackupError> {
+        let number = self.repository.numbers()?.last().map_or(1, |newest| newest.saturating_add(1));
+        self.lock.check()?;
+        self.repository.storage.put(&manifest_name(number), &mut std::iter::once(manifest.encode()?))?;
+        self.repository.manifest(number)?;
+        Ok(number)
+    }
+
+    /// Manifests go first, so that an interruption leaves no backup without its files.
+    fn prune(&self, retained: NonZeroU32) -> Result<(), BackupError> {
+        for number in self.repository.numbers()?.into_iter().rev().skip(retained.get() as usize) {
+            self.delete(&manifest_name(number))?;
+        }
+        self.collect_garbage(&Existing::read(self.repository)?, &HashSet::new())
+    }
+
+    /// Deletes the files that no manifest references, except those with a `needed` digest.
+    fn collect_garbage(&self, existing: &Existing, needed: &HashSet<FileDigest>) -> Result<(), BackupError> {
+        if existing.has_damaged_manifest {
+            return Ok(());
+        }
+        let unneeded = existing.uploads.iter().filter(|(digest, _)| !needed.contains(digest));
+        let paths = unneeded.flat_map(|(_, uploads)| uploads).map(|(_, path)| path);
+        paths.filter(|path| !existing.referenced.contains(*path)).try_for_each(|path| self.delete(path))
+    }
+
+    fn delete(&self, path: &str) -> Result<(), BackupError> {
+        self.transfer.check()?;
+        self.lock.check()?;
+        Ok(self.repository.storage.delete_all(path)?)
+    }
+}

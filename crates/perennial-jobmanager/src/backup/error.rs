@@ -1,0 +1,84 @@
+//! Why a backup was not written or restored.
+
+use std::io;
+use std::path::PathBuf;
+
+use perennial_meta::{ConfigError, OpenError};
+use perennial_rpc::group::GroupError;
+use perennial_types::ClusterId;
+
+/// Why a backup was not written, read or restored. Each message includes the next step.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The cluster gave no metadata snapshot.
+    #[error(transparent)]
+    Cluster(#[from] GroupError),
+    /// The cluster did not deliver a file intact.
+    #[error("cannot read {what} from the cluster; `perennial status` shows whether files are lost")]
+    Download {
+        /// What the file belongs to.
+        what: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The backup directory cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] io::Error),
+    /// The backup directory belongs to another cluster.
+    #[error(
+        "the backup directory belongs to cluster {owner}, and this is cluster {this}; use another directory, or delete \
+         {marker} to let this cluster take over and prune the backups there"
+    )]
+    Foreign {
+        /// The file that names the owner.
+        marker: String,
+        /// What it says.
+        owner: String,
+        /// The cluster that is backed up.
+        this: ClusterId,
+    },
+    /// Another process holds the lock, or has taken it over.
+    #[error("another backup is being written to this directory; try again when it has finished")]
+    Locked,
+    /// There is no backup at this location.
+    #[error("there is no backup at {0}; `perennial backup list DIR` shows the backups of a directory")]
+    NotFound(String),
+    /// A file of a backup is missing or has changed.
+    #[error(
+        "the backup is damaged: {path} {problem}; use another one from `perennial backup list`, or, if the cluster \
+         still runs, delete this file and create a new backup"
+    )]
+    Damaged {
+        /// The file.
+        path: String,
+        /// What is wrong with it.
+        problem: &'static str,
+    },
+    /// The manifest at this path has an unknown version.
+    #[error("{0} was written by a newer version of Perennial; use that version")]
+    Newer(String),
+    /// A restore would overwrite data in this directory.
+    #[error("{} has data of a JobManager; restore into an empty directory", .0.display())]
+    NotEmpty(PathBuf),
+    /// A restore into this data directory has begun and not finished.
+    #[error("a restore into {} is running or was interrupted; wait for it, or restore again", .0.display())]
+    Unfinished(PathBuf),
+    /// A restored file cannot be written.
+    #[error("cannot write {}", path.display())]
+    Write {
+        /// The file or directory.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The options do not describe a JobManager group.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The metadata cannot be restored.
+    #[error(transparent)]
+    Meta(#[from] OpenError),
+    /// The transfer was cancelled.
+    #[error("interrupted; existing backups are unchanged")]
+    Cancelled,
+}

@@ -1,0 +1,120 @@
+//! Scheduled backups, which the leader writes.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use perennial_base::{OnError, TaskGroup, unix_ms};
+use perennial_meta::MetaStore;
+use perennial_rpc::artifact::ArtifactGateway;
+use perennial_rpc::blob::BlobGateway;
+use perennial_rpc::group::GroupGateway;
+use perennial_types::config::options;
+use perennial_types::{Configuration, error_chain};
+use tokio::sync::watch;
+use tracing::{error, info};
+
+use super::{BackupError, Cluster, Created, Repository, Transfer, create};
+use crate::role::{Role, RoleWatch};
+use crate::{ArtifactHandle, BlobHandle, GroupHandle};
+
+/// Longest wait after a failed backup.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// What the metrics show.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ScheduleStatus {
+    pub(crate) failures: u64,
+    /// Time of the newest backup that this member knows; 0 if it knows none.
+    pub(crate) newest_ms: u64,
+}
+
+pub(crate) struct Schedule {
+    pub(crate) config: Configuration,
+    pub(crate) meta: MetaStore,
+    pub(crate) group: GroupHandle,
+    pub(crate) artifacts: ArtifactHandle,
+    pub(crate) blobs: BlobHandle,
+}
+
+impl Cluster for Schedule {
+    fn group(&self) -> &dyn GroupGateway {
+        &self.group
+    }
+
+    fn artifacts(&self) -> Arc<dyn ArtifactGateway> {
+        Arc::new(self.artifacts.clone())
+    }
+
+    fn blobs(&self) -> Arc<dyn BlobGateway> {
+        Arc::new(self.blobs.clone())
+    }
+}
+
+impl Schedule {
+    /// Writes backups whenever this member leads, if the options ask for them.
+    pub(crate) fn spawn(self, tasks: &TaskGroup, mut role: RoleWatch) -> watch::Receiver<ScheduleStatus> {
+        let (status, watched) = watch::channel(ScheduleStatus::default());
+        let interval = self.config.get(&options::JOBMANAGER_BACKUP_INTERVAL);
+        let directory = self.config.get(&options::JOBMANAGER_BACKUP_DIR);
+        let Some(directory) = directory.filter(|_| !interval.is_zero()) else { return watched };
+        let token = tasks.token().clone();
+        let this = Arc::new(self);
+        tasks.spawn("backup-schedule", OnError::Report, async move {
+            let leads = |role: &Role| matches!(role, Role::Leader(_));
+            let follow = async {
+                while role.wait_for(leads).await.is_ok() {
+                    tokio::select! {
+                        () = this.run(&directory, interval, &status) => {}
+                        _ = role.wait_for(|role| !leads(role)) => {}
+                    }
+                }
+            };
+            token.run_until_cancelled(follow).await;
+            Ok::<(), Infallible>(())
+        });
+        watched
+    }
+
+    async fn run(self: &Arc<Self>, directory: &str, interval: Duration, status: &watch::Sender<ScheduleStatus>) {
+        // A new leader continues the schedule. Otherwise frequent elections would postpone backups, or prune the older ones early.
+        if let Some(newest_ms) = self.newest_ms(directory.to_owned()).await {
+            status.send_modify(|status| status.newest_ms = newest_ms);
+            let age = Duration::from_millis(unix_ms().saturating_sub(newest_ms));
+            tokio::time::sleep(interval.saturating_sub(age)).await;
+        }
+        loop {
+            let began = Instant::now();
+            let pause = match self.back_up(directory).await {
+                Ok(Created { location, manifest, copied_bytes }) => {
+                    status.send_modify(|status| status.newest_ms = manifest.created_ms);
+                    let elapsed_ms = began.elapsed().as_millis();
+                    info!(location, bytes = manifest.bytes(), copied_bytes, elapsed_ms, "backup completed");
+                    interval.saturating_sub(began.elapsed())
+                }
+                Err(error) => {
+                    status.send_modify(|status| status.failures += 1);
+                    error!(directory, error = error_chain(&error), "backup failed");
+                    interval.min(RETRY)
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Time of this cluster's newest backup. If the directory cannot be read, the next backup reports why.
+    async fn newest_ms(&self, directory: String) -> Option<u64> {
+        let config = self.config.clone();
+        let read = perennial_base::spawn_blocking(move || {
+            Repository::find(&config, &directory).and_then(|(repository, number)| repository.manifest(number))
+        });
+        let manifest = read.await.ok()?.ok()?;
+        (self.meta.cluster() == Some(manifest.cluster)).then_some(manifest.created_ms)
+    }
+
+    async fn back_up(self: &Arc<Self>, directory: &str) -> Result<Created, BackupError> {
+        let repository = Repository::open(&self.config, directory)?;
+        let retained = self.config.get(&options::JOBMANAGER_BACKUP_RETAINED);
+        create(Arc::<Self>::clone(self), repository, Some(retained), Transfer::default()).await
+    }
+}
