@@ -60,7 +60,10 @@ impl Start {
             self.history = std::mem::take(&mut self.history).going_back_to(&self.restored, checkpoint);
         }
         // Earlier attempts of a job may have written at the end of its input.
-        let others = found.iter().filter(|found| found.turn.name() != self.history.turn.name());
+        let is_own = |found: &Written| {
+            found.turn.name() == self.history.turn.name() && !self.is_of_earlier_restore(checkpoint, found)
+        };
+        let others = found.iter().filter(|found| !is_own(found));
         // What would be there twice is said before what would be missing.
         let since = checkpoint.and_then(|checkpoint| {
             others.filter(|found| self.restored.misses(checkpoint, found)).min_by_key(|found| found.is_end)
@@ -71,6 +74,16 @@ impl Start {
             self.history.settle();
         }
         since
+    }
+
+    /// Whether output under this job's name comes from an earlier restore of the same backup, which may have had the same cluster id.
+    /// This job has completed no checkpoint in this cluster, and output at the end of its input has at most the next number.
+    fn is_of_earlier_restore(&self, checkpoint: Option<u64>, found: &Written) -> bool {
+        let restored = &self.restored.turn;
+        let is_inherited = restored.job() == found.turn.job() && restored.name() != found.turn.name();
+        self.is_of_job()
+            && is_inherited
+            && checkpoint.is_some_and(|checkpoint| found.checkpoint > checkpoint.saturating_add(1))
     }
 
     /// Whether the restored checkpoint knows nothing of what was written.
@@ -166,6 +179,18 @@ mod tests {
         let mut start = Start::new(&context.starting_from(restored.map(|_| JobOrigin::default())));
         restored.into_iter().for_each(|restored| start.recall(Some(restored.clone())));
         start
+    }
+
+    #[test]
+    fn a_second_restore_of_a_backup_finds_the_output_of_the_first() {
+        let backed_up = History::of(format!("1-{}-{}", "01".repeat(16), "09".repeat(16)).parse().unwrap());
+        for (checkpoint, is_refused) in [(0, false), (6, false), (7, true)] {
+            let mut first = start(1, Some(&backed_up));
+            first.begin(Some(5), &[]);
+            first.take_part();
+            let found = [first.write(checkpoint, true).unwrap()];
+            assert_eq!(start(1, Some(&backed_up)).begin(Some(5), &found).is_some(), is_refused, "{checkpoint}");
+        }
     }
 
     #[test]
