@@ -135,24 +135,22 @@ fn jobs_whose_state_is_not_in_the_backup_resume_from_their_directory_or_say_what
     more_output(&out)?;
 
     destroy(&mut cluster)?;
-    cluster.run_cli(&[
-        "backup",
-        "restore",
-        &backups,
-        "--data-dir",
-        &data,
-        "--name",
-        "jm-1",
-        "--peers",
-        &cluster.peers(),
-    ])?;
-    fs::remove_dir_all(format!("{data}/blobs"))?;
+    let manifest = fs::read_to_string(format!("{backups}/backup-1.manifest"))?;
+    for entry in manifest.split('{').filter(|entry| entry.contains(r#""kind": "state""#)) {
+        let is_listed = |name: &str| name.rsplit_once('-').is_some_and(|(_, upload)| entry.contains(upload));
+        let all = files(&cluster.dir().join("backups/files"));
+        all.iter().filter(|file| is_listed(&file.to_string_lossy())).try_for_each(fs::remove_file)?;
+    }
+    let restore = ["backup", "restore", &backups, "--data-dir", &data, "--name", "jm-1", "--peers", &cluster.peers()];
+    fails(cluster.cli(&restore), 1, "is missing")?;
+    cluster.run_cli(&[&restore[..], &["--skip-damaged"]].concat())?;
     fs::remove_dir_all(cluster.dir().join("checkpoints").join(&wiped.job))?;
     cluster.start_all()?;
     wait_exception(&cluster, &young, "had no checkpoint yet")?;
     for job in [stored, wiped] {
         wait_exception(&cluster, &job, "submit it again from a savepoint")?;
     }
+    fails(cluster.cli(&["backup", "create", &path(&cluster, "later")]), 1, "incomplete: it lacks files of cluster:/")?;
     more(&mut cluster, 2)?;
     more_output(&out)?;
     cluster.run_cli(&["cancel", &external.job])?;

@@ -24,7 +24,7 @@ mod transfer;
 
 pub use contents::{JobSummary, running_jobs};
 pub use create::{Created, create};
-pub use error::BackupError;
+pub use error::{BackupError, OnDamage};
 pub(crate) use lease::Leases;
 pub use manifest::Manifest;
 pub use repository::Repository;

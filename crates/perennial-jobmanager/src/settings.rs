@@ -133,12 +133,12 @@ pub(crate) fn default_to_incremental(job: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Whether a restored job may run only if the backup has a checkpoint of it: its later checkpoints were lost with the cluster, and
-/// it does not accept duplicates.
-pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>) -> bool {
+/// Whether a restored job may run only if the backup has a checkpoint of it: its later checkpoints may be lost with the cluster, and
+/// it does not accept duplicates. `recorded` is its checkpoint directory in the log, if it had begun a checkpoint.
+pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>, recorded: Option<&str>) -> bool {
     let config = options_of(job, "execution.");
     checkpoint::Settings::new(&config).interval.is_some()
-        && config.get(&options::CHECKPOINTING_DIR).is_none()
+        && recorded.is_none_or(|directory| Home::of(directory) == Home::Cluster)
         && !config.get(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT)
 }
 

@@ -8,7 +8,9 @@ use perennial_client::{ArtifactGateway, Client, GroupGateway};
 use perennial_commands::args::{BackupCommand, Format, Global};
 use perennial_commands::output::{self, Progress};
 use perennial_commands::{Exit, Failure, StopSignals, settings};
-use perennial_jobmanager::backup::{self, BackupError, Cluster, JobSummary, Manifest, Repository, Target, Transfer};
+use perennial_jobmanager::backup::{
+    self, BackupError, Cluster, JobSummary, Manifest, OnDamage, Repository, Target, Transfer,
+};
 use perennial_rpc::blob::BlobGateway;
 use perennial_types::config::{Origin, options};
 use perennial_types::{Configuration, Home};
@@ -56,7 +58,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
             let manifest = with_progress("verifying", |transfer| repository.verify(number, transfer)).await?;
             output::line(format_args!("{location} is intact\n{}", describe(&manifest)))?;
         }
-        BackupCommand::Restore { backup, data_dir, name, peers } => {
+        BackupCommand::Restore { backup, data_dir, name, peers, skip_damaged } => {
             let flags = [
                 (options::JOBMANAGER_DATA_DIR.key, data_dir.map(|dir| dir.display().to_string())),
                 (options::JOBMANAGER_RESOURCE_ID.key, name),
@@ -71,7 +73,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
                     .map_err(|error| Failure::new(Exit::Usage, error))?;
                 start += &format!(" -D {key}={value}");
             }
-            restore(&backup, &config).await?;
+            restore(&backup, if skip_damaged { OnDamage::Skip } else { OnDamage::Fail }, &config).await?;
             output::line(format_args!("start it with the same configuration: {start}"))?;
         }
     }
@@ -91,23 +93,31 @@ fn list(directory: &str, format: Format, config: &Configuration) -> Result<(), F
         }
     }
     let answer = backups.iter().map(|(location, it)| {
-        json!({ "backup": location, "cluster": it.cluster, "time": it.created_ms, "bytes": it.bytes(), "jobs": it.jobs })
+        json!({ "backup": location, "cluster": it.cluster, "time": it.created_ms, "bytes": it.bytes(), "jobs": it.jobs,
+            "missing": it.missing })
     });
     let rows = backups.iter().map(|(location, it)| {
-        [location.clone(), output::date(it.created_ms), it.jobs.len().to_string(), size(it.bytes())]
+        [
+            location.clone(),
+            output::date(it.created_ms),
+            it.jobs.len().to_string(),
+            size(it.bytes()),
+            it.missing.len().to_string(),
+        ]
     });
-    let table = || output::table(["BACKUP", "TIME (UTC)", "JOBS", "SIZE"], rows);
+    let table = || output::table(["BACKUP", "TIME (UTC)", "JOBS", "SIZE", "MISSING"], rows);
     output::show(format, backups.iter().map(|(location, _)| location), &answer.collect::<Vec<_>>(), table)
 }
 
-async fn restore(location: &str, config: &Configuration) -> Result<(), Failure> {
+async fn restore(location: &str, on_damage: OnDamage, config: &Configuration) -> Result<(), Failure> {
     let target = Target::new(config).map_err(failure)?;
     let (repository, number) = Repository::find(config, location).map_err(failure)?;
     let manifest = repository.manifest(number).map_err(failure)?;
     let what =
         format!("{} to {}\n{}", repository.location_of(number), target.data_dir().display(), describe(&manifest));
     let restored =
-        with_progress("restoring", |transfer| backup::restore(repository, manifest, target, transfer)).await?;
+        with_progress("restoring", |transfer| backup::restore(repository, manifest, target, on_damage, transfer))
+            .await?;
     let members: Vec<String> = restored.members.iter().map(member).collect();
     output::line(format_args!("restored {what}\nnew cluster {}, members {}", restored.cluster, members.join(", ")))
 }
@@ -151,7 +161,8 @@ fn describe(manifest: &Manifest) -> String {
         Some(location) => format!("\njob {id} ({name}): its checkpoints are external and not included: {location}"),
         None => format!("\njob {id} ({name}): has no checkpoint"),
     };
-    let jobs: String = manifest.jobs.iter().map(job).collect();
+    let missing = manifest.missing.iter().map(|what| format!("\nincomplete: lacks files of {what}"));
+    let jobs: String = manifest.jobs.iter().map(job).chain(missing).collect();
     format!(
         "cluster {} as of {} UTC, {}{jobs}",
         manifest.cluster,

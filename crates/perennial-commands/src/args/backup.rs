@@ -49,5 +49,8 @@ pub enum BackupCommand {
         /// jobmanager.raft.peers
         #[arg(long, value_name = "NAME=HOST:PORT,…")]
         peers: Option<String>,
+        /// Continue without damaged or missing files; jobs that need them cannot start
+        #[arg(long)]
+        skip_damaged: bool,
     },
 }

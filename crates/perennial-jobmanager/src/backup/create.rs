@@ -16,10 +16,13 @@ use super::manifest::{StoredFile, VERSION};
 use super::repository::{manifest_name, path_of};
 use super::source::{Plan, PlannedFile, Source, download_failed};
 use super::transfer::{Chunks, verified};
-use super::{BackupError, Cluster, Manifest, Repository, Transfer};
+use super::{BackupError, Cluster, Manifest, OnDamage, Repository, Transfer};
 
 /// A download fails if its JobManager dies or its replica is damaged. The next attempt reuses what was copied.
 const ATTEMPTS: u32 = 3;
+
+/// Each reused file is read back once in this many backups, so that damage does not persist in all later ones.
+pub(super) const SCRUB_CYCLE: u64 = 8;
 
 /// How long the lock of a killed backup delays the next one.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,18 +47,19 @@ pub fn create(
     transfer: Transfer,
 ) -> BoxFuture<'static, Result<Created, BackupError>> {
     Box::pin(transfer.run(move |transfer| {
-        let attempt = || {
+        let attempt = |on_damage| {
             let source = Source::open(&cluster, transfer)?;
-            let plan = source.plan()?;
+            let plan = source.plan(on_damage)?;
             write(&repository, &plan, &|file| source.read(file), retained, transfer)
         };
         for _ in 1..ATTEMPTS {
-            match attempt() {
+            match attempt(OnDamage::Fail) {
                 Err(error @ BackupError::Download { .. }) => warn!(error = error_chain(&error), "retrying the backup"),
                 result => return result,
             }
         }
-        attempt()
+        // One lost file must not leave all other jobs without a backup.
+        attempt(OnDamage::Skip)
     }))
 }
 
@@ -78,11 +82,15 @@ pub(super) fn write<'a>(
         transfer.begin(plan.files.iter().map(|file| file.blob.bytes).sum());
         let mut files = Vec::new();
         let mut copied_bytes = 0;
+        let mut missing = plan.missing.clone();
         for planned in &plan.files {
             if let Some(file) = writer.reuse(planned, &existing)? {
                 files.push(file);
-            } else {
-                files.push(writer.upload(planned, download(planned)?)?);
+                continue;
+            }
+            let uploaded = download(planned).and_then(|chunks| writer.upload(planned, chunks));
+            if let Some(file) = plan.on_damage.tolerate(uploaded, &mut missing)? {
+                files.push(file);
                 copied_bytes += planned.blob.bytes;
             }
         }
@@ -90,8 +98,18 @@ pub(super) fn write<'a>(
         let default = || Configuration::new().get(&options::JOBMANAGER_BACKUP_RETAINED);
         let retained = retained.or(existing.retained).unwrap_or_else(default);
         let Plan { cluster, created_ms, .. } = *plan;
-        let manifest = Manifest { version: VERSION, cluster, created_ms, jobs: plan.jobs.clone(), retained, files };
+        let manifest = Manifest {
+            version: VERSION,
+            cluster,
+            created_ms,
+            jobs: plan.jobs.clone(),
+            retained,
+            files,
+            missing: Vec::from_iter(missing),
+        };
         let number = writer.commit(&manifest)?;
+        // Before pruning: an older backup may have the last copy of what is missing.
+        manifest.check_complete()?;
         if let Err(error) = writer.prune(retained) {
             warn!(error = error_chain(&error), "the backup is complete, but old backups were not pruned");
         }
@@ -108,6 +126,8 @@ struct Existing {
     referenced: HashSet<String>,
     /// If so, any file may belong to that backup.
     has_damaged_manifest: bool,
+    /// Number of the newest backup.
+    newest: u64,
     retained: Option<NonZeroU32>,
 }
 
@@ -118,6 +138,7 @@ impl Existing {
             existing.uploads.entry(file.digest).or_default().push((file.upload, file.path));
         }
         for number in repository.numbers()? {
+            existing.newest = number;
             match repository.manifest(number) {
                 Ok(manifest) => {
                     existing.referenced.extend(manifest.files.iter().map(path_of));
@@ -147,11 +168,16 @@ fn stored(planned: &PlannedFile, upload: RequestId) -> StoredFile {
 impl Writer<'_> {
     /// Finds a usable copy of a file in the directory.
     fn reuse(&self, planned: &PlannedFile, existing: &Existing) -> Result<Option<StoredFile>, BackupError> {
-        for (upload, path) in existing.uploads.get(&planned.blob.digest).into_iter().flatten() {
+        let Some(uploads) = existing.uploads.get(&planned.blob.digest) else { return Ok(None) };
+        let is_due = u64::from(planned.blob.digest.as_bytes()[0]) % SCRUB_CYCLE == existing.newest % SCRUB_CYCLE;
+        // A second upload means that the first was found damaged.
+        let needs_reading = is_due || uploads.len() > 1;
+        for (upload, path) in uploads {
             let file = stored(planned, *upload);
             // What an interrupted backup has left may never have been verified.
             let was_verified = existing.referenced.contains(path);
-            let checked = if was_verified { self.repository.check_length(&file) } else { self.read_back(file) };
+            let checked =
+                if was_verified && !needs_reading { self.repository.check_length(&file) } else { self.read_back(file) };
             match checked {
                 Ok(()) => return self.transfer.advance(file.bytes).map(|()| Some(file)),
                 Err(BackupError::Damaged { .. }) if was_verified => {
@@ -183,6 +209,8 @@ impl Writer<'_> {
     fn commit(&self, manifest: &Manifest) -> Result<u64, BackupError> {
         let number = self.repository.numbers()?.last().map_or(1, |newest| newest.saturating_add(1));
         self.lock.check()?;
+        // A writer that stalled during a refresh can recreate its lock after another has deleted its files.
+        manifest.files.iter().try_for_each(|file| self.repository.check_length(file))?;
         self.repository.storage.put(&manifest_name(number), &mut std::iter::once(manifest.encode()?))?;
         self.repository.manifest(number)?;
         Ok(number)

@@ -1,11 +1,13 @@
 //! Why a backup was not written or restored.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
 use perennial_meta::{ConfigError, OpenError};
 use perennial_rpc::group::GroupError;
-use perennial_types::ClusterId;
+use perennial_types::{ClusterId, error_chain};
+use tracing::warn;
 
 /// Why a backup was not written, read or restored. Each message includes the next step.
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +57,12 @@ pub enum BackupError {
         /// What is wrong with it.
         problem: &'static str,
     },
+    /// The backup exists, but the cluster could not deliver all of its files.
+    #[error(
+        "the backup is incomplete: it lacks files of {}; dispose of what `perennial status` reports as lost and back up \
+         again, or restore the rest with `perennial backup restore --skip-damaged`", .0.join(", ")
+    )]
+    Incomplete(Vec<String>),
     /// The manifest at this path has an unknown version.
     #[error("{0} was written by a newer version of Perennial; use that version")]
     Newer(String),
@@ -81,4 +89,32 @@ pub enum BackupError {
     /// The transfer was cancelled.
     #[error("interrupted; existing backups are unchanged")]
     Cancelled,
+}
+
+/// What to do about an artifact or state file that is lost or damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnDamage {
+    /// Stop with an error.
+    Fail,
+    /// Log it and continue without it.
+    Skip,
+}
+
+impl OnDamage {
+    /// Records a failed download in `missing`, if it may be skipped.
+    pub(super) fn tolerate<T>(
+        self,
+        result: Result<T, BackupError>,
+        missing: &mut BTreeSet<String>,
+    ) -> Result<Option<T>, BackupError> {
+        match result {
+            Err(BackupError::Download { what, source }) if self == Self::Skip => {
+                warn!(what, error = error_chain(&source), "a file is left out of the backup");
+                missing.insert(what);
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
 }

@@ -23,6 +23,9 @@ pub struct Manifest {
     /// How many backups were retained. The next backup keeps as many, unless it is told otherwise.
     pub(super) retained: NonZeroU32,
     pub(super) files: Vec<StoredFile>,
+    /// Checkpoints, savepoints and artifacts of which the cluster could not deliver every file.
+    #[serde(default)]
+    pub missing: Vec<String>,
 }
 
 /// A file of a backup.
@@ -47,6 +50,10 @@ impl Manifest {
     /// Size of all its files, including those that it shares with other backups.
     pub fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+
+    pub(super) fn check_complete(&self) -> Result<(), BackupError> {
+        if self.missing.is_empty() { Ok(()) } else { Err(BackupError::Incomplete(self.missing.clone())) }
     }
 
     pub(super) fn encode(&self) -> std::io::Result<Vec<u8>> {

@@ -103,6 +103,7 @@ impl Repository {
             for chunk in manifest.files.iter().flat_map(|file| self.read(*file)) {
                 transfer.advance(chunk?.len() as u64)?;
             }
+            manifest.check_complete()?;
             Ok(manifest)
         }))
     }

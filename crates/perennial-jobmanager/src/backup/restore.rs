@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::manifest::FileKind;
 use super::transfer::Chunks;
-use super::{BackupError, Manifest, Repository, Transfer};
+use super::{BackupError, Manifest, OnDamage, Repository, Transfer};
 
 const META: &str = "meta";
 const STAGING: &str = "restoring";
@@ -60,8 +60,17 @@ impl Target {
         Ok(())
     }
 
-    fn fill(&self, repository: &Repository, manifest: &Manifest, transfer: &Transfer) -> Result<Restored, BackupError> {
+    fn fill(
+        &self,
+        repository: &Repository,
+        manifest: &Manifest,
+        on_damage: OnDamage,
+        transfer: &Transfer,
+    ) -> Result<Restored, BackupError> {
         self.check_empty()?;
+        if on_damage == OnDamage::Fail {
+            manifest.check_complete()?;
+        }
         let staging = self.data_dir().join(STAGING);
         let lock = create_dir(&staging).and_then(|()| File::open(&staging)).map_err(write_failed(&staging))?;
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
@@ -77,7 +86,11 @@ impl Target {
                 FileKind::Artifact => self.data_dir().join("artifacts").join(name),
                 FileKind::State => self.blob_dir.join(name.get(..2).unwrap_or_default()).join(&name),
             };
-            write_file(&path, repository.read(*file), transfer)?;
+            let may_skip = on_damage == OnDamage::Skip && file.kind != FileKind::Metadata;
+            match write_file(&path, repository.read(*file), transfer) {
+                Err(BackupError::Damaged { path, problem }) if may_skip => warn!("skipped {path}, which {problem}"),
+                written => written?,
+            }
         }
 
         let staged = MetaConfig { data_dir: staging.join("data"), ..self.meta.clone() };
@@ -98,9 +111,10 @@ pub fn restore(
     repository: Repository,
     manifest: Manifest,
     target: Target,
+    on_damage: OnDamage,
     transfer: Transfer,
 ) -> BoxFuture<'static, Result<Restored, BackupError>> {
-    Box::pin(transfer.run(move |transfer| target.fill(&repository, &manifest, transfer)))
+    Box::pin(transfer.run(move |transfer| target.fill(&repository, &manifest, on_damage, transfer)))
 }
 
 /// Carries out `jobmanager.backup.restore-from`. Without that option, refuses the data directory of an unfinished restore.
@@ -120,7 +134,7 @@ pub fn restore_at_startup(config: &Configuration) -> BoxFuture<'static, Result<(
         let (repository, number) = Repository::find(&config, &location)?;
         let manifest = repository.manifest(number)?;
         info!(backup = repository.location_of(number), bytes = manifest.bytes(), "restoring a backup");
-        let restored = target.fill(&repository, &manifest, transfer)?;
+        let restored = target.fill(&repository, &manifest, OnDamage::Fail, transfer)?;
         info!(cluster = %restored.cluster, jobs = manifest.jobs.len(), "backup restored");
         Ok(())
     }))
@@ -138,7 +152,7 @@ fn write_file(path: &Path, chunks: Chunks<'_>, transfer: &Transfer) -> Result<()
     let opened = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
     let mut file = opened.map_err(write_failed(path))?;
     for chunk in chunks {
-        let chunk = chunk?;
+        let chunk = chunk.inspect_err(|_| _ = fs::remove_file(&draft))?;
         file.write_all(&chunk).map_err(write_failed(path))?;
         transfer.advance(chunk.len() as u64)?;
     }

@@ -95,7 +95,8 @@ impl Schedule {
                 Err(error) => {
                     status.send_modify(|status| status.failures += 1);
                     error!(directory, error = error_chain(&error), "backup failed");
-                    interval.min(RETRY)
+                    // Incomplete backups are not pruned, so quick retries would pile them up.
+                    if matches!(error, BackupError::Incomplete(_)) { interval } else { interval.min(RETRY) }
                 }
             };
             tokio::time::sleep(pause).await;
@@ -109,7 +110,7 @@ impl Schedule {
             Repository::find(&config, &directory).and_then(|(repository, number)| repository.manifest(number))
         });
         let manifest = read.await.ok()?.ok()?;
-        (self.meta.cluster() == Some(manifest.cluster)).then_some(manifest.created_ms)
+        (self.meta.cluster() == Some(manifest.cluster) && manifest.missing.is_empty()).then_some(manifest.created_ms)
     }
 
     async fn back_up(self: &Arc<Self>, directory: &str) -> Result<Created, BackupError> {

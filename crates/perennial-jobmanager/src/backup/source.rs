@@ -1,6 +1,6 @@
 //! Reads a consistent set of files from a running cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::contents::stored_checkpoints;
 use super::lease::LEASE_TIMEOUT;
 use super::manifest::FileKind;
 use super::transfer::{Chunks, blob_of};
-use super::{BackupError, JobSummary, Transfer, running_jobs};
+use super::{BackupError, JobSummary, OnDamage, Transfer, running_jobs};
 use crate::checkpoints::stored_files;
 
 const RENEWALS_PER_TIMEOUT: u32 = 6;
@@ -44,6 +44,9 @@ pub(super) struct Plan {
     pub(super) created_ms: u64,
     pub(super) jobs: Vec<JobSummary>,
     pub(super) files: Vec<PlannedFile>,
+    /// Checkpoints whose metadata cannot be read.
+    pub(super) missing: BTreeSet<String>,
+    pub(super) on_damage: OnDamage,
 }
 
 pub(super) struct PlannedFile {
@@ -77,25 +80,25 @@ impl<'a> Source<'a> {
         }
         let mut source = Self { cluster, transfer, lease, renewal: None, snapshot: Vec::new() };
         let content = wait(transfer, cluster.group().save_snapshot())??;
+        source.renewal = Some(AbortOnDropHandle::new(perennial_base::spawn(renew(Arc::clone(cluster), lease))));
         for chunk in chunks(transfer, content.bytes, METADATA) {
             source.snapshot.extend(chunk?);
         }
-        source.renewal = Some(AbortOnDropHandle::new(perennial_base::spawn(renew(Arc::clone(cluster), lease))));
         Ok(source)
     }
 
-    pub(super) fn plan(&self) -> Result<Plan, BackupError> {
+    pub(super) fn plan(&self, on_damage: OnDamage) -> Result<Plan, BackupError> {
         let created_ms = unix_ms();
         let inventory =
             Inventory::read(&mut self.snapshot.as_slice()).map_err(|error| download_failed(METADATA, error))?;
         let cluster =
             inventory.cluster.ok_or_else(|| download_failed(METADATA, io::Error::other("it has no cluster id yet")))?;
         let mut state = BTreeMap::new();
+        let mut missing = BTreeSet::new();
         for checkpoint in inventory.jobs.iter().flat_map(stored_checkpoints) {
             let what = &checkpoint.location;
-            let blobs =
-                wait(self.transfer, self.files_of(checkpoint))?.map_err(|error| download_failed(what, error))?;
-            for blob in blobs {
+            let blobs = wait(self.transfer, self.files_of(checkpoint))?.map_err(|error| download_failed(what, error));
+            for blob in on_damage.tolerate(blobs, &mut missing)?.unwrap_or_default() {
                 state.insert(blob.digest, PlannedFile { kind: FileKind::State, blob, what: what.clone() });
             }
         }
@@ -108,7 +111,7 @@ impl<'a> Source<'a> {
             PlannedFile { kind: FileKind::Metadata, blob: blob_of(&self.snapshot), what: METADATA.to_owned() };
         // State first: without a lease, it disappears soonest.
         let files = state.into_values().chain(artifacts).chain([metadata]).collect();
-        Ok(Plan { cluster, created_ms, jobs: running_jobs(&inventory), files })
+        Ok(Plan { cluster, created_ms, jobs: running_jobs(&inventory), files, missing, on_damage })
     }
 
     /// The state files of a checkpoint, and its metadata if that is a file too.

@@ -11,7 +11,7 @@ use perennial_state::Storage;
 use perennial_types::{ClusterId, Configuration, RequestId};
 use tempfile::TempDir;
 
-use super::create::write;
+use super::create::{SCRUB_CYCLE, write};
 use super::lock::with_lock;
 use super::manifest::FileKind;
 use super::source::{Plan, PlannedFile};
@@ -29,7 +29,14 @@ fn plan(words: &str) -> Plan {
     let file =
         |word: &str| PlannedFile { kind: FileKind::State, blob: blob_of(word.as_bytes()), what: word.to_owned() };
     let files = words.split(' ').map(file).collect();
-    Plan { cluster: ClusterId::from_bytes([1; 16]), created_ms: 0, jobs: Vec::new(), files }
+    Plan {
+        cluster: ClusterId::from_bytes([1; 16]),
+        created_ms: 0,
+        jobs: Vec::new(),
+        files,
+        missing: [].into(),
+        on_damage: OnDamage::Fail,
+    }
 }
 
 fn chunks(content: &str) -> Chunks<'_> {
@@ -195,4 +202,39 @@ fn version_1_is_read_and_a_newer_one_is_refused() {
     };
     assert_eq!(decode(1).unwrap().bytes(), 7);
     assert!(matches!(decode(2), Err(BackupError::Newer(_))));
+}
+
+#[test]
+fn a_lost_file_is_named_and_left_out_and_nothing_is_pruned() {
+    let (_dir, repository) = repository();
+    back_up(&repository, &plan("old"), 1).unwrap();
+    let plan = Plan { on_damage: OnDamage::Skip, ..plan("lost one") };
+    let result = write(&repository, &plan, &|_| Ok(chunks("one")), None, &Transfer::default());
+    assert!(matches!(result, Err(BackupError::Incomplete(missing)) if missing == ["lost"]));
+    assert_eq!([1, 2].map(|number| read(&repository, number).unwrap()), ["old", "one"]);
+}
+
+#[test]
+fn a_reused_file_with_flipped_bits_is_replaced_within_a_cycle() {
+    let (dir, repository) = repository();
+    back_up(&repository, &plan("one"), 99).unwrap();
+    fs::write(path(&dir, &repository, "one"), "eno").unwrap();
+    let copied: u64 = (0..=SCRUB_CYCLE).map(|_| back_up(&repository, &plan("one"), 99).unwrap().copied_bytes).sum();
+    assert_eq!(copied, 3);
+    assert_eq!(read(&repository, SCRUB_CYCLE + 2).unwrap(), "one");
+}
+
+#[test]
+fn no_manifest_is_committed_after_one_of_its_files_was_deleted() {
+    let (_dir, repository) = repository();
+    let plan = plan("a b");
+    let result = write(
+        &repository,
+        &plan,
+        &|file| Ok(repository.storage.delete_all("files").map(|()| chunks(&file.what))?),
+        None,
+        &Transfer::default(),
+    );
+    assert!(matches!(result, Err(BackupError::Damaged { .. })));
+    assert!(repository.numbers().unwrap().is_empty());
 }

@@ -84,10 +84,10 @@ fn judge(answers: &[Answer], period: Option<Duration>, unchanged: Duration, inte
         return Verdict::Lives;
     }
     let are_gone = answers.iter().all(|answer| *answer == Answer::Gone);
-    let needed = match (are_gone, period.map(|period| period.saturating_sub(sign::PERIOD))) {
-        (true, Some(slower)) => SILENCE + slower,
+    let needed = match (are_gone, period.map(|period| period.div_duration_f64(sign::PERIOD).max(1.0))) {
+        (true, Some(slower)) => SILENCE.mul_f64(slower),
         (true, None) => (interval * 2).clamp(SILENCE, SILENCE_UNSIGNED),
-        (false, Some(slower)) => SILENCE_UNASKED + slower * 2,
+        (false, Some(slower)) => SILENCE_UNASKED.mul_f64(slower),
         (false, None) => (interval * 3).max(SILENCE_UNSIGNED),
     };
     match needed.checked_sub(unchanged).filter(|rest| !rest.is_zero()) {
@@ -242,7 +242,7 @@ mod tests {
             assert_eq!(verdict, expected, "{answers:?} {is_signed} {unchanged} {interval}");
         }
         // A rare heartbeat is not taken for silence.
-        assert_eq!(judge(&[Gone], Some(s(60)), s(60), s(1)), Verdict::Silent(s(3)));
-        assert_eq!(judge(&[Unknown], Some(s(60)), s(60), s(1)), Verdict::Silent(s(64)));
+        assert_eq!(judge(&[Gone], Some(s(60)), s(60), s(1)), Verdict::Silent(s(90)));
+        assert_eq!(judge(&[Unknown], Some(s(60)), s(60), s(1)), Verdict::Silent(s(180)));
     }
 }

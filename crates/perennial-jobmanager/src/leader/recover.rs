@@ -118,7 +118,7 @@ impl Leader {
             (Err(error), ..) => Some(format!("it cannot be recovered: {error}")),
             (_, None, _) => Some(format!("it cannot be recovered: artifact {} is not recorded", record.artifact)),
             (.., Err(error)) => Some(format!("it cannot be recovered: {error}")),
-            (.., Ok((checkpoints, _))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config) => Some(
+            (.., Ok((checkpoints, recorded))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config, recorded.as_deref()) => Some(
                 "it had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
                  output; check the output, then submit the job again".to_owned()),
             _ => None,
