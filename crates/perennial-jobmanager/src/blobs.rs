@@ -46,6 +46,7 @@ pub(crate) use files::{Draft, Files, UNFINISHED};
 pub(crate) use repair::{Repair, spawn_repair};
 pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::{BlobStore, StoreCounts};
+pub(crate) use wanted::drop_outgrown;
 
 /// Time another member has to say what it has.
 const MEMBER_DEADLINE: Duration = Duration::from_secs(5);

@@ -4,6 +4,8 @@ use perennial_meta::{CompletedCheckpoint, Inventory, JobInventory};
 use perennial_types::{Home, JobId};
 use serde::{Deserialize, Serialize};
 
+use crate::blobs::drop_outgrown;
+
 /// A job that had not ended when the metadata was saved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -27,21 +29,13 @@ pub fn running_jobs(inventory: &Inventory) -> Vec<JobSummary> {
 }
 
 /// The checkpoints and savepoints of a job whose files the cluster stores.
-pub(super) fn stored_checkpoints(job: &JobInventory) -> impl Iterator<Item = &CompletedCheckpoint> {
-    job.checkpoints.iter().filter(|it| Home::of(&it.location) == Home::Cluster && !is_superseded_start(job, it))
+pub(super) fn stored_checkpoints(job: &JobInventory) -> impl Iterator<Item = CompletedCheckpoint> {
+    let mut checkpoints = job.checkpoints.clone();
+    let restored = job.checkpoint_head.restored.as_ref().map(|from| from.checkpoint);
+    drop_outgrown(job.head.job, job.head.status, restored, &mut checkpoints);
+    checkpoints.into_iter().filter(|it| Home::of(&it.location) == Home::Cluster)
 }
 
 fn is_start(job: &JobInventory, checkpoint: &CompletedCheckpoint) -> bool {
     job.checkpoint_head.restored.as_ref().is_some_and(|from| from.checkpoint == checkpoint.id)
-}
-
-/// Whether this is another job's savepoint that the job started from and no longer needs. The blob store keeps no files for such
-/// an entry, so they are gone once the savepoint is disposed of.
-fn is_superseded_start(job: &JobInventory, start: &CompletedCheckpoint) -> bool {
-    let has_own = || job.checkpoints.iter().any(|own| own.id > start.id && !own.kind.is_savepoint());
-    is_start(job, start)
-        && start.kind.is_savepoint()
-        && Home::job_at(&start.location) != Some(job.head.job)
-        && Home::metadata_at(&start.location).is_none()
-        && (job.head.status.is_globally_terminal() || has_own())
 }

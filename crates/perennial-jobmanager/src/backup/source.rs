@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
         let mut missing = BTreeSet::new();
         for checkpoint in inventory.jobs.iter().flat_map(stored_checkpoints) {
             let what = &checkpoint.location;
-            let blobs = wait(self.transfer, self.files_of(checkpoint))?.map_err(|error| download_failed(what, error));
+            let blobs = wait(self.transfer, self.files_of(&checkpoint))?.map_err(|error| download_failed(what, error));
             for blob in on_damage.tolerate(blobs, &mut missing)?.unwrap_or_default() {
                 state.insert(blob.digest, PlannedFile { kind: FileKind::State, blob, what: what.clone() });
             }

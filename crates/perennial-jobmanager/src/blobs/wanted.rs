@@ -120,7 +120,7 @@ impl Reader {
 
 /// Takes out the savepoint that a job was started from, once the job cannot go back to it. The job that took the savepoint keeps
 /// its files until it is disposed of.
-fn drop_outgrown(
+pub(crate) fn drop_outgrown(
     job: JobId,
     status: JobStatus,
     restored: Option<CheckpointId>,
