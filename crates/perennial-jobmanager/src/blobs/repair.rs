@@ -38,6 +38,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Time a change of the members waits for copies. What was copied counts at the next try.
 const BRING_MAX: Duration = Duration::from_secs(100);
 
+/// The longest wait for checkpoints between two removals, and how often the log is read meanwhile. A checkpoint that takes longer is
+/// still uploading, and its replicas are counted among the voters of the time when it has finished.
+const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_secs(20);
+const IN_FLIGHT_POLL: Duration = Duration::from_millis(200);
+
 /// Files that are copied at a time. The disks take one piece after the other in any case.
 const COPIES_AT_ONCE: usize = 4;
 
@@ -55,6 +60,8 @@ struct Known {
     reader: Reader,
     lists: Lists,
     verifier: Verifier,
+    /// The reader's number of the newest checkpoint at the last attempt to remove a voter.
+    newest_at_removal: u64,
 }
 
 /// What members have.
@@ -185,11 +192,37 @@ impl Repair {
     /// Has every file at as many of these voters as have to have it when they are the voters. The error says what is in the way.
     pub(crate) async fn bring(&self, voters: &[JobManagerId]) -> Result<(), String> {
         let mut roster = (self.handle.roster)();
+        let is_removal = roster.voters().any(|voter| !voters.contains(&voter.id));
         roster.members.iter_mut().for_each(|member| member.voter = voters.contains(&member.id));
-        let Ok(repaired) = tokio::time::timeout(BRING_MAX, self.repair(&roster, Begin::Now)).await else {
+        let repair = async {
+            if is_removal {
+                _ = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints()).await;
+            }
+            let repaired = self.repair(&roster, Begin::Now).await;
+            if is_removal {
+                let mut known = self.known.lock().await;
+                known.newest_at_removal = known.reader.look(&*self.log, &self.handle).await?.newest;
+            }
+            repaired
+        };
+        let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
             return Err("files of checkpoints are still being copied; try again".to_owned());
         };
         repaired.map_err(|error| error.to_string())?.allows_change(&roster)
+    }
+
+    /// Waits for the checkpoints that were in flight at the last removal. Repair does not know their files yet, and a second removal
+    /// could take the last replica.
+    async fn wait_for_checkpoints(&self) -> Result<(), ReadError> {
+        loop {
+            let mut known = self.known.lock().await;
+            let oldest = known.reader.look(&*self.log, &self.handle).await?.oldest;
+            if oldest.is_none_or(|oldest| oldest > known.newest_at_removal) {
+                return Ok(());
+            }
+            drop(known);
+            tokio::time::sleep(IN_FLIGHT_POLL).await;
+        }
     }
 
     /// Repairs once, and returns the time until the next round. `reported` is the last logged number of under-replicated files.
@@ -216,7 +249,7 @@ impl Repair {
         }
         let answers = self.handle.lists(&roster.members).await;
         let mut known = self.known.lock().await;
-        let Known { reader, lists, verifier } = &mut *known;
+        let Known { reader, lists, verifier, .. } = &mut *known;
         lists.note(answers, Instant::now());
         // What was needed before and after was needed all the time, and members had no reason to lack it.
         let mut named = reader.look(&*self.log, &self.handle).await?.named;
