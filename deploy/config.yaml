@@ -47,7 +47,7 @@
 # execution.checkpointing.externalized-checkpoint-retention: DELETE_ON_CANCELLATION
 
 # If true, a checkpoint writes only the keyed state that has changed since the previous checkpoint. If false, it writes
-# all of it. The default is true for checkpoints that the cluster stores.
+# all of it. The default is true if `execution.checkpointing.dir` is not set.
 # Takes `true` or `false`.
 # execution.checkpointing.incremental: false
 

@@ -209,7 +209,7 @@ options! {
          owns these checkpoints, and Perennial does not delete them.";
     CHECKPOINTING_INCREMENTAL: bool = "execution.checkpointing.incremental", "false",
         "If true, a checkpoint writes only the keyed state that has changed since the previous checkpoint. If \
-         false, it writes all of it. The default is true for checkpoints that the cluster stores.";
+         false, it writes all of it. The default is true if `execution.checkpointing.dir` is not set.";
     CHECKPOINTS_AFTER_TASKS_FINISH: bool = "execution.checkpointing.checkpoints-after-tasks-finish", "true",
         "If true, a task whose input has ended stays until a checkpoint contains all its work. If false, its sinks \
          commit at once what they wrote since the last checkpoint, and may write it again if another task fails.";
