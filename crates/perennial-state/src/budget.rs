@@ -102,12 +102,14 @@ pub(crate) struct Account {
     bytes: u64,
     disk_bytes: u64,
     has_spilled: bool,
+    /// Whether it may take more than a quarter of the budget before it spills.
+    pub(crate) may_take_all: bool,
 }
 
 impl Account {
     pub(crate) fn open(home: &StateHome) -> Self {
         home.budget.accounts.fetch_add(1, Relaxed);
-        Self { home: home.clone(), bytes: 0, disk_bytes: 0, has_spilled: false }
+        Self { home: home.clone(), bytes: 0, disk_bytes: 0, has_spilled: false, may_take_all: true }
     }
 
     /// Says what it takes now, in memory and on disk.
@@ -151,7 +153,8 @@ impl Account {
             }
             false => self.free(),
         };
-        left.max(limit / accounts.load(Relaxed).max(1))
+        let share = left.max(limit / accounts.load(Relaxed).max(1));
+        if self.has_spilled || self.may_take_all { share } else { share.min(limit / 4) }
     }
 }
 

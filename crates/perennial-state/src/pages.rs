@@ -51,7 +51,7 @@ impl Pages {
         match &mut self.calls {
             _ if S::STATE_PARTS == 0 => {}
             None if values.unspilled().is_some() => {}
-            None => self.calls = Some(Calls::new(KeyedStore::new(&self.home))),
+            None => self.calls = Some(Calls::new(KeyedStore::for_pages(&self.home))),
             Some(calls) if calls.has_new_list => {
                 calls.has_new_list = false;
                 values.forget_sizes();

@@ -59,8 +59,10 @@ const BATCH_BYTES_MIN: u64 = 1 << 20;
 /// Fewest records of a batch, and between two looks.
 const RECORDS_MIN: usize = 4;
 
-/// Values of this mean size are likely to have collections that are large enough for pages.
-const PAGED_MEAN_BYTES: u64 = 2 << 10;
+/// Whether values of this mean size are likely to have collections that are large enough for pages.
+fn will_page<V: Record>(owned_bytes: u64) -> bool {
+    V::STATE_PARTS > 0 && owned_bytes > 2 << 10
+}
 
 /// New keys are many when one in so many records has one.
 const MANY_NEW_KEYS: usize = 8;
@@ -115,6 +117,14 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             sizes,
             account,
         }
+    }
+
+    /// An empty store for the pages of one that has just spilled. It spills within a quarter of the budget, because the memory of values
+    /// that became pages is fragmented, and the allocator cannot return it yet.
+    pub fn for_pages(home: &StateHome) -> Self {
+        let mut store = Self::new(home);
+        store.account.may_take_all = false;
+        store
     }
 
     /// Most records that [`begin`](Self::begin) should get, because the values of all their keys are in memory together.
@@ -468,8 +478,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Memory for the copies of values that are made when the store spills: encodings, and the first pages of collections.
     fn spill_reserve(&self, share: u64) -> u64 {
-        let will_page = V::STATE_PARTS > 0 && self.sizes.owned_bytes > PAGED_MEAN_BYTES;
-        self.sizes.copied_bytes().max(if will_page { share / 4 } else { 0 })
+        self.sizes.copied_bytes().max(if will_page::<V>(self.sizes.owned_bytes) { share / 4 } else { 0 })
     }
 
     /// Makes room in memory for so many keys, and returns for how many there is room. None says that the share does not allow it.

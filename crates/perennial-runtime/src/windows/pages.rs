@@ -104,7 +104,7 @@ impl RecordPages {
         if !page.is_empty() {
             let mut encoded = Vec::with_capacity(bytes + size_of::<u32>());
             page.encode(&mut encoded);
-            self.source.0.get_or_insert_with(|| Arc::new(Mutex::new(KeyedStore::new(&self.home))));
+            self.source.0.get_or_insert_with(|| Arc::new(Mutex::new(KeyedStore::for_pages(&self.home))));
             self.source.lock()?.set(extent.page(extent.count), Some(Page(encoded.into())))?;
             extent.count += 1;
         }

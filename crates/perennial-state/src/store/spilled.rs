@@ -16,6 +16,7 @@ use perennial_types::{Key, Record, key_group};
 use super::garbage::Cleanup;
 use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
+use super::will_page;
 use crate::background::{Background, Patience, drop_aside, effort};
 use crate::memory::release_freed;
 use crate::run::{RunShape, RunSizes};
@@ -156,7 +157,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     // A snapshot that is under way is finished at once only when there is no other way.
                     let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
                     // The batch at hand takes its keys back first. Else keys that every batch uses would be written for each batch.
-                    if (can_wait && !is_full) || (has_turned && wanted > 0) {
+                    if (can_wait && !is_full) || (used == 0 && wanted > 0) {
                         break;
                     }
                     self.evict(means, for_runs)?;
@@ -165,7 +166,12 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     let is_oversized = old.table.len() > old_max;
                     // An oversized table takes longer to write than the young one takes to fill.
                     let room_to_wait = if is_oversized { 0 } else { room.saturating_sub(whole / LAST_PART) };
-                    let has_evicted = self.runs.has_evicted(patience(room_to_wait, whole / 4))?;
+                    // Meanwhile each used value is copied, also into pages, which the young table does not limit.
+                    let budget = &means.home.budget;
+                    let is_copying = is_oversized && wanted > 0 && will_page::<V>(self.old_owned_bytes);
+                    let must_stall = is_copying && budget.used() > budget.limit() / 3 * 2;
+                    let wait = if must_stall { Patience::Endless } else { patience(room_to_wait, whole / 4) };
+                    let has_evicted = self.runs.has_evicted(wait)?;
                     let is_needed = is_full || room <= whole / LAST_PART || self.flush.is_some();
                     if !has_evicted || !(is_needed || is_oversized || !old.table.suits(most)) {
                         break;

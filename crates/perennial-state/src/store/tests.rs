@@ -364,3 +364,10 @@ fn a_giant_value_that_is_no_longer_used_leaves_memory() {
     assert!(home.meter.disk_bytes.load(Ordering::Relaxed) > 3 << 20);
     assert_eq!(store.versions().0.count(), 1);
 }
+
+#[test]
+fn a_store_for_pages_spills_within_a_quarter_of_the_budget() {
+    let mut store = KeyedStore::for_pages(&StateHome::alone(8 << 20));
+    (0..2048u64).for_each(|key| store.set(key, Some(vec![0u8; 1024])).unwrap());
+    assert!(store.unspilled().is_none());
+}
