@@ -77,13 +77,11 @@ impl Start {
     }
 
     /// Whether output under this job's name comes from an earlier restore of the same backup, which may have had the same cluster id.
-    /// This job has completed no checkpoint in this cluster, and output at the end of its input has at most the next number.
+    /// This job has completed no checkpoint in this cluster, so it has committed nothing for a later one.
     fn is_of_earlier_restore(&self, checkpoint: Option<u64>, found: &Written) -> bool {
         let restored = &self.restored.turn;
         let is_inherited = restored.job() == found.turn.job() && restored.name() != found.turn.name();
-        self.is_of_job()
-            && is_inherited
-            && checkpoint.is_some_and(|checkpoint| found.checkpoint > checkpoint.saturating_add(1))
+        self.is_of_job() && is_inherited && checkpoint.is_some_and(|checkpoint| found.checkpoint > checkpoint)
     }
 
     /// Whether the restored checkpoint knows nothing of what was written.
@@ -184,7 +182,7 @@ mod tests {
     #[test]
     fn a_second_restore_of_a_backup_finds_the_output_of_the_first() {
         let backed_up = History::of(format!("1-{}-{}", "01".repeat(16), "09".repeat(16)).parse().unwrap());
-        for (checkpoint, is_refused) in [(0, false), (6, false), (7, true)] {
+        for (checkpoint, is_refused) in [(0, false), (6, true), (7, true)] {
             let mut first = start(1, Some(&backed_up));
             first.begin(Some(5), &[]);
             first.take_part();

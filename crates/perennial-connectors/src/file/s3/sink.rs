@@ -102,6 +102,8 @@ impl<T> Sink<T> {
             let path = address.of(&object.key).into();
             match restored {
                 None if subtask == self.subtask => return Err(FileError::Exists { path }.for_task()),
+                // Other subtasks may have reached the end of their input before this one was restarted.
+                Some(_) if self.attempt > 0 && subtask != self.subtask => {}
                 Some(checkpoint) if since >= checkpoint => later.push(path),
                 _ => {}
             }
@@ -195,7 +197,7 @@ impl<T> TwoPhaseSink<T> for Sink<T> {
                 0
             }
         };
-        let is_doubtful = self.start.output() == PreparedOutput::Doubtful && self.attempt == 0;
+        let is_doubtful = self.start.output() == PreparedOutput::Doubtful;
         for part in restored.iter().filter(|_| is_doubtful).flat_map(|restored| restored.transactions).flatten() {
             // The other job has finished it, or has gone back behind its savepoint and dropped it.
             match self.finish(std::slice::from_ref(part), Missing::Lost) {
