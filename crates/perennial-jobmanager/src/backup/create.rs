@@ -21,6 +21,9 @@ use super::{BackupError, Cluster, Manifest, OnDamage, Repository, Transfer};
 /// A download fails if its JobManager dies or its replica is damaged. The next attempt reuses what was copied.
 const ATTEMPTS: u32 = 3;
 
+/// Lets a failover end, so that a file that is briefly unavailable is not taken as lost.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// Each reused file is read back once in this many backups, so that damage does not persist in all later ones.
 pub(super) const SCRUB_CYCLE: u64 = 8;
 
@@ -57,6 +60,7 @@ pub fn create(
                 Err(error @ BackupError::Download { .. }) => warn!(error = error_chain(&error), "retrying the backup"),
                 result => return result,
             }
+            std::thread::sleep(RETRY_DELAY);
         }
         // One lost file must not leave all other jobs without a backup.
         attempt(OnDamage::Skip)
@@ -218,8 +222,14 @@ impl Writer<'_> {
 
     /// Manifests go first, so that an interruption leaves no backup without its files.
     fn prune(&self, retained: NonZeroU32) -> Result<(), BackupError> {
-        for number in self.repository.numbers()?.into_iter().rev().skip(retained.get() as usize) {
-            self.delete(&manifest_name(number))?;
+        // Incomplete and damaged backups must not displace good ones.
+        let mut kept = 0;
+        for number in self.repository.numbers()?.into_iter().rev() {
+            if kept == retained.get() {
+                self.delete(&manifest_name(number))?;
+            } else if self.repository.manifest(number).is_ok_and(|manifest| manifest.missing.is_empty()) {
+                kept += 1;
+            }
         }
         self.collect_garbage(&Existing::read(self.repository)?, &HashSet::new())
     }

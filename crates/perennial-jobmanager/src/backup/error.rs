@@ -60,7 +60,7 @@ pub enum BackupError {
     /// The backup exists, but the cluster could not deliver all of its files.
     #[error(
         "the backup is incomplete: it lacks files of {}; dispose of what `perennial status` reports as lost and back up \
-         again, or restore the rest with `perennial backup restore --skip-damaged`", .0.join(", ")
+         again, restore an older `backup-N.manifest`, or restore the rest with `perennial backup restore --skip-damaged`", .0.join(", ")
     )]
     Incomplete(Vec<String>),
     /// The manifest at this path has an unknown version.

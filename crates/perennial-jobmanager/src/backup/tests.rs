@@ -212,6 +212,8 @@ fn a_lost_file_is_named_and_left_out_and_nothing_is_pruned() {
     let result = write(&repository, &plan, &|_| Ok(chunks("one")), None, &Transfer::default());
     assert!(matches!(result, Err(BackupError::Incomplete(missing)) if missing == ["lost"]));
     assert_eq!([1, 2].map(|number| read(&repository, number).unwrap()), ["old", "one"]);
+    back_up(&repository, &self::plan("new"), 2).unwrap();
+    assert_eq!(read(&repository, 1).unwrap(), "old", "an incomplete backup does not count as retained");
 }
 
 #[test]
