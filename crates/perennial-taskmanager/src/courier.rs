@@ -547,7 +547,11 @@ fn small(named: &[&StateFile]) -> BTreeSet<String> {
         let groups = file.key_groups.map_or(1, |groups| u64::from(groups.last.saturating_sub(groups.first)) + 1);
         let times = named.iter().filter(|other| other.name == file.name).count() as u64;
         let with_it = taken.saturating_add(file.bytes.saturating_mul(times));
-        if with_it <= INLINE_BYTES_MAX.min(groups * INLINE_BYTES_PER_KEY_GROUP) && small.insert(file.name.clone()) {
+        if with_it > INLINE_BYTES_MAX.min(groups * INLINE_BYTES_PER_KEY_GROUP) {
+            // The deltas of a large state would be repeated in the log entry of every later checkpoint.
+            break;
+        }
+        if small.insert(file.name.clone()) {
             taken = with_it;
         }
     }

@@ -276,9 +276,11 @@ fn files_ride_in_a_report_as_far_as_its_key_groups_give_room() {
     // (last key group, operators, bytes of the files, those that ride)
     for (last, operators, bytes, expected) in [
         (127, 1, &[16 << 10][..], &["0"][..]),
-        (127, 1, &[(16 << 10) + 1, 9000, 9000, 10], &["1", "3"]),
+        (127, 1, &[(16 << 10) + 1, 9000, 9000, 10], &[]),
+        (127, 1, &[9000, 10, 9000, 10], &["0", "1"]),
         (127, 2, &[5000, 5000], &["0"]),
-        (1, 1, &[1025, 1024], &["1"]),
+        (1, 1, &[1024], &["0"]),
+        (1, 1, &[1025], &[]),
     ] {
         let key_groups = Some(KeyGroupRange { first: 0, last });
         let sized =
