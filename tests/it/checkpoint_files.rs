@@ -100,12 +100,13 @@ fn a_retained_checkpoint_starts_a_job_that_claims_it() -> Result<()> {
     more(&mut cluster, 4)?;
     cancel(&mut cluster, &job)?;
     let old = all.join(&job.job);
-    let retained = newest(&old)?;
     // The JobManager that forgets the job, and any other, know that it is the user's now.
     cluster.jobmanager(0)?.kill()?;
     cluster.start_jobmanager(0)?;
     cluster.wait_ready()?;
-    let kept = wait_for("what is not retained to be gone", LIMIT, || {
+    let (retained, kept) = wait_for("what is not retained to be gone", LIMIT, || {
+        // At first the newest may be one that the cancellation aborted after its metadata was written.
+        let retained = newest(&old)?;
         let kept = files(&old);
         let is_kept = |path: &&PathBuf| path.starts_with(&retained) || path.starts_with(old.join("shared"));
         let others: Vec<_> = kept.iter().filter(|path| !is_kept(path)).collect();
@@ -113,7 +114,7 @@ fn a_retained_checkpoint_starts_a_job_that_claims_it() -> Result<()> {
             others.len() == 1 && others.iter().all(|path| path.to_string_lossy().contains("cluster-")),
             "{others:?}"
         );
-        Ok(kept)
+        Ok((retained, kept))
     })?;
     ensure!(kept.iter().any(|path| path.starts_with(old.join("shared"))), "{kept:?}");
 
