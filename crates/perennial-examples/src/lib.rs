@@ -20,6 +20,7 @@ pub mod running_sums;
 pub mod slow_sink;
 pub mod stubborn;
 pub mod trivial;
+pub mod verified_graph;
 pub mod verified_sums;
 pub mod window_count;
 pub mod wordcount;
@@ -34,6 +35,7 @@ pub fn registry() -> JobRegistry {
         .job("exactly_once", exactly_once::build)
         .job("running_sums", running_sums::build)
         .job("verified_sums", verified_sums::build)
+        .job("verified_graph", verified_graph::build)
         .job("event_timers", event_timers::build)
         .job("broadcast_rules", broadcast_rules::build)
         .job("window_count", window_count::build)
