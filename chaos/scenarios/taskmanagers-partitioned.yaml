@@ -1,5 +1,6 @@
 about: Two TaskManagers cannot reach each other, so the job moves to one of them
 tier: quick
+finds: [DataLinkHasNoTimeout]
 steps:
   - cut tm-1 from tm-2
   - wait restart

@@ -66,6 +66,13 @@ pub(crate) struct Judgement {
 }
 
 impl Judgement {
+    /// The rule that a FAIL violates, without the details that differ between two runs.
+    pub(crate) fn violation(&self) -> Option<String> {
+        let broken = self.findings.iter().find(|finding| matches!(finding.outcome, Outcome::Broken(_)));
+        let stopped = || self.reason.chars().take_while(|it| *it != ':').filter(|it| !it.is_ascii_digit()).collect();
+        (self.verdict == Verdict::Fail).then(|| broken.map_or_else(stopped, |finding| finding.rule.clone()))
+    }
+
     /// The reason and the notes, a line each.
     pub(crate) fn explanation(&self) -> String {
         format!("{}\n{}", self.reason, self.notes.join("\n")).trim().to_owned()

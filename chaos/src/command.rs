@@ -4,10 +4,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, anyhow};
-use perennial_commands::args::{ChaosBackend, ChaosCommand, ChaosRun, Cli, Command, Global};
+use perennial_commands::args::{ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, Cli, Command, Global};
 use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
@@ -15,10 +14,10 @@ use crate::backend::word;
 use crate::check::{Comparison, Verdict};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
 use crate::job::Job;
-use crate::play::{Plan, play};
 use crate::report::{self, Report};
+use crate::runner::{Runner, in_parallel};
 use crate::scenario::{self, BUILT_IN, Scenario};
-use crate::{console, doctor, fresh_seed};
+use crate::{console, doctor, explore, fresh_seed};
 
 /// Carries out `perennial chaos`.
 pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
@@ -27,6 +26,7 @@ pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
         ChaosCommand::Run(options) => {
             run_all(&[scenario::of_faults(&options.faults).map_err(usage)?], *options, global)
         }
+        ChaosCommand::Explore(options) => explore(&options, global),
         ChaosCommand::List { scenario: Some(name) } => {
             find(&[name])?.iter().try_for_each(|scenario| output::line(scenario.text.trim_end())).map(|()| Exit::Done)
         }
@@ -56,7 +56,7 @@ fn chosen(options: &ChaosRun) -> Vec<String> {
     if !options.scenarios.is_empty() {
         return options.scenarios.clone();
     }
-    vec![if options.job.is_some() && !has_driver(options) { "job-recovery" } else { "tour" }.to_owned()]
+    vec![if options.workload.job.is_some() && !has_driver(options) { "job-recovery" } else { "tour" }.to_owned()]
 }
 
 fn has_driver(options: &ChaosRun) -> bool {
@@ -88,15 +88,36 @@ fn judge_again(runs: &[PathBuf], is_written: bool) -> Result<Exit, Failure> {
 
 fn replay(directory: &Path, global: &Global) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(usage)?;
-    let words = ["chaos", "run", "--seed", &run.seed.to_string()].map(OsString::from).into_iter();
-    let read = Cli::read(words.chain(run.flags.iter().map(OsString::from)).collect()).map(|cli| cli.command);
-    let Ok(Command::Chaos { command: ChaosCommand::Run(options) }) = read else {
-        return Err(usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))));
-    };
-    run_all(&[scenario], ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), ..*options }, global)
+    let options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
+        .ok_or_else(|| usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))))?;
+    run_all(&[scenario], ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), ..options }, global)
 }
 
-fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Result<Exit, Failure> {
+/// The options of `chaos run` with these flags.
+fn parse_flags(flags: &[String]) -> Option<ChaosRun> {
+    let words = ["chaos", "run"].into_iter().chain(flags.iter().map(String::as_str)).map(OsString::from);
+    match Cli::read(words.collect()).ok()?.command {
+        Command::Chaos { command: ChaosCommand::Run(options) } => Some(*options),
+        _ => None,
+    }
+}
+
+fn explore(options: &ChaosExplore, global: &Global) -> Result<Exit, Failure> {
+    check_planted_bug()?;
+    let defaults = parse_flags(&[]).context("`chaos run` has no defaults")?;
+    let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
+    resolve_paths(&mut each)?;
+    let runner = Runner::new(Job::of(&each).map_err(usage)?, &each, global)?;
+    let reports = explore::explore(&runner, options);
+    runner.shut_down();
+    let reports = write_junit(reports, &options.out)?;
+    // Some random faults find nothing to hit. Such a run says nothing against the others.
+    let verdicts = reports.iter().map(|report| report.judgement.verdict);
+    let exit = exit_code(verdicts.filter(|verdict| *verdict != Verdict::Inconclusive));
+    Ok(if console::is_interrupted() { Exit::Interrupted } else { exit })
+}
+
+fn check_planted_bug() -> Result<(), Failure> {
     if let Ok(bug) = std::env::var(planted::VARIABLE) {
         let is_found = |scenario: &Scenario| scenario.file.finds.contains(&bug);
         if !planted::ARE_COMPILED || !scenario::find("all")?.iter().any(is_found) {
@@ -104,6 +125,28 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
                 .hint("planted bugs need the feature planted-bugs"));
         }
     }
+    Ok(())
+}
+
+/// Processes and scripts have working directories of their own.
+fn resolve_paths(options: &mut ChaosRun) -> Result<(), Failure> {
+    for path in [&mut options.workload.job, &mut options.released, &mut options.driver].into_iter().flatten() {
+        *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(usage)?;
+    }
+    Ok(())
+}
+
+fn write_junit(reports: Result<Vec<Report>>, out: &Path) -> Result<Vec<Report>, Failure> {
+    let written = reports.and_then(|reports| {
+        fs::create_dir_all(out)?;
+        fs::write(out.join("junit.xml"), report::junit(&reports)).context("cannot write junit.xml")?;
+        Ok(reports)
+    });
+    written.map_err(|error| Failure::new(Exit::Harness, error))
+}
+
+fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Result<Exit, Failure> {
+    check_planted_bug()?;
     // An existing cluster has other members and slots than the scenario describes.
     if options.cluster.is_empty() {
         scenarios.iter().flat_map(mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
@@ -114,54 +157,25 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
             usage(anyhow!("--committed needs one scenario and one seed")).hint("empty your sink between two runs")
         );
     }
-    // Processes and scripts have working directories of their own.
-    for path in [&mut options.job, &mut options.released, &mut options.driver].into_iter().flatten() {
-        *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(usage)?;
-    }
+    resolve_paths(&mut options)?;
     if !options.cluster.is_empty() {
         settings::identify_client(&settings::load(global)?)?;
         confirm(scenarios, &options)?;
     }
-    let job = Job::of(&options).map_err(usage)?;
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().context("no threads")?;
-    runtime.block_on(async { console::listen() })?;
+    let runner = Runner::new(Job::of(&options).map_err(usage)?, &options, global)?;
     let first = options.seed.map_or_else(fresh_seed, u64::from);
     let runs = scenarios
         .iter()
         .flat_map(|scenario| (first..first + u64::from(options.seeds)).map(move |seed| (scenario, seed)));
-    let (runs, reports) = (Mutex::new(runs.enumerate()), Mutex::new(Vec::new()));
-    let work = || {
-        let _inside = runtime.enter();
-        let next = || runs.lock().unwrap_or_else(PoisonError::into_inner).next().filter(|_| !console::is_interrupted());
-        while let Some((number, (scenario, seed))) = next() {
-            let report = prepare(scenario, seed, &options).and_then(|directory| {
-                play(Plan {
-                    scenario,
-                    seed,
-                    job: &job,
-                    options: &options,
-                    global,
-                    directory: &directory,
-                    is_told: is_single,
-                })?;
-                Report::of(&directory, true)
-            });
-            if let Some(report) = report.as_ref().ok().filter(|_| !is_single) {
-                _ = output::line(report.headline());
-            }
-            reports.lock().unwrap_or_else(PoisonError::into_inner).push((number, report));
+    let reports = in_parallel(options.parallel, runs, |(scenario, seed)| {
+        let report = runner.run(scenario, seed, is_single)?;
+        if !is_single {
+            _ = output::line(report.headline());
         }
-    };
-    std::thread::scope(|scope| (0..options.parallel).for_each(|_| _ = scope.spawn(work)));
-    runtime.shutdown_background();
-    let mut reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
-    reports.sort_by_key(|(number, _)| *number);
-    let harness = |error| Failure::new(Exit::Harness, error);
-    let reports = reports.into_iter().map(|(_, report)| report).collect::<Result<Vec<_>>>().map_err(harness)?;
-    fs::write(options.out.join("junit.xml"), report::junit(&reports))
-        .context("cannot write junit.xml")
-        .map_err(harness)?;
+        Ok(report)
+    });
+    runner.shut_down();
+    let reports = write_junit(reports, &options.out)?;
     conclude(&reports).map(|exit| if console::is_interrupted() { Exit::Interrupted } else { exit })
 }
 
@@ -185,7 +199,7 @@ fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
 }
 
 /// Makes a new directory for a run, with all that is known before it.
-fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf> {
+pub(crate) fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf> {
     let make = || {
         fs::create_dir_all(&options.out)?;
         let name = |nth| {
@@ -204,7 +218,7 @@ fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf
             started_ms,
             is_timed: !options.untimed,
             has_driver: has_driver(options),
-            has_user_job: options.job.is_some(),
+            has_user_job: options.workload.job.is_some(),
             comparison: Comparison::of(options),
             flags: flags(options),
         };
@@ -219,14 +233,14 @@ fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf
 fn flags(options: &ChaosRun) -> Vec<String> {
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let valued = [
-        ("--job", path(&options.job)),
-        ("-c", Some(options.name.clone()).filter(|name| name != "chaos")),
-        ("--rate", options.rate.map(|rate| rate.to_string())),
+        ("--job", path(&options.workload.job)),
+        ("-c", Some(options.workload.name.clone()).filter(|name| name != "chaos")),
+        ("--rate", options.workload.rate.map(|rate| rate.to_string())),
         ("--committed", options.committed.clone()),
         ("--expected", options.expected.clone()),
-        ("--upsert-key", options.upsert_key.map(|fields| fields.to_string())),
-        ("--tolerance", options.tolerance.map(|fraction| format!("{fraction:?}"))),
-        ("--check", options.check.clone()),
+        ("--upsert-key", options.workload.upsert_key.map(|fields| fields.to_string())),
+        ("--tolerance", options.workload.tolerance.map(|fraction| format!("{fraction:?}"))),
+        ("--check", options.workload.check.clone()),
         ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
         ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
         ("--driver", path(&options.driver)),
@@ -235,9 +249,11 @@ fn flags(options: &ChaosRun) -> Vec<String> {
     ];
     let mut flags: Vec<String> =
         valued.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect();
-    flags.extend(options.at_least_once.then(|| "--at-least-once".to_owned()));
+    flags.extend(options.workload.at_least_once.then(|| "--at-least-once".to_owned()));
     flags.extend(options.untimed.then(|| "--untimed".to_owned()));
-    flags.extend((!options.args.is_empty()).then(|| "--".to_owned()).into_iter().chain(options.args.clone()));
+    flags.extend(
+        (!options.workload.args.is_empty()).then(|| "--".to_owned()).into_iter().chain(options.workload.args.clone()),
+    );
     flags
 }
 
@@ -247,11 +263,14 @@ fn conclude(reports: &[Report]) -> Result<Exit, Failure> {
         [single] => output::line(single.text())?,
         _ => output::line(format_args!("\n{}", report::summary(reports)))?,
     }
-    let verdicts = reports.iter().map(|report| report.judgement.verdict);
-    Ok(match verdicts.filter(|verdict| *verdict != Verdict::Skipped).max() {
+    Ok(exit_code(reports.iter().map(|report| report.judgement.verdict)))
+}
+
+fn exit_code(verdicts: impl Iterator<Item = Verdict>) -> Exit {
+    match verdicts.filter(|verdict| *verdict != Verdict::Skipped).max() {
         Some(Verdict::Pass) => Exit::Done,
         Some(Verdict::Fail) => Exit::Failed,
         Some(Verdict::Harness) => Exit::Harness,
         Some(Verdict::Inconclusive | Verdict::Skipped) | None => Exit::Inconclusive,
-    })
+    }
 }

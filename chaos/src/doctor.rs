@@ -8,7 +8,7 @@ use perennial_commands::args::{ChaosBackend, ChaosRun};
 use perennial_commands::output;
 
 use crate::backend::Script;
-use crate::scenario::{Fault, Scenario, Step, Target};
+use crate::scenario::{DiskFault, Fault, Scenario, Step, Target};
 use crate::shell::has;
 
 /// A table of faults and backends.
@@ -19,7 +19,7 @@ pub(crate) fn table() -> String {
         ("network", network()),
         ("scripts", program("bash")),
         ("power cuts, full disks", disks()),
-        ("slow and failing disks", program("strace").and_then(|()| root())),
+        ("slow and failing disks", strace()),
         ("clocks", program("cc")),
         ("jobs from a crate", program("cargo")),
         ("backend compose", backend(ChaosBackend::Compose)),
@@ -56,6 +56,10 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
             Fault::PowerOff(_) => {
                 ensure!(file.cluster.disks, "`power-off` needs `disks: true` in the scenario's cluster")
             }
+            Fault::Disk(_, DiskFault::Full) => {
+                ensure!(file.cluster.disks, "`fill-disk` needs `disks: true` in the scenario's cluster")
+            }
+            Fault::Disk(..) => strace()?,
             _ => {}
         }
     }
@@ -71,6 +75,7 @@ fn needs_processes(scenario: &Scenario) -> bool {
                 | Step::Release(..)
                 | Step::Refused(_)
                 | Step::Arm(..)
+                | Step::Fault(Fault::Throttle(_) | Fault::Disk(..) | Fault::Damage(_), _)
                 | Step::Use { .. }
         )
     };
@@ -79,7 +84,8 @@ fn needs_processes(scenario: &Scenario) -> bool {
     is_set_up
         || says_so
         || load.files.is_some()
-        || scenario.file.expect.flat_memory
+        || scenario.file.expect.bounds_usage()
+        || cluster.latency.is_some()
         || scenario.all_steps().iter().any(is_local)
 }
 
@@ -93,9 +99,13 @@ fn parts_a_container(fault: &Fault) -> bool {
     )
 }
 
-fn program(name: &str) -> Result<()> {
+pub(crate) fn program(name: &str) -> Result<()> {
     ensure!(has(name), "{name} is not installed");
     Ok(())
+}
+
+pub(crate) fn strace() -> Result<()> {
+    program("strace").and_then(|()| root())
 }
 
 fn root() -> Result<()> {
@@ -104,12 +114,12 @@ fn root() -> Result<()> {
 }
 
 /// The proxy asks the kernel which process has dialled.
-fn network() -> Result<()> {
+pub(crate) fn network() -> Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     Socket::between(listener.local_addr()?.port(), 0).map(drop).context("the kernel does not say who holds a socket")
 }
 
-fn disks() -> Result<()> {
+pub(crate) fn disks() -> Result<()> {
     match Disk::unavailable(tempfile::tempdir()?.path()) {
         Some(why) => bail!(why),
         None => Ok(()),

@@ -114,6 +114,12 @@ pub(crate) enum What {
         process: String,
         kib: u64,
     },
+    Disk {
+        machine: String,
+        kib: u64,
+    },
+    /// Output has stopped during a fault, and the health verdict has named this cause.
+    Stalled(String),
     /// The input has ended after so many records.
     Input(u64),
     /// The script of `--check` has accepted the results, or rejected them with this output.

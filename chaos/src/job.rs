@@ -27,7 +27,7 @@ const REFERENCE_LIMIT: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) artifact: PathBuf,
-    pub(crate) name: String,
+    name: String,
     /// The user's arguments. `None` for the built-in job, whose arguments follow from the scenario.
     args: Option<Vec<String>>,
 }
@@ -35,15 +35,25 @@ pub(crate) struct Job {
 impl Job {
     /// Compiles the user's crate if `--job` names a directory.
     pub(crate) fn of(options: &ChaosRun) -> Result<Self> {
-        let Some(path) = &options.job else {
+        let Some(path) = &options.workload.job else {
             return Ok(Self { artifact: std::env::current_exe()?, name: "verified_sums".to_owned(), args: None });
         };
         let artifact = if path.is_dir() { compile(path)? } else { path.clone() };
-        Ok(Self { artifact, name: options.name.clone(), args: Some(options.args.clone()) })
+        Ok(Self { artifact, name: options.workload.name.clone(), args: Some(options.workload.args.clone()) })
+    }
+
+    pub(crate) fn name(&self, load: &Load) -> &str {
+        if self.args.is_none() && load.graph.is_some() { "verified_graph" } else { &self.name }
     }
 
     pub(crate) fn arguments(&self, load: &Load, store: &Store) -> Vec<String> {
-        let built_in = || vec![format!("--keys={}", load.keys), format!("--every={}", load.every)];
+        let built_in = || {
+            let keys = format!("--keys={}", load.keys);
+            match &load.graph {
+                Some(words) => vec![keys, format!("--graph={}", words.join(",")), format!("--rate={}", load.rate)],
+                None => vec![keys, format!("--every={}", load.every)],
+            }
+        };
         [store.arguments().to_vec(), self.args.clone().unwrap_or_else(built_in)].concat()
     }
 
@@ -74,7 +84,12 @@ impl Job {
             fs::copy(directory.path().join(PREPARED), &draft)?;
         } else {
             let mut lines = BufWriter::new(File::create(&draft)?);
-            Sums::new(load.keys, load.every).expected(records).try_for_each(|sum| writeln!(lines, "{sum:?}"))?;
+            match load.parse_graph()? {
+                Some(graph) => graph.expected(records).iter().try_for_each(|line| writeln!(lines, "{line:?}"))?,
+                None => {
+                    Sums::new(load.keys, load.every).expected(records).try_for_each(|sum| writeln!(lines, "{sum:?}"))?
+                }
+            }
             lines.flush()?;
         }
         Ok(fs::rename(draft, file)?)

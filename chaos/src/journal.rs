@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial::testing::wire::{self, Task};
+use perennial_client::query::Reason;
 use perennial_types::{JobId, JobStatus};
 use perennial_ui::faults::Fault;
 
@@ -36,6 +37,8 @@ pub(crate) struct Now {
     /// The job that is verified.
     pub(crate) job: Option<JobId>,
     pub(crate) seen: Option<Seen>,
+    /// When the leader was last asked for its health verdict, and its reasons.
+    pub(crate) health: Option<(Instant, Vec<Reason>)>,
     /// The clients' job that is not cancelled yet.
     pub(crate) waiting: Option<JobId>,
     /// Every connection of a task, with `None` for those that are closed.
@@ -95,6 +98,7 @@ impl Journal {
             unanswered: BTreeMap::new(),
             job: None,
             seen: None,
+            health: None,
             waiting: None,
             tasks: Vec::new(),
             has_wrapper: false,
@@ -133,6 +137,12 @@ impl Now {
         self.record(What::Prepared { task, checkpoint, bytes });
         self.transactions.push((checkpoint, false));
         self.transactions.len() - 1
+    }
+
+    /// The number of checkpoints with a committed transaction whose number is at least `first`.
+    pub(crate) fn checkpoints_committed_from(&self, first: usize) -> usize {
+        let committed = self.transactions.iter().skip(first).filter(|(_, is_committed)| *is_committed);
+        BTreeSet::from_iter(committed.map(|(checkpoint, _)| checkpoint)).len()
     }
 
     fn note(&mut self, written: io::Result<()>) {

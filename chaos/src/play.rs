@@ -6,6 +6,7 @@
 mod claims;
 mod commands;
 mod faults;
+mod health;
 mod steps;
 mod targets;
 mod user_check;
@@ -36,7 +37,7 @@ use crate::clients::Clients;
 use crate::evidence::{EXPECTED, PARTS, Phase, Stop, What};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::scenario::{Load, Scenario};
+use crate::scenario::{Condition, Load, Scenario, Step};
 use crate::shell::Program;
 use crate::store::Store;
 use crate::watch::{self, Member};
@@ -96,6 +97,10 @@ struct Play<'a> {
     restarts: u32,
     /// A fault has hit tasks since the cluster was last whole.
     may_restart: bool,
+    /// A task may find a damaged file at any later time, and restart.
+    has_damaged_state: bool,
+    /// The scripts of `background`. Each is `None` once it has ended.
+    background: Vec<Option<Program>>,
     /// The point at which a JobManager is meant to abort.
     armed: Option<String>,
     deadline: Instant,
@@ -126,7 +131,7 @@ fn play_in_scratch(plan: Plan<'_>, journal: &Journal) -> Result<(), Stop> {
     let kept = keep_logs(scratch.path(), &plan.directory.join("logs"));
     let (load, records) = played?;
     kept.context("cannot keep the logs")?;
-    let Some(script) = &plan.options.check else { return write_expected(plan, &load, records) };
+    let Some(script) = &plan.options.workload.check else { return write_expected(plan, &load, records) };
     let reference = plan.directory.join("expected-first.txt");
     plan.job.write_expected(&load, records, &reference)?;
     journal.record(user_check::run(script, plan.directory, &reference, records)?);
@@ -187,7 +192,7 @@ impl<'a> Play<'a> {
             (None, Backend::Driver(driver)) => own_address_toward(&driver.host)?,
             (None, Backend::Processes(_)) => Ipv4Addr::LOCALHOST.into(),
         };
-        let load = Load { rate: options.rate.unwrap_or(file.load.rate), ..file.load.clone() };
+        let load = Load { rate: options.workload.rate.unwrap_or(file.load.rate), ..file.load.clone() };
         Ok(Self {
             plan,
             scratch,
@@ -209,6 +214,8 @@ impl<'a> Play<'a> {
             changed: Instant::now(),
             restarts: 0,
             may_restart: false,
+            has_damaged_state: false,
+            background: Vec::new(),
             armed: None,
             deadline: Instant::now() + Duration::from_millis(file.timeout.most_ms),
             sampled: Instant::now(),
@@ -217,9 +224,10 @@ impl<'a> Play<'a> {
 
     /// Gives the number of records of the input.
     fn all_phases(&mut self) -> Result<u64, Stop> {
-        // A failure before the first fault makes the run inconclusive.
+        // A failure before the first fault makes the run inconclusive, unless cluster and graph are themselves what is tested.
+        let is_under_test = self.load.graph.is_some() && self.plan.options.workload.job.is_none();
         let unsteady = |stop| {
-            if let Stop::Failed(why) = stop {
+            if !is_under_test && let Stop::Failed(why) = stop {
                 Stop::Inconclusive(format!("before the first fault: {why}"))
             } else {
                 stop
@@ -246,11 +254,16 @@ impl<'a> Play<'a> {
         }
         let members =
             self.backend.endpoints().iter().map(|endpoint| Member::at(endpoint)).collect::<Result<Vec<_>>>()?;
+        let poll = self.plan.scenario.file.poll_interval();
+        let reads_health = |step: &&Step| matches!(step, Step::Wait(Condition::Progress | Condition::Healthy));
         for member in &members {
-            self.watchers.spawn(watch::group(member.clone(), self.journal.clone()));
+            if self.plan.scenario.all_steps().iter().any(reads_health) {
+                self.watchers.spawn(watch::health(member.clone(), self.journal.clone()));
+            }
+            self.watchers.spawn(watch::group(member.clone(), self.journal.clone(), poll));
             self.watchers.spawn(watch::tell_ui(member.endpoint.clone(), self.journal.clone()));
         }
-        self.watchers.spawn(watch::job(members.clone(), self.journal.clone()));
+        self.watchers.spawn(watch::job(members.clone(), self.journal.clone(), poll));
         self.jobmanagers = self.wait("every JobManager to know a leader", |_, now| {
             let led = now.views.values().filter(|view| view.leader.is_some());
             let names: BTreeSet<String> = led.map(|view| view.member.clone()).collect();
@@ -305,10 +318,9 @@ impl<'a> Play<'a> {
     fn baseline(&mut self) -> Result<(), Stop> {
         self.wait_checkpoints(2)?;
         self.wait("the job to process a record", |play, now| {
-            // A user's job may have no result until its input ends.
-            (now.prepared_bytes > 0 || (now.has_records && play.plan.options.job.is_some()))
-                .then_some(())
-                .context("there is none")
+            // A user's job or a window may have no result until its input ends.
+            let has_rare_results = play.plan.options.workload.job.is_some() || play.load.graph.is_some();
+            (now.prepared_bytes > 0 || (now.has_records && has_rare_results)).then_some(()).context("there is none")
         })?;
         self.journal.record(What::Phase(Phase::Baseline));
         let begun = Instant::now();

@@ -24,6 +24,16 @@ impl Random {
     pub(crate) fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
         all.get(self.within(0..all.len() as u64) as usize)
     }
+
+    /// The same for a list that is not empty.
+    pub(crate) fn one_of<T: Clone + Default>(&mut self, all: &[T]) -> T {
+        self.pick(all).cloned().unwrap_or_default()
+    }
+
+    /// True with this probability.
+    pub(crate) fn percent(&mut self, percent: u64) -> bool {
+        self.within(0..100) < percent
+    }
 }
 
 /// A seed that nobody has chosen.

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use perennial_examples::verified_graph::Graph;
 use serde::Deserialize;
 
 pub(crate) use self::catalog::{BUILT_IN, find, of_faults};
+pub(crate) use self::lint::CHECKPOINT_POINTS;
 use self::step::Written;
-pub(crate) use self::step::{Condition, Fault, Link, Step, Target};
-pub(crate) use self::values::{Count, Span};
+pub(crate) use self::step::{Condition, DiskFault, Fault, Link, Step, Target};
+pub(crate) use self::values::{Count, Size, Span};
 
 use crate::parts::KEYS;
 
@@ -43,6 +45,9 @@ pub(crate) struct File {
     pub(crate) finds: Vec<String>,
     #[serde(default = "File::timeout")]
     pub(crate) timeout: Span,
+    /// Time between two status requests to a member. The time of an election is no more exact than this.
+    #[serde(default = "File::poll")]
+    poll: Span,
     #[serde(default)]
     pub(crate) cluster: Setup,
     #[serde(default)]
@@ -74,6 +79,8 @@ pub(crate) struct Setup {
     pub(crate) taskmanagers: u8,
     pub(crate) slots: u32,
     pub(crate) options: BTreeMap<String, String>,
+    /// One-way delay of all connections of the JobManagers.
+    pub(crate) latency: Option<Span>,
     /// Each machine has a file system of its own.
     pub(crate) disks: bool,
     /// The processes begin as those of an earlier release.
@@ -92,6 +99,8 @@ pub(crate) struct Load {
     pub(crate) parallelism: u32,
     pub(crate) keys: u64,
     pub(crate) every: u64,
+    /// The words of the job `verified_graph`, which then replaces `verified_sums`.
+    pub(crate) graph: Option<Vec<String>>,
     /// The input has at least so many records.
     pub(crate) records: u64,
     pub(crate) options: BTreeMap<String, String>,
@@ -133,11 +142,36 @@ pub(crate) struct Expect {
     pub(crate) late: Option<Span>,
     pub(crate) tries: Option<u32>,
     pub(crate) flat_memory: bool,
+    /// Of each process.
+    pub(crate) memory: Option<Size>,
+    /// Of each machine.
+    pub(crate) disk: Option<Size>,
     /// State is restored, a transaction is aborted, and a commit is repeated.
     pub(crate) recovery: bool,
 }
 
+impl Expect {
+    /// Whether memory and disks have to be sampled.
+    pub(crate) fn bounds_usage(&self) -> bool {
+        self.flat_memory || self.memory.is_some() || self.disk.is_some()
+    }
+}
+
+impl Load {
+    pub(crate) fn parse_graph(&self) -> Result<Option<Graph>> {
+        Ok(self.graph.as_ref().map(|words| Graph::parse(&words.join(","), self.keys)).transpose()?)
+    }
+}
+
 impl File {
+    pub(crate) fn poll_interval(&self) -> Duration {
+        Duration::from_millis(self.poll.most_ms)
+    }
+
+    fn poll() -> Span {
+        Duration::from_millis(20).into()
+    }
+
     fn timeout() -> Span {
         Duration::from_secs(600).into()
     }
@@ -151,6 +185,7 @@ impl Default for Setup {
             taskmanagers: 2,
             slots: 2,
             options,
+            latency: None,
             disks: false,
             released: false,
             wrapper,
@@ -162,7 +197,17 @@ impl Default for Setup {
 impl Default for Load {
     fn default() -> Self {
         let options = BTreeMap::new();
-        Self { rate: 20_000, parallelism: 2, keys: 1200, every: 10, records: 0, options, files: None, clients: true }
+        Self {
+            rate: 20_000,
+            parallelism: 2,
+            keys: 1200,
+            every: 10,
+            graph: None,
+            records: 0,
+            options,
+            files: None,
+            clients: true,
+        }
     }
 }
 
@@ -183,6 +228,8 @@ impl Scenario {
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
                 "with `files` the parallelism divides {KEYS}"
             );
+            ensure!((10..=200).contains(&file.poll.most_ms), "`poll` is from 10ms to 200ms");
+            load.parse_graph()?;
             let (steps, unitless) = step::compile(&file.steps)?;
             ensure!(!steps.is_empty(), "a scenario has at least one step");
             Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps, unitless })
@@ -194,8 +241,10 @@ impl Scenario {
     pub(crate) fn all_steps(&self) -> Vec<&Step> {
         let (mut all, mut left) = (Vec::new(), Vec::from_iter(&self.steps));
         while let Some(step) = left.pop() {
-            if let Step::Repeat(_, steps) | Step::Any(steps) = step {
-                left.extend(steps);
+            match step {
+                Step::Repeat(_, steps) | Step::Any(steps) => left.extend(steps),
+                Step::Try(fault) => left.push(fault),
+                _ => {}
             }
             all.push(step);
         }
@@ -241,6 +290,8 @@ mod tests {
             ("about: x\nsteps: [kill leader for ever]", "`ever`"),
             ("about: x\nsteps: [cut tm-1 from tm-2 above many bytes]", "`many` is not a number of bytes"),
             ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
+            ("about: x\nsteps: [try heal]", "only a fault"),
+            ("about: x\nsteps: [heal]\nload: {graph: [lsit]}", "`lsit`"),
             ("about: x\nsteps: [{repeat: 2}]", "a block is"),
             ("about: x\nsteps: [heal]\nload: {parallelism: 5}", "needs 5 slots"),
         ] {

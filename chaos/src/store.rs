@@ -21,8 +21,8 @@ const AHEAD: Duration = Duration::from_secs(4);
 /// Time between two messages to a source.
 const TELL_EVERY: Duration = Duration::from_millis(500);
 
-/// Time between two looks for new connections.
-const ACCEPT_EVERY: Duration = Duration::from_millis(2);
+/// The longest wait for a new connection, and the pause after an error.
+const ACCEPT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Time for a message to a task.
 const WRITE_LIMIT: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ struct Topic {
 impl Store {
     pub(crate) fn start(ip: IpAddr, rate: u64, journal: &Journal) -> Result<Self> {
         let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen at {ip}"))?;
-        listener.set_nonblocking(true)?;
+        sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(ACCEPT_TIMEOUT))?;
         let input = Input { rate, elapsed_us: 0, limit: 0, is_whole: false };
         let topic = Mutex::new(Topic { input, began: None, sources: Vec::new(), is_closed: false });
         let (address, shared) = (listener.local_addr()?, Arc::new(Shared { journal: journal.clone(), topic }));
@@ -113,12 +113,15 @@ impl Shared {
         std::thread::scope(|scope| {
             let (mut open, mut told) = (Vec::new(), Instant::now());
             while !self.topic().is_closed {
-                match listener.accept().and_then(|(socket, _)| Ok((socket.try_clone()?, socket))) {
+                // A connection inherits the timeout of its listener.
+                let accepted = listener.accept().and_then(|(socket, _)| socket.set_read_timeout(None).map(|()| socket));
+                match accepted.and_then(|socket| Ok((socket.try_clone()?, socket))) {
                     Ok((kept, socket)) if open.len() < CONNECTIONS_MAX => {
                         let thread = std::thread::Builder::new().spawn_scoped(scope, move || self.converse(&socket));
                         open.extend(thread.map(|thread| (kept, thread)));
                     }
-                    _ => std::thread::sleep(ACCEPT_EVERY),
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                    _ => std::thread::sleep(ACCEPT_TIMEOUT),
                 }
                 open.retain(|(_, thread)| !thread.is_finished());
                 if told.elapsed() >= TELL_EVERY {

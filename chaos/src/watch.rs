@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use perennial_client::{Ask, ClusterStatus, JobDetails, query};
-use perennial_rpc::dispatcher::DispatcherClient;
+use perennial_rpc::dispatcher::{DispatcherClient, DispatcherGateway};
 use perennial_rpc::transport::channel;
 use perennial_types::{ExceptionEntry, ExceptionKind, JobId};
 use perennial_ui::faults;
@@ -15,11 +15,9 @@ use tokio::time::{sleep, timeout};
 use crate::evidence::What;
 use crate::journal::{Journal, Registration, Seen, View};
 
-/// Time between two looks at a member. The time of an election is no more exact than this.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-/// Time between two looks at the job.
-const JOB_EVERY: Duration = Duration::from_millis(50);
+/// Time between two requests for the health verdict, and for its response: the leader first waits for silent members.
+const HEALTH_EVERY: Duration = Duration::from_millis(500);
+const HEALTH_LIMIT: Duration = Duration::from_secs(10);
 
 /// Time for an answer. A paused member never answers.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -43,7 +41,7 @@ impl Member {
 }
 
 /// Notes what a member says of the group.
-pub(crate) async fn group(member: Member, journal: Journal) {
+pub(crate) async fn group(member: Member, journal: Journal, poll: Duration) {
     let mut last: Option<View> = None;
     loop {
         let asked = Instant::now();
@@ -67,7 +65,7 @@ pub(crate) async fn group(member: Member, journal: Journal) {
             Some(view) => journal.now().views.insert(member.endpoint.clone(), view),
             None => journal.now().views.remove(&member.endpoint),
         };
-        sleep(LOOK_EVERY).await;
+        sleep(poll).await;
     }
 }
 
@@ -78,12 +76,12 @@ fn view(status: &ClusterStatus, asked: Instant) -> Option<View> {
 }
 
 /// Notes what the leader says of the job. Any member passes the questions on.
-pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
+pub(crate) async fn job(members: Vec<Member>, journal: Journal, poll: Duration) {
     let mut last = None;
     let mut last_exception = None;
     for member in members.iter().cycle() {
         loop {
-            sleep(JOB_EVERY).await;
+            sleep(poll * 5 / 2).await;
             let (asked, Some(job)) = (Instant::now(), journal.now().job) else { continue };
             let Some(Some(details)) = member.ask(query::Job(job)).await else { break };
             let Some(taskmanagers) = member.ask(query::TaskManagers).await else { break };
@@ -117,6 +115,18 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal) {
             let (status, restarts, failure) =
                 (details.summary.status, details.summary.restarts, details.summary.failure);
             now.seen = Some(Seen { status, restarts, failure, hosts, registered, asked });
+        }
+    }
+}
+
+/// Notes the health verdict of a member while it leads.
+pub(crate) async fn health(member: Member, journal: Journal) {
+    loop {
+        sleep(HEALTH_EVERY).await;
+        let asked = Instant::now();
+        let leads = journal.now().views.get(&member.endpoint).is_some_and(|it| it.leader.as_ref() == Some(&it.member));
+        if leads && let Ok(Ok(Some(health))) = timeout(HEALTH_LIMIT, member.client.health()).await {
+            journal.now().health = Some((asked, health.reasons));
         }
     }
 }

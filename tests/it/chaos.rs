@@ -115,3 +115,18 @@ fn a_driver_that_does_nothing_gets_no_pass() -> Result<()> {
     ensure!(said.contains("had no visible effect"), "{said}");
     Ok(())
 }
+
+#[test]
+fn explore_shrinks_a_failure_to_a_scenario_that_repeats_it() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let chaos = |line: &str| chaos(directory.path(), &Vec::from_iter(line.split(' ')));
+    // No process is that small, so the failure needs none of the generated faults.
+    let said = ends_with(1, chaos("explore --seed 2 --parallel 1 --max-memory 1mb"))?;
+    ensure!(said.contains("FAIL explore, seed 2") && !said.contains("seed 3"), "{said}");
+    let repeat = said.lines().find_map(|line| line.strip_prefix("repeat: perennial chaos ")).context(said.clone())?;
+    let shrunk = fs::read_to_string(directory.path().join(repeat.split(' ').nth(1).context("a file")?))?;
+    ensure!(shrunk.contains("steps:\n  - heal\nexpect:"), "{shrunk}");
+    let said = ends_with(1, chaos(repeat))?;
+    ensure!(said.contains("of memory, more than 1 mb"), "{said}");
+    Ok(())
+}

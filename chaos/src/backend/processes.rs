@@ -1,16 +1,22 @@
 //! A cluster of processes on this machine. It has every kind of fault.
 
+mod disk_faults;
+
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use perennial_cluster::{Clocks, Cluster, ClusterBuilder, Disk, Process, send_signal, stand_still, usage_of, wait_for};
+use perennial_cluster::{
+    Clocks, Cluster, ClusterBuilder, Disk, Flow, Held, Process, send_signal, stand_still, usage_of, wait_for,
+};
 use rustix::process::Signal;
 
 use super::{Act, Kind, Node};
-use crate::evidence::Stop;
-use crate::scenario::{Fault, Scenario};
+use crate::Random;
+use crate::evidence::{Stop, What};
+use crate::scenario::{DiskFault, Fault, Scenario};
 
 /// Time for a process to end, and for a disk to be free.
 const END_LIMIT: Duration = Duration::from_secs(30);
@@ -21,11 +27,22 @@ const DISK_MB: u64 = 2048;
 /// The directory whose files arm crash points.
 const POINTS: &str = "crash-points";
 
+/// A throttled process runs for the first part of each period, as under a CPU quota.
+const THROTTLE_PERIOD_MS: u128 = 250;
+const THROTTLE_RUNS_MS: u128 = 50;
+
 pub(crate) struct Processes {
+    /// By machine. Declared before the cluster: a traced process cannot be reaped.
+    disk_faults: BTreeMap<String, disk_faults::Injected>,
     pub(crate) cluster: Cluster,
     /// Declared after the cluster: its processes are gone before the disks are unmounted.
     disks: Vec<(String, Disk)>,
     wrapper: Vec<String>,
+    latency: Option<Duration>,
+    /// With the start of the fault.
+    throttled: Vec<(Node, Instant)>,
+    /// Nodes whose disk has had an error since the cluster last recovered. They may exit, and are restarted on a repaired disk.
+    may_exit: Vec<Node>,
 }
 
 impl Processes {
@@ -37,7 +54,7 @@ impl Processes {
         for (key, value) in &setup.options {
             builder = builder.config(key, &value.replace("$DIR", &directory.to_string_lossy()));
         }
-        if scenario.faults().any(|fault| matches!(fault, Fault::Network { .. })) {
+        if setup.latency.is_some() || scenario.faults().any(|fault| matches!(fault, Fault::Network { .. })) {
             builder = if scenario.breaks_data_links() { builder.data_proxied() } else { builder.proxied() };
         }
         if scenario.faults().any(|fault| matches!(fault, Fault::Skew(..))) {
@@ -46,13 +63,27 @@ impl Processes {
         if scenario.faults().any(|fault| *fault == Fault::Crash) {
             builder = builder.environment("PERENNIAL_CRASH_POINTS", &directory.join(POINTS));
         }
-        let named = |role: &'static str, count: u8| (1..=count).map(move |number| format!("{role}-{number}"));
-        let machines = named("jm", setup.jobmanagers).chain(named("tm", setup.taskmanagers)).filter(|_| setup.disks);
+        let machines = machines(setup.jobmanagers.into(), setup.taskmanagers.into()).filter(|_| setup.disks);
         let disks = machines.map(|name| Disk::create(directory, &name, DISK_MB).map(|disk| (name, disk)));
-        Ok(Self { disks: disks.collect::<Result<_>>()?, cluster: builder.prepare()?, wrapper: setup.wrapper.clone() })
+        Ok(Self {
+            disks: disks.collect::<Result<_>>()?,
+            cluster: builder.prepare()?,
+            wrapper: setup.wrapper.clone(),
+            latency: setup.latency.map(|time| Duration::from_millis(time.most_ms)),
+            disk_faults: BTreeMap::new(),
+            throttled: Vec::new(),
+            may_exit: Vec::new(),
+        })
+    }
+
+    fn machines(&self) -> impl Iterator<Item = String> {
+        machines(self.cluster.jobmanager_count(), self.cluster.taskmanager_count())
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
+        for from in self.machines().filter(|_| self.latency.is_some()) {
+            self.machines().try_for_each(|to| self.restore_link(&from, &to, Held::Arrives))?;
+        }
         (0..self.cluster.jobmanager_count())
             .try_for_each(|index| self.cluster.start_jobmanager_under(index, &self.wrapper))?;
         (0..self.cluster.taskmanager_count()).try_for_each(|index| self.cluster.start_taskmanager(index))
@@ -132,13 +163,92 @@ impl Processes {
         Ok(fs::rename(points.join(".draft"), points.join(point))?)
     }
 
-    /// Resident memory in KiB of TaskManagers and executors.
-    pub(crate) fn memory(&self) -> Vec<(String, u64)> {
-        let taskmanagers = self.cluster.processes().filter(|process| process.name().starts_with("tm-"));
-        let taskmanagers = taskmanagers.map(|process| (process.name(), process.pid()));
-        let all = taskmanagers.chain(self.cluster.executors().into_iter().map(|pid| ("executor", pid)));
-        all.filter_map(|(name, pid)| Some((format!("{name} (pid {pid})"), usage_of(pid).ok()?.rss_kib))).collect()
+    /// Gives one direction of a link its usual latency.
+    pub(crate) fn restore_link(&self, from: &str, to: &str, held: Held) -> Result<()> {
+        let proxy = self.cluster.proxy()?;
+        proxy.mend(from, to, held);
+        if let Some(latency) = self.latency.filter(|_| from != to && (from.starts_with("jm-") || to.starts_with("jm-")))
+        {
+            proxy.set(from, to, Flow::Delay(latency));
+        }
+        Ok(())
     }
+
+    pub(crate) fn throttle(&mut self, node: &Node) {
+        self.throttled.push((node.clone(), Instant::now()));
+    }
+
+    pub(crate) fn end_throttle(&mut self, node: &Node) -> Result<(), Stop> {
+        self.throttled.retain(|(throttled, _)| throttled != node);
+        self.act(Act::Resume, node)
+    }
+
+    pub(crate) fn break_disk(&mut self, node: &Node, fault: DiskFault) -> Result<()> {
+        let injected = disk_faults::inject(fault, &self.cluster.dir().join(&node.name), &self.pids(node)?)?;
+        self.disk_faults.insert(node.name.clone(), injected);
+        if !matches!(fault, DiskFault::Slow(_)) {
+            self.may_exit.push(node.clone());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn repair_disk(&mut self, node: &Node) {
+        self.disk_faults.remove(&node.name);
+    }
+
+    /// Returns the number of damaged files.
+    pub(crate) fn damage(&self, node: &Node, random: &mut Random) -> usize {
+        disk_faults::damage(&self.cluster.dir().join(&node.name), random)
+    }
+
+    /// From now on, no earlier fault explains the exit of a process.
+    pub(crate) fn recovered(&mut self) {
+        self.may_exit.clear();
+    }
+
+    /// Pauses and resumes throttled processes, and restarts those whose disk is repaired.
+    pub(crate) fn tick(&mut self) -> Result<(), Stop> {
+        for (node, since) in self.throttled.clone() {
+            let runs = since.elapsed().as_millis() % THROTTLE_PERIOD_MS < THROTTLE_RUNS_MS;
+            self.act(if runs { Act::Resume } else { Act::Pause }, &node)?;
+        }
+        for node in self.may_exit.clone() {
+            let has_exited = self.cluster.ended().iter().any(|(name, _)| *name == node.name);
+            if has_exited && !self.disk_faults.contains_key(&node.name) {
+                self.take(&node)?;
+                self.act(Act::Start, &node)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with the end of the log of a process that has exited without a reason.
+    pub(crate) fn check_alive(&mut self) -> Result<()> {
+        for (name, _) in self.cluster.ended() {
+            if self.may_exit.iter().all(|node| node.name != name) {
+                let kind = if name.starts_with("jm-") { Kind::JobManager } else { Kind::TaskManager };
+                self.take(&Node { kind, name })?.check_alive()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Samples of the resident memory of each process, and of the disk space of each machine.
+    pub(crate) fn usage(&self) -> Vec<What> {
+        let own = self.cluster.processes().map(|process| (process.name(), process.pid()));
+        let all = own.chain(self.cluster.executors().into_iter().map(|pid| ("executor", pid)));
+        let memory = all.filter_map(|(name, pid)| {
+            Some(What::Memory { process: format!("{name} (pid {pid})"), kib: usage_of(pid).ok()?.rss_kib })
+        });
+        let disk =
+            |machine| What::Disk { kib: disk_faults::used_bytes(&self.cluster.dir().join(&machine)) >> 10, machine };
+        memory.chain(self.machines().map(disk)).collect()
+    }
+}
+
+fn machines(jobmanagers: usize, taskmanagers: usize) -> impl Iterator<Item = String> {
+    let named = |role: &'static str, count: usize| (1..=count).map(move |number| format!("{role}-{number}"));
+    named("jm", jobmanagers).chain(named("tm", taskmanagers))
 }
 
 fn index_of(node: &Node) -> Result<usize> {

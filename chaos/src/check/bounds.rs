@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Effect, Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
+use crate::scenario::Size;
 
 /// Growth of a process that still counts as flat: a tenth, or what an allocator keeps at hand.
 const GROWTH_KIB: u64 = 8 << 10;
@@ -74,13 +75,43 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         });
     }
     findings.extend(expect.flat_memory.then(|| flat_memory(evidence, timeline)));
+    findings.extend(expect.memory.map(|most| {
+        usage(evidence, "a process uses at most", most, "memory", |what| match what {
+            What::Memory { process, kib } => Some((process, *kib)),
+            _ => None,
+        })
+    }));
+    findings.extend(expect.disk.map(|most| {
+        usage(evidence, "a machine uses at most", most, "disk", |what| match what {
+            What::Disk { machine, kib } => Some((machine, *kib)),
+            _ => None,
+        })
+    }));
     findings
+}
+
+fn usage(
+    evidence: &Evidence,
+    rule: &str,
+    Size(most): Size,
+    resource: &str,
+    sample: fn(&What) -> Option<(&String, u64)>,
+) -> Finding {
+    let samples = Vec::from_iter(evidence.events.iter().filter_map(|event| sample(&event.what)));
+    let peak = samples.iter().max_by_key(|(_, kib)| *kib);
+    let witness = peak.filter(|(_, kib)| *kib > most.0 >> 10);
+    let witness = witness.map(|(who, kib)| format!("{who} uses {} MB of {resource}, more than {most}", kib >> 10));
+    let seen = format!("samples, up to {} MB", peak.map_or(0, |(_, kib)| kib >> 10));
+    Finding::new(format!("{rule} {most} of {resource}"), samples.len(), &seen, witness)
 }
 
 fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
     let (mut before, mut count, mut witness) = (BTreeMap::new(), 0, None);
     for event in evidence.events.iter().take_while(|event| event.us < timeline.until_us) {
         let What::Memory { process, kib } = &event.what else { continue };
+        if process.starts_with("jm-") {
+            continue;
+        }
         if timeline.faults.first().is_none_or(|first| event.us < first.from_us) {
             before.insert(process, *kib);
         } else if let Some(before) = before.get(process) {

@@ -27,7 +27,11 @@ pub(crate) struct Reference<'a> {
 
 impl Comparison {
     pub(crate) fn of(options: &ChaosRun) -> Self {
-        Self { upsert_key: options.upsert_key, tolerance: options.tolerance, at_least_once: options.at_least_once }
+        Self {
+            upsert_key: options.workload.upsert_key,
+            tolerance: options.workload.tolerance,
+            at_least_once: options.workload.at_least_once,
+        }
     }
 
     pub(crate) fn with(self, expected: &str) -> Reference<'_> {

@@ -71,9 +71,9 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
 }
 
 fn progress(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
-    // A user's job may have rare results. Its empty transactions show that checkpoints complete.
-    let outputs: Vec<_> =
-        timeline.committed().filter(|(_, it)| evidence.run.has_user_job || !it.lines.is_empty()).collect();
+    // A user's job or a window may have rare results. Its empty transactions show that checkpoints complete.
+    let has_rare_results = evidence.run.has_user_job || evidence.scenario.file.load.graph.is_some();
+    let outputs: Vec<_> = timeline.committed().filter(|(_, it)| has_rare_results || !it.lines.is_empty()).collect();
     let witness = timeline.elections().find_map(|reign| {
         let later = outputs.get(outputs.partition_point(|(us, _)| *us < reign.from_us)..).unwrap_or_default();
         let next_us = later.iter().find(|(_, transaction)| transaction.prepared_us >= reign.from_us).map(|(us, _)| *us);

@@ -60,6 +60,10 @@ impl Play<'_> {
     }
 
     fn script_in(&mut self, directory: &Path, script: &str) -> Result<Result<String>, Stop> {
+        self.run(&mut self.bash(directory, script)?)
+    }
+
+    pub(super) fn bash(&self, directory: &Path, script: &str) -> Result<Command> {
         let mut command = self.command("bash");
         command.args(["-e", "-o", "pipefail", "-c", script]).current_dir(directory).env("DIR", self.scratch);
         let jobs = [("JOB", self.journal.now().job), ("FILES_JOB", self.files)];
@@ -82,7 +86,7 @@ impl Play<'_> {
         if let Backend::Processes(processes) = &self.backend {
             command.env("PEERS", processes.cluster.peers());
         }
-        self.run(&mut command)
+        Ok(command)
     }
 
     pub(super) fn must_succeed(&mut self, script: &str) -> Result<(), Stop> {
@@ -149,7 +153,8 @@ impl Play<'_> {
     /// Submits the job that is verified.
     pub(super) fn submit(&mut self, savepoint: Option<&str>) -> Result<(), Stop> {
         let job = self.plan.job;
-        let id = self.run_detached(&job.artifact, &job.name, savepoint, job.arguments(&self.load, &self.store))?;
+        let id =
+            self.run_detached(&job.artifact, job.name(&self.load), savepoint, job.arguments(&self.load, &self.store))?;
         let mut now = self.journal.now();
         (now.job, now.seen) = (Some(id), None);
         Ok(())

@@ -9,9 +9,10 @@ use perennial_cluster::{Flow, Held};
 use super::Play;
 use super::claims::Before;
 use crate::backend::{Act, Backend, Kind, Node, word};
-use crate::console;
 use crate::evidence::{Stop, What};
-use crate::scenario::{Fault, Link, Target};
+use crate::scenario::{DiskFault, Fault, Link, Target};
+use crate::shell::Program;
+use crate::{Random, console};
 
 /// A fault that lasts.
 pub(super) struct Active {
@@ -28,21 +29,25 @@ pub(super) struct Active {
 pub(super) enum Cure {
     Act(Act, Node),
     Clock(Node),
+    Throttle(Node),
+    Disk(Node),
+    /// Ends the background script with this number.
+    Script(usize),
     /// Opens the way from the first to the second.
     Way(String, String),
 }
 
 impl Cure {
     pub(super) fn is_of(&self, nodes: &[Node]) -> bool {
-        matches!(self, Self::Act(_, node) | Self::Clock(node) if nodes.iter().any(|one| one.name == node.name))
+        matches!(self, Self::Act(_, node) | Self::Clock(node) | Self::Throttle(node) | Self::Disk(node) if nodes.iter().any(|one| one.name == node.name))
     }
 }
 
 impl Play<'_> {
-    /// Whether a node is dead or paused.
+    /// Whether a node is dead, paused or throttled, or has a faulty disk.
     pub(super) fn is_away(&self, node: &Node) -> bool {
         let mut cures = self.active.iter().flat_map(|fault| &fault.cures);
-        cures.any(|cure| matches!(cure, Cure::Act(_, away) if away.name == node.name))
+        cures.any(|cure| matches!(cure, Cure::Act(_, away) | Cure::Throttle(away) | Cure::Disk(away) if away.name == node.name))
     }
 
     /// Gives `false` if the fault finds nobody to hit.
@@ -52,6 +57,15 @@ impl Play<'_> {
             Fault::Stop(target) => self.strike(Act::Stop, target, Act::Start),
             Fault::Pause(target) => self.strike(Act::Pause, target, Act::Resume),
             Fault::PowerOff(target) => self.power_off(target),
+            Fault::Throttle(target) => self.throttle(target),
+            Fault::Disk(target, fault) => self.break_disk(target, *fault),
+            Fault::Damage(target) => self.damage(target),
+            Fault::Background(script) => {
+                self.begin(name_of(script).to_owned(), true);
+                self.will_cure(Cure::Script(self.background.len()));
+                self.background.push(Some(Program::start(&mut self.bash(self.scratch, script)?)?));
+                Ok(true)
+            }
             Fault::Skew(target, seconds) => self.skew(target, *seconds),
             Fault::Network { from, to, link, is_mutual } => self.break_network(from, to, *link, *is_mutual),
             Fault::Crash => self.crash(),
@@ -60,9 +74,8 @@ impl Play<'_> {
                 self.resubmit(*parallelism).map(|()| true)
             }
             Fault::Do(script) => {
-                // A script that begins with a comment is named by it.
-                let first = script.lines().next().unwrap_or_default();
-                self.begin(first.trim_start_matches("# ").to_owned(), true);
+                let first = name_of(script);
+                self.begin(first.to_owned(), true);
                 self.must_succeed(script)
                     .map(|()| true)
                     .inspect_err(|_| leave_to_user(self.is_given(), &format!("undo `{first}`")))
@@ -134,10 +147,54 @@ impl Play<'_> {
         Ok(is_hit)
     }
 
-    fn power_off(&mut self, target: &Target) -> Result<bool, Stop> {
+    /// The machines of the target that have no fault yet.
+    fn present_machines(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
         let whole =
             |node: Node| if node.kind == Kind::JobManager { node } else { Node { kind: Kind::Machine, ..node } };
-        let nodes: Vec<Node> = self.present(target)?.into_iter().map(whole).collect();
+        Ok(self.present(target)?.into_iter().map(whole).collect())
+    }
+
+    fn throttle(&mut self, target: &Target) -> Result<bool, Stop> {
+        let nodes = self.present(target)?;
+        let is_hit = self.begin_on("throttle", &nodes, "");
+        for node in nodes {
+            self.backend.processes()?.throttle(&node);
+            self.will_cure(Cure::Throttle(node));
+        }
+        Ok(is_hit)
+    }
+
+    fn break_disk(&mut self, target: &Target, fault: DiskFault) -> Result<bool, Stop> {
+        let nodes = self.present_machines(target)?;
+        if nodes.is_empty() {
+            return Ok(false);
+        }
+        let text = match fault {
+            DiskFault::Full => format!("fill the disk of {}", names(&nodes)),
+            DiskFault::Slow(time) => format!("delay each sync of {} by {time:?}", names(&nodes)),
+            DiskFault::Failing => format!("fail each sync of {}", names(&nodes)),
+        };
+        // A checkpoint whose files cannot be stored is a failure of its job.
+        self.begin(text, true);
+        for node in nodes {
+            self.backend.processes()?.break_disk(&node, fault)?;
+            self.will_cure(Cure::Disk(node));
+        }
+        Ok(true)
+    }
+
+    fn damage(&mut self, target: &Target) -> Result<bool, Stop> {
+        let nodes = self.resolve(target)?;
+        // A generator of its own, so that later choices do not depend on the number of files.
+        let mut random = Random::new(self.random.within(0..u64::MAX));
+        let processes = self.backend.processes()?;
+        let files: usize = nodes.iter().map(|node| processes.damage(node, &mut random)).sum();
+        self.has_damaged_state |= files > 0 && nodes.iter().any(|node| node.kind != Kind::JobManager);
+        Ok(files > 0 && self.begin_on(&format!("damage {files} state files of"), &nodes, ""))
+    }
+
+    fn power_off(&mut self, target: &Target) -> Result<bool, Stop> {
+        let nodes = self.present_machines(target)?;
         let is_hit = self.begin_on("cut the power of", &nodes, "");
         self.backend.processes()?.power_off(&nodes)?;
         nodes.into_iter().for_each(|node| self.will_cure(Cure::Act(Act::Start, node)));
@@ -202,7 +259,10 @@ impl Play<'_> {
 
     pub(super) fn mend_due(&mut self) -> Result<(), Stop> {
         let now = Instant::now();
-        self.mend(|until, _| until.is_some_and(|until| until <= now), Held::IsReset)
+        let scripts = self.background.iter_mut().enumerate();
+        let ended =
+            Vec::from_iter(scripts.filter_map(|(number, it)| it.as_mut()?.ended().map(|_| Cure::Script(number))));
+        self.mend(|until, cure| until.is_some_and(|until| until <= now) || ended.contains(cure), Held::IsReset)
     }
 
     /// Applies the chosen cures. A fault ends with its last cure.
@@ -248,7 +308,10 @@ impl Play<'_> {
                     .inspect_err(|_| leave_to_user(is_given, &format!("{} {node}", word(*act))))?;
             }
             Cure::Clock(node) => self.backend.processes()?.cluster.set_clock(&node.name, 0)?,
-            Cure::Way(from, to) => self.backend.processes()?.cluster.proxy()?.mend(from, to, held),
+            Cure::Throttle(node) => self.backend.processes()?.end_throttle(node)?,
+            Cure::Disk(node) => self.backend.processes()?.repair_disk(node),
+            Cure::Script(number) => _ = self.background.get_mut(*number).map(Option::take),
+            Cure::Way(from, to) => self.backend.processes()?.restore_link(from, to, held)?,
         }
         self.changed = Instant::now();
         Ok(())
@@ -266,6 +329,11 @@ fn leave_to_user(is_given: bool, what: &str) {
 pub(super) fn ways(from: &[Node], to: &[Node]) -> Vec<(String, String)> {
     let all = from.iter().flat_map(|from| to.iter().map(|to| (from.name.clone(), to.name.clone())));
     all.filter(|(from, to)| from != to).collect()
+}
+
+/// A script that begins with a comment is named by it.
+fn name_of(script: &str) -> &str {
+    script.lines().next().unwrap_or_default().trim_start_matches("# ")
 }
 
 fn names(nodes: &[Node]) -> String {

@@ -30,6 +30,12 @@ impl Play<'_> {
                     )));
                 }
             }
+            Step::Try(step) => {
+                if let Step::Fault(fault, time) = &**step {
+                    let time = time.map(|time| time.draw(&mut self.random));
+                    self.inject(fault, time)?;
+                }
+            }
             Step::Any(steps) => match self.random.pick(steps) {
                 // Random faults leave the group its majority. A fault that finds nobody is left out.
                 Some(Step::Fault(fault, time)) => {
@@ -81,7 +87,11 @@ impl Play<'_> {
         while self.active.iter().any(|fault| fault.until.is_some()) {
             self.tick()?;
         }
-        self.mend(|_, _| true, Held::IsReset)?;
+        self.mend(|_, cure| !matches!(cure, Cure::Script(_)), Held::IsReset)?;
+        self.wait_unlocked("the background scripts to end", |play| {
+            ensure!(play.background.iter().all(Option::is_none), "one still runs");
+            Ok(())
+        })?;
         self.wait_whole()
     }
 
@@ -97,6 +107,8 @@ impl Play<'_> {
                 let what = if except.is_empty() { "a leader" } else { "another leader" };
                 self.wait(what, |play, now| play.leader(now, &except).map(drop))
             }
+            Condition::Progress => self.wait_progress(),
+            Condition::Healthy => self.wait_healthy(),
             Condition::Restart => self.wait("the job to restart", |play, now| {
                 ensure!(play.running(now)?.restarts > play.restarts, "it runs as before");
                 Ok(())

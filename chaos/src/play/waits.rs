@@ -18,16 +18,13 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// The same where others start the processes. The kubelet waits longer each time a container ends.
 const DRIVER_LIMIT: Duration = Duration::from_secs(330);
 
-/// Time between two looks.
-const TICK: Duration = Duration::from_millis(5);
-
 /// Time between two notes of the memory.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
 impl Play<'_> {
     /// Lets a moment pass.
     pub(super) fn tick(&mut self) -> Result<(), Stop> {
-        std::thread::sleep(TICK);
+        std::thread::sleep(self.plan.scenario.file.poll_interval() / 4);
         if console::is_interrupted() {
             return Err(Stop::Inconclusive("interrupted".to_owned()));
         } else if Instant::now() > self.deadline {
@@ -38,15 +35,13 @@ impl Play<'_> {
         self.claims.observe(&mut self.journal.now());
         self.mend_due()?;
         let Backend::Processes(processes) = &mut self.backend else { return Ok(()) };
+        processes.tick()?;
         if self.armed.is_none() {
-            processes.cluster.check_alive().map_err(|error| Stop::Failed(format!("{error:#}")))?;
+            processes.check_alive().map_err(|error| Stop::Failed(format!("{error:#}")))?;
         }
-        if self.plan.scenario.file.expect.flat_memory && self.sampled.elapsed() >= SAMPLE_EVERY {
+        if self.plan.scenario.file.expect.bounds_usage() && self.sampled.elapsed() >= SAMPLE_EVERY {
             self.sampled = Instant::now();
-            processes
-                .memory()
-                .into_iter()
-                .for_each(|(process, kib)| self.journal.record(What::Memory { process, kib }));
+            processes.usage().into_iter().for_each(|sample| self.journal.record(sample));
         }
         Ok(())
     }
@@ -108,10 +103,9 @@ impl Play<'_> {
         let first = self.journal.now().transactions.len();
         (1..=count).try_for_each(|wanted| {
             self.wait("a checkpoint to be committed", |_, now| {
-                let new = now.transactions.get(first..).unwrap_or_default();
-                let committed: BTreeSet<u64> =
-                    new.iter().filter_map(|(id, is_committed)| is_committed.then_some(*id)).collect();
-                ensure!(committed.len() as u64 >= wanted, "{} transactions were prepared meanwhile", new.len());
+                let new = now.transactions.len() - first;
+                let committed = now.checkpoints_committed_from(first) as u64;
+                ensure!(committed >= wanted, "{new} transactions were prepared meanwhile");
                 Ok(())
             })
         })
@@ -165,7 +159,12 @@ impl Play<'_> {
         self.changed = Instant::now();
         self.wait_running()?;
         self.claims.close(&mut self.journal.now());
-        self.journal.record(What::Whole);
+        if let Backend::Processes(processes) = &mut self.backend {
+            processes.recovered();
+        }
+        if !self.has_damaged_state {
+            self.journal.record(What::Whole);
+        }
         Ok(())
     }
 }

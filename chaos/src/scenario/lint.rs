@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use perennial_config::Loader;
 
-use super::{Condition, Fault, Scenario, Step, Target};
+use super::{Condition, DiskFault, Fault, Scenario, Step, Target};
 
 /// The crash points of a checkpoint. Those of a savepoint have the prefix `requested-`.
-const CHECKPOINT_POINTS: &str = "reserved triggered acknowledged all-acknowledged written completing completed";
+pub(crate) const CHECKPOINT_POINTS: &str =
+    "reserved triggered acknowledged all-acknowledged written completing completed";
 /// `nowhere` is never reached: `crash` then waits for a JobManager that exits for another reason.
 const OTHER_POINTS: &str = "nowhere notified discarded ended requested placed rescale-wanted rescale-stopping rescale-stopped rescale-reshaped";
 
@@ -28,6 +29,7 @@ impl Scenario {
         let expect = &self.file.expect;
         let times = [
             ("timeout", Some(self.file.timeout)),
+            ("latency", self.file.cluster.latency),
             ("failover", expect.failover),
             ("processing-pause", expect.processing_pause),
             ("median-processing-pause", expect.median_processing_pause),
@@ -58,6 +60,9 @@ impl Scenario {
                 "`crash` needs an `arm` step".to_owned()
             }
             Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => "`power-off` needs `cluster.disks`".to_owned(),
+            Step::Fault(Fault::Disk(_, DiskFault::Full), _) if !cluster.disks => {
+                "`fill-disk` needs `cluster.disks`".to_owned()
+            }
             Step::Fault(Fault::Resubmit(parallelism), _) if !(1..=slots).contains(parallelism) => {
                 format!("cannot resubmit with parallelism {parallelism} on {slots} slots")
             }
@@ -90,10 +95,11 @@ fn crash_points() -> impl Iterator<Item = String> {
 }
 
 fn targets(step: &Step) -> Vec<&Target> {
-    use Fault::{Kill, Network, Pause, PowerOff, Skew, Stop};
+    use Fault::{Damage, Disk, Kill, Network, Pause, PowerOff, Skew, Stop, Throttle};
     match step {
         Step::Fault(Network { from, to, .. }, _) | Step::Release(from, to) => vec![from, to],
         Step::Fault(Kill(who) | Stop(who) | Pause(who) | PowerOff(who) | Skew(who, _), _)
+        | Step::Fault(Throttle(who) | Disk(who, _) | Damage(who), _)
         | Step::Start(who)
         | Step::Forget(who)
         | Step::Refused(who)
@@ -118,6 +124,7 @@ mod tests {
             ("[{any: ['cut leader from jm-1,tm-3']}]", "no `tm-3`"),
             ("[kill follower]\ncluster: {jobmanagers: 1}", "no follower"),
             ("[power-off leader]", "cluster.disks"),
+            ("[try fill-disk leader]", "cluster.disks"),
             ("[resubmit with parallelism 5]", "on 4 slots"),
             ("[heal]\ncluster: {options: {heartbeat.timout: 1s}}", "did you mean `heartbeat.timeout`?"),
             ("[heal]\nload: {options: {execution.checkpointing.interval: soon}}", "load.options"),

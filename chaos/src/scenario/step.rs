@@ -16,6 +16,8 @@ use super::Span;
 pub(crate) enum Step {
     /// Injects a fault and goes on at once. With a time the fault is mended by itself, else by `heal`.
     Fault(Fault, Option<Span>),
+    /// A fault that is skipped if it has no target.
+    Try(Box<Step>),
     /// Mends the faults of these processes.
     Start(Target),
     /// Lets the bytes arrive that were held on the way from the first to the second.
@@ -50,7 +52,12 @@ pub(crate) enum Fault {
     Kill(Target),
     Stop(Target),
     Pause(Target),
+    /// Lets processes run only part of the time.
+    Throttle(Target),
     PowerOff(Target),
+    Disk(Target, DiskFault),
+    /// Corrupts the files with job state.
+    Damage(Target),
     /// Sets clocks so many seconds ahead.
     Skew(Target, i64),
     Network {
@@ -65,8 +72,19 @@ pub(crate) enum Fault {
     Resubmit(u32),
     /// A script.
     Do(String),
+    /// A script that runs beside the next steps, and may fail.
+    Background(String),
     /// The person at the terminal does something.
     Ask(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiskFault {
+    Full,
+    /// Each sync takes so much longer.
+    Slow(Duration),
+    /// Each sync fails.
+    Failing,
 }
 
 /// What becomes of bytes.
@@ -88,6 +106,10 @@ pub(crate) enum Condition {
     Leader(Option<Target>),
     /// The job runs again, and has restarted since the last fault began.
     Restart,
+    /// Output advances, or the health verdict names why it does not.
+    Progress,
+    /// The health verdict has no problem, except with jobs.
+    Healthy,
 }
 
 /// Whom a step is about.
@@ -221,7 +243,7 @@ impl Compiler {
         let words: Vec<&str> = text.split_whitespace().collect();
         let rest = || text.split_once(char::is_whitespace).map_or("", |(_, rest)| rest).trim().to_owned();
         let lacks_unit = |time: &str| time.trim_start_matches('-').parse::<Span>().is_ok_and(|time| time.lacks_unit);
-        if !matches!(words[..], ["sh" | "until" | "do" | "ask", ..])
+        if !matches!(words[..], ["sh" | "until" | "do" | "background" | "ask" | "try", ..])
             && words.windows(2).any(|pair| matches!(pair, ["for" | "by" | "sleep", time] if lacks_unit(time)))
         {
             self.unitless.push(text.to_owned());
@@ -230,6 +252,11 @@ impl Compiler {
             ["sh", _, ..] => Step::Sh(rest()),
             ["until", _, ..] => Step::Until(rest()),
             ["do", _, ..] => Step::Fault(Fault::Do(rest()), None),
+            ["background", _, ..] => Step::Fault(Fault::Background(rest()), None),
+            ["try", _, ..] => match self.sentence(&rest())? {
+                fault @ Step::Fault(..) => Step::Try(Box::new(fault)),
+                _ => bail!("only a fault can follow `try`"),
+            },
             ["ask", _, ..] => Step::Fault(Fault::Ask(rest()), None),
             ["resubmit", "with", "parallelism", count] => Step::Fault(Fault::Resubmit(count.parse()?), None),
             ["heal"] => Step::Heal,
@@ -242,6 +269,8 @@ impl Compiler {
             ["wait", "leader"] => Step::Wait(Condition::Leader(None)),
             ["wait", "leader", "except", who] => Step::Wait(Condition::Leader(Some(self.target(who)?))),
             ["wait", "restart"] => Step::Wait(Condition::Restart),
+            ["wait", "progress"] => Step::Wait(Condition::Progress),
+            ["wait", "healthy"] => Step::Wait(Condition::Healthy),
             ["arm", point] => Step::Arm(point.to_owned(), 1),
             ["arm", point, nth] => Step::Arm(point.to_owned(), nth.parse()?),
             ["use", binary @ ("released" | "today")] => Step::Use { released: binary == "released" },
@@ -268,6 +297,14 @@ impl Compiler {
             ["stop", who] => self.target(who).map(Fault::Stop),
             ["pause", who] => self.target(who).map(Fault::Pause),
             ["power-off", who] => self.target(who).map(Fault::PowerOff),
+            ["throttle", who] => self.target(who).map(Fault::Throttle),
+            ["damage", who] => self.target(who).map(Fault::Damage),
+            ["fill-disk", who] => Ok(Fault::Disk(self.target(who)?, DiskFault::Full)),
+            ["fail-disk", who] => Ok(Fault::Disk(self.target(who)?, DiskFault::Failing)),
+            ["slow-disk", who, "by", time] => {
+                let time = Duration::from_millis(time.parse::<Span>()?.most_ms);
+                Ok(Fault::Disk(self.target(who)?, DiskFault::Slow(time)))
+            }
             ["skew", who, "by", time] => {
                 let (sign, time) = time.strip_prefix('-').map_or((1, time), |time| (-1, time));
                 Ok(Fault::Skew(self.target(who)?, sign * (time.parse::<Span>()?.most_ms / 1000) as i64))

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
-use perennial_types::parse_duration;
+use perennial_types::{ByteSize, parse_duration};
 use serde::Deserialize;
 
 use crate::Random;
@@ -54,6 +54,19 @@ impl TryFrom<String> for Span {
 
     fn try_from(text: String) -> Result<Self> {
         text.parse()
+    }
+}
+
+/// `64mb`.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Size(pub(crate) ByteSize);
+
+impl TryFrom<String> for Size {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        Ok(Self(text.parse()?))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::words::with_ours;
 
 pub use access::{TlsCommand, TokenCommand};
 pub use backup::BackupCommand;
-pub use chaos::{ChaosBackend, ChaosCommand, ChaosRun};
+pub use chaos::{ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, ChaosWorkload};
 pub use cluster::{
     AutopilotCommand, DebugCommand, EndpointCommand, JobManager, LogCommand, MaintenanceCommand, MemberCommand,
     RaftCommand, RecoverCommand, SnapshotCommand, Status, TaskManagersCommand,

@@ -7,6 +7,8 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
+use perennial_types::planted::Bug;
+
 use crate::stream::Stream;
 
 /// Longest interval between heartbeats. With this limit, executors whose TaskManagers have different timeouts work together.
@@ -32,7 +34,7 @@ impl Liveness {
     pub(crate) fn read(self, mut stream: &Stream, into: &mut [u8]) -> io::Result<usize> {
         // Counted in intervals and not on the clock: the time for which this process was paused says nothing about the peer.
         let mut silence = Duration::ZERO;
-        while silence < self.timeout {
+        while silence < self.timeout || Bug::DataLinkHasNoTimeout.is_planted() {
             match stream.read(into) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => silence += self.interval,

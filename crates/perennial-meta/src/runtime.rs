@@ -6,6 +6,7 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use perennial_base::boxed;
+use perennial_types::planted::Bug;
 
 use crate::ground;
 
@@ -52,7 +53,8 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.saturating_add(TIMEOUT_EXTENSION), future)
+        let extension = if Bug::LateHeartbeatsDiscarded.is_planted() { Duration::ZERO } else { TIMEOUT_EXTENSION };
+        TokioRuntime::timeout(duration.saturating_add(extension), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

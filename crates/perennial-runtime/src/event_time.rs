@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_types::OperatorId;
+use perennial_types::planted::Bug;
 
 use self::alignment::Alignment;
 use self::splits::Splits;
@@ -236,6 +237,9 @@ impl<T: Send> Output<T> for AssignWatermarks<T> {
                     self.clock.wake_at(self.due_ms);
                 } else {
                     self.splits.look(if input_paused { Duration::ZERO } else { self.settings.interval });
+                    if Bug::BackPressureCountsAsIdle.is_planted() {
+                        self.splits.look(Duration::from_millis(now_ms.abs_diff(self.due_ms)));
+                    }
                     self.meters.set_silent_splits(self.splits.silent());
                     self.tell()?;
                     self.look_again(now_ms);

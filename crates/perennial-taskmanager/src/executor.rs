@@ -28,6 +28,7 @@ use perennial_rpc::taskmanager::{
     CheckpointReport, CommandError, ExecutionReport, GroupWatermark, StartExecutor, TaskProgress,
 };
 use perennial_types::config::{Origin as ConfigOrigin, options};
+use perennial_types::planted::Bug;
 use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
 use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
@@ -226,6 +227,7 @@ enum StartEnd {
 impl From<FetchError> for StartEnd {
     fn from(error: FetchError) -> Self {
         match error {
+            _ if Bug::LostArtifactBlocksSlots.is_planted() => Self::Unfit(with_cause(&error)),
             // A lost artifact must not cost other jobs their slots.
             FetchError::Unavailable { is_missing: true, .. } => Self::Failed(with_cause(&error)),
             FetchError::Unavailable { .. } | FetchError::Disk { .. } => Self::Unfit(with_cause(&error)),

@@ -40,6 +40,18 @@ pub enum Bug {
     SinkCommitsEarly,
     /// A restored sink does not commit the transactions of its checkpoint.
     SinkForgetsTransactions,
+    /// Time in which a source cannot read counts towards its idleness.
+    BackPressureCountsAsIdle,
+    /// A connection between TaskManagers waits for a silent peer for ever.
+    DataLinkHasNoTimeout,
+    /// The leader discards the response to a heartbeat after one heartbeat interval.
+    LateHeartbeatsDiscarded,
+    /// A TaskManager uploads state files without verifying them.
+    UploadUnverified,
+    /// A JobManager serves ranges of a damaged replica, so readers never get another one.
+    DamagedReplicaServed,
+    /// A TaskManager withdraws its slots from all jobs when the artifact of one is lost.
+    LostArtifactBlocksSlots,
 }
 
 impl Bug {

@@ -2,14 +2,18 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use perennial_types::{ByteSize, parse_duration};
 
 /// What to do with scenarios.
 #[derive(Debug, Subcommand)]
 pub enum ChaosCommand {
     /// Run scenarios, check their invariants, and write a report for each
     Run(Box<ChaosRun>),
+    /// Search for failures with random clusters, workloads and faults, and shrink the first to a small scenario
+    Explore(Box<ChaosExplore>),
     /// List the built-in scenarios, or print one as a template
     List {
         /// The scenario to print
@@ -53,33 +57,15 @@ pub struct ChaosRun {
     /// A fault to inject in place of a scenario, such as "kill leader for 1s". May be repeated
     #[arg(long = "fault", value_name = "STEP", conflicts_with = "scenarios")]
     pub faults: Vec<String>,
-    /// Test a job of yours: its executable, or the directory of its crate, which is then compiled
-    #[arg(long, value_name = "ARTIFACT")]
-    pub job: Option<PathBuf>,
-    /// Name of that job in its artifact
-    #[arg(short = 'c', long = "job-classname", default_value = "chaos", value_name = "NAME", requires = "job")]
-    pub name: String,
-    /// Records per second, in place of the scenario's rate
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
-    pub rate: Option<u64>,
+    /// The job and how it is judged.
+    #[command(flatten)]
+    pub workload: ChaosWorkload,
     /// Script that prints what your sink has committed, one result per line. The sink must be empty before the run
     #[arg(long, value_name = "SCRIPT", requires = "job")]
     pub committed: Option<String>,
     /// Script that prints the expected contents of that sink. By default, the results of the job without faults
     #[arg(long, value_name = "SCRIPT", requires = "committed")]
     pub expected: Option<String>,
-    /// Compare only the last result of each key. The key is the first N comma-separated fields of a result
-    #[arg(long, requires = "job", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
-    pub upsert_key: Option<u16>,
-    /// Accept this relative error in floating-point numbers, such as 1e-9
-    #[arg(long, requires = "job", value_name = "FRACTION", value_parser = tolerance)]
-    pub tolerance: Option<f64>,
-    /// Accept duplicate results, but no lost or wrong ones
-    #[arg(long, requires = "job")]
-    pub at_least_once: bool,
-    /// Script that checks the results in the file `$RESULTS`, instead of comparing them with a run without faults
-    #[arg(long, requires = "job", value_name = "SCRIPT")]
-    pub check: Option<String>,
     /// Where the cluster is started
     #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
     pub backend: ChaosBackend,
@@ -113,6 +99,67 @@ pub struct ChaosRun {
     /// Directory for evidence and reports
     #[arg(long, default_value = "chaos-runs", value_name = "DIR")]
     pub out: PathBuf,
+}
+
+/// Options of `chaos explore`.
+#[derive(Debug, Clone, Args)]
+pub struct ChaosExplore {
+    /// Time after which no further run starts
+    #[arg(long, default_value = "10min", value_name = "DURATION", value_parser = parse_duration)]
+    pub duration: Duration,
+    /// Maximum number of runs
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub runs: Option<u32>,
+    /// Seed of the first run; each further run takes the next. By default, a new one
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u32>,
+    /// Number of runs in parallel
+    #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub parallel: u32,
+    /// Continue after a failure
+    #[arg(long)]
+    pub keep_going: bool,
+    /// Time for shrinking the first failure; 0 disables it
+    #[arg(long, default_value = "10min", value_name = "DURATION", value_parser = parse_duration)]
+    pub shrink: Duration,
+    /// Resident memory that a process may use
+    #[arg(long, default_value = "128mb", value_name = "SIZE")]
+    pub max_memory: ByteSize,
+    /// Disk space that a machine may use, without artifacts
+    #[arg(long, default_value = "256mb", value_name = "SIZE")]
+    pub max_disk: ByteSize,
+    /// Directory for the runs that did not pass
+    #[arg(long, default_value = "chaos-runs", value_name = "DIR")]
+    pub out: PathBuf,
+    /// The job and how it is judged.
+    #[command(flatten)]
+    pub workload: ChaosWorkload,
+}
+
+/// The job under test, and how its results are compared.
+#[derive(Debug, Clone, Args)]
+pub struct ChaosWorkload {
+    /// Test a job of yours: its executable, or the directory of its crate, which is then compiled
+    #[arg(long, value_name = "ARTIFACT")]
+    pub job: Option<PathBuf>,
+    /// Name of that job in its artifact
+    #[arg(short = 'c', long = "job-classname", default_value = "chaos", value_name = "NAME", requires = "job")]
+    pub name: String,
+    /// Records per second, in place of the scenario's rate
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    pub rate: Option<u64>,
+    /// Compare only the last result of each key. The key is the first N comma-separated fields of a result
+    #[arg(long, requires = "job", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub upsert_key: Option<u16>,
+    /// Accept this relative error in floating-point numbers, such as 1e-9
+    #[arg(long, requires = "job", value_name = "FRACTION", value_parser = tolerance)]
+    pub tolerance: Option<f64>,
+    /// Accept duplicate results, but no lost or wrong ones
+    #[arg(long, requires = "job")]
+    pub at_least_once: bool,
+    /// Script that checks the results in the file `$RESULTS`, instead of comparing them with a run without faults
+    #[arg(long, requires = "job", value_name = "SCRIPT")]
+    pub check: Option<String>,
     /// Arguments of your job
     #[arg(last = true, value_name = "ARGS", requires = "job")]
     pub args: Vec<String>,

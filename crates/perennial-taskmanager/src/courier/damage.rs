@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use perennial_types::planted::Bug;
 use perennial_types::{Declined, JobId, StateFile};
 use tracing::warn;
 
@@ -22,7 +23,7 @@ impl Courier {
 
     /// Refuses a file whose length or CRC-32 is not what its task reported.
     pub(super) fn verify(&self, job: JobId, of: &Parcel, bytes: u64, crc: u32) -> Result<(), Declined> {
-        if (bytes, crc) == (of.bytes, of.crc) {
+        if (bytes, crc) == (of.bytes, of.crc) || Bug::UploadUnverified.is_planted() {
             return Ok(());
         }
         let problem = if bytes == of.bytes { "checksum" } else { "length" };

@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_types::FileDigest;
+use perennial_types::planted::Bug;
 use sha2::{Digest, Sha256};
 use tokio_stream::{Stream, StreamExt};
 use tracing::{info, warn};
@@ -79,6 +80,9 @@ impl BlobStore {
 
     /// Whether a range of a replica may be served. Quarantines the replica if it is damaged.
     pub(super) async fn check(self: &Arc<Self>, replica: Replica, range: Range<u64>) -> bool {
+        if Bug::DamagedReplicaServed.is_planted() {
+            return true;
+        }
         if replica.bytes <= BLOCK_BYTES {
             return self.verify(replica, |_| Duration::ZERO).await;
         }

@@ -1,0 +1,210 @@
+//! Draws the faults and operator actions of a case, within the fault tolerance of `docs/guarantees.md`.
+//!
+//! A case uses only a few kinds of them (swarm testing): with all kinds in every run, the harsh ones would hide the subtle ones.
+
+use super::case::Part;
+use super::generate::Space;
+use crate::Random;
+use crate::scenario::CHECKPOINT_POINTS;
+
+/// Deletes every copy of the artifact of the neighbour job, if there is one.
+const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -f neighbour || exit 0\n\
+                             digest=$(sha256sum neighbour | cut -c 1-64)\nrm -f {jm-*/*,tm-*}/artifacts/$digest*";
+
+/// What faults depend on.
+pub(super) struct Cluster {
+    pub(super) jobmanagers: u64,
+    pub(super) taskmanagers: u64,
+    /// The job fits the slots up to this parallelism.
+    pub(super) max_parallelism: u64,
+    pub(super) has_external_storage: bool,
+    pub(super) has_neighbour: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Crash,
+    Hang,
+    Link,
+    Disk,
+    Damage,
+    Clock,
+    /// A command that races with the other faults of its episode, and may fail.
+    Command,
+    /// An operator's procedure that has an episode of its own, and must succeed.
+    Procedure,
+}
+
+struct Generator<'a> {
+    random: &'a mut Random,
+    space: &'a Space,
+    cluster: &'a Cluster,
+    /// JobManagers that may still lose data. Damage can go unnoticed until the next scrub, so this is a budget for the whole run.
+    losses_left: u64,
+}
+
+pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
+    let weights = [
+        (Kind::Crash, 3),
+        (Kind::Hang, 2),
+        (Kind::Link, 4 * usize::from(space.has_network)),
+        (Kind::Disk, 2 * usize::from(space.has_disks || space.has_strace)),
+        (Kind::Damage, 3),
+        (Kind::Clock, usize::from(space.has_clocks)),
+        (Kind::Command, 2),
+        (Kind::Procedure, 2),
+    ];
+    let all = Vec::from_iter(weights.into_iter().flat_map(|(kind, weight)| std::iter::repeat_n(kind, weight)));
+    let enabled = Vec::from_iter((0..3).filter_map(|_| random.pick(&all).copied()));
+    let count = random.within(1..4);
+    let mut generator = Generator { random, space, cluster, losses_left: cluster.jobmanagers / 2 };
+    let mut parts = Vec::new();
+    for number in 0..count {
+        parts.extend(generator.episode(&enabled).into_iter().map(|steps| Part::Steps(number, steps)));
+    }
+    parts
+}
+
+impl Generator<'_> {
+    /// Groups of steps that belong together.
+    fn episode(&mut self, enabled: &[Kind]) -> Vec<Vec<String>> {
+        let kinds = Vec::from_iter((0..self.random.within(1..4)).filter_map(|_| self.random.pick(enabled).copied()));
+        if kinds.first() == Some(&Kind::Procedure) {
+            return vec![self.procedure()];
+        }
+        let mut groups = Vec::new();
+        for kind in &kinds {
+            let fault = self.fault(*kind);
+            let pause = self.random.one_of(&[0, 0, 50, 300, 1500]);
+            groups.push([fault].into_iter().chain((pause > 0).then(|| format!("sleep {pause}ms"))).collect());
+        }
+        if self.random.percent(70) {
+            groups.push(vec!["wait progress".to_owned()]);
+        }
+        // Some faults show only at the next recovery.
+        if kinds.contains(&Kind::Damage) || self.random.percent(20) {
+            let recoveries = ["kill executor", "kill machine", "kill machines"];
+            groups.push(vec![format!("try {}", self.random.one_of(&recoveries))]);
+        }
+        groups
+    }
+
+    fn fault(&mut self, kind: Kind) -> String {
+        let fault = match kind {
+            Kind::Crash => format!("{} {}", self.random.one_of(&["kill", "kill", "stop"]), self.process()),
+            Kind::Hang => format!("{} {}", self.random.one_of(&["pause", "pause", "throttle"]), self.process()),
+            Kind::Link => self.link(),
+            Kind::Disk => self.disk(),
+            Kind::Clock => format!("skew {} by {}", self.machine(), self.random.one_of(&["-1h", "-5s", "5s", "1h"])),
+            Kind::Damage => return self.damage(),
+            Kind::Command | Kind::Procedure => return format!("background {}", self.command()),
+        };
+        format!("try {fault}{}", self.random.one_of(&["", "", "", "", " for 200ms", " for 2s", " for 5s"]))
+    }
+
+    fn is_group(&self) -> bool {
+        self.cluster.jobmanagers > 1
+    }
+
+    fn jobmanager(&mut self) -> &'static str {
+        if self.is_group() && self.random.percent(40) { "$follower" } else { "$leader" }
+    }
+
+    fn machine(&mut self) -> &'static str {
+        if self.random.percent(50) { self.jobmanager() } else { "$machine" }
+    }
+
+    fn process(&mut self) -> &'static str {
+        if self.random.percent(55) {
+            return self.machine();
+        }
+        self.random.one_of(&["executor", "executor", "taskmanager", "taskmanager", "jobmanagers", "machines", "all"])
+    }
+
+    fn link(&mut self) -> String {
+        let mut pairs =
+            vec![["$leader", "$machine"], ["$leader", "machines"], ["$machine", "jobmanagers"], ["$machine", "all"]];
+        if self.is_group() {
+            pairs.extend([["$leader", "$follower"], ["$leader", "$followers"], ["$leader", "all"]]);
+            pairs.extend([["$follower", "jobmanagers"], ["$follower", "machines"]]);
+        }
+        if self.cluster.taskmanagers > 1 {
+            pairs.extend([["tm-1", "tm-2"], ["$machine", "machines"]]);
+        }
+        let [one, other] = self.random.one_of(&pairs);
+        match self.random.within(0..7) {
+            0 | 1 => format!("cut {one} from {other}"),
+            2 => format!("mute {one} to {other}"),
+            3 => format!("mute {other} to {one}"),
+            4 => format!("cut {one} from {other} above 1400 bytes"),
+            5 => format!("reset {one} from {other}"),
+            _ => format!("delay {one} to {other} by {}ms", self.random.one_of(&[20, 50, 100])),
+        }
+    }
+
+    fn disk(&mut self) -> String {
+        let who = self.machine();
+        let mut faults = Vec::new();
+        if self.space.has_disks {
+            faults.push(format!("fill-disk {who}"));
+            faults.push(format!("power-off {}", self.random.one_of(&[who, who, "all"])));
+        }
+        if self.space.has_strace {
+            faults.push(format!("slow-disk {who} by {}", self.random.one_of(&["50ms", "500ms", "1h"])));
+            faults.push(format!("fail-disk {who}"));
+        }
+        self.random.one_of(&faults)
+    }
+
+    fn damage(&mut self) -> String {
+        if self.cluster.has_neighbour && self.random.percent(50) {
+            LOSE_ARTIFACT.to_owned()
+        } else if !self.cluster.has_external_storage && self.random.percent(50) && self.take_loss() {
+            format!("try damage {}", self.jobmanager())
+        } else {
+            "try damage $machine".to_owned()
+        }
+    }
+
+    fn take_loss(&mut self) -> bool {
+        let is_allowed = self.losses_left > 0;
+        self.losses_left -= u64::from(is_allowed);
+        is_allowed
+    }
+
+    fn parallelism(&mut self) -> u64 {
+        self.random.within(1..self.cluster.max_parallelism + 1)
+    }
+
+    fn command(&mut self) -> String {
+        let rescale = format!("rescale $JOB -p {}", self.parallelism());
+        let mut commands = vec![
+            &*rescale,
+            &*rescale,
+            "savepoint $JOB $DIR/savepoints",
+            "checkpoint --full $JOB",
+            "backup create backup",
+        ];
+        commands.extend((!self.cluster.has_external_storage).then_some("savepoint $JOB"));
+        commands.extend(self.is_group().then_some("raft transfer-leader"));
+        format!("perennial {}", self.random.one_of(&commands))
+    }
+
+    fn procedure(&mut self) -> Vec<String> {
+        let member = self.jobmanager();
+        match self.random.within(0..6) {
+            0 if self.take_loss() => vec![
+                format!("kill {member}"),
+                format!("sh rm -r {member}/jobmanager-*"),
+                format!("do perennial member replace {member}"),
+            ],
+            1 => vec![format!("resubmit with parallelism {}", self.parallelism())],
+            2 => (1..=self.cluster.jobmanagers).flat_map(|it| [format!("stop jm-{it}"), "heal".to_owned()]).collect(),
+            3 => {
+                let point = self.random.one_of(&Vec::from_iter(CHECKPOINT_POINTS.split(' ')));
+                vec![format!("arm {point}"), "crash".to_owned(), "try kill executor".to_owned()]
+            }
+            _ => vec![format!("do {}", self.command())],
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Draws the cluster and the workload of a case from a seed.
+
+use std::fmt::Display;
+
+use perennial_examples::verified_graph::Graph;
+use perennial_types::ByteSize;
+
+use super::case::{Case, Part, Section};
+use super::faults::{self, Cluster};
+use crate::Random;
+
+/// None of them gives up, or waits for longer than a step does.
+const RESTART_STRATEGIES: [(&str, [&str; 2]); 3] = [
+    ("fixed-delay", ["attempts: 1000000", "delay: 200ms"]),
+    ("failure-rate", ["max-failures-per-interval: 1000", "delay: 500ms"]),
+    ("exponential-delay", ["initial-backoff: 100ms", "max-backoff: 2s"]),
+];
+
+/// Jobs that share the cluster, with their arguments. Each takes one slot.
+const NEIGHBOURS: [(&str, &str); 5] = [
+    ("keyed_count", "--rate 1000 --keys 50000"),
+    ("slow_sink", "--rate 1000"),
+    ("failing", "--how panic"),
+    ("failing", "--how abort"),
+    ("stubborn", ""),
+];
+
+/// What cases may contain, given the command line and this machine.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Space {
+    pub(super) has_user_job: bool,
+    pub(super) has_network: bool,
+    pub(super) has_disks: bool,
+    pub(super) has_strace: bool,
+    pub(super) has_clocks: bool,
+    pub(super) max_memory: ByteSize,
+    pub(super) max_disk: ByteSize,
+}
+
+pub(super) fn case(seed: u64, space: &Space) -> Case {
+    let random = &mut Random::new(seed);
+    let cluster = Cluster {
+        jobmanagers: random.one_of(&[1, 3, 3, 3, 3, 3, 3, 5]),
+        taskmanagers: random.one_of(&[1, 2, 2, 2, 3, 3]),
+        max_parallelism: random.one_of(&[2, 3, 4]),
+        has_external_storage: random.percent(20),
+        has_neighbour: random.percent(30),
+    };
+    let slots = (cluster.max_parallelism + u64::from(cluster.has_neighbour)).div_ceil(cluster.taskmanagers);
+    let (strategy, settings) = random.one_of(&RESTART_STRATEGIES);
+    let mut fixed = vec![
+        setting(Section::Cluster, "jobmanagers", cluster.jobmanagers),
+        setting(Section::Cluster, "taskmanagers", cluster.taskmanagers),
+        setting(Section::Cluster, "slots", slots + random.one_of(&[0, 1, 2, 2])),
+        setting(Section::Load, "rate", random.one_of(&[1000, 2000, 4000])),
+        setting(Section::Load, "keys", random.one_of(&[100, 10_000, 1_000_000])),
+        setting(Section::Load, "parallelism", cluster.max_parallelism - random.one_of(&[0, 0, 1])),
+        setting(Section::Load, "clients", random.percent(10)),
+        setting(Section::LoadOptions, "restart-strategy.type", strategy),
+        setting(Section::Expect, "memory", space.max_memory),
+        setting(Section::Expect, "disk", space.max_disk),
+    ];
+    fixed.extend(settings.map(|it| Part::Setting(Section::LoadOptions, format!("restart-strategy.{strategy}.{it}"))));
+    let mut parts = options(random, space, &cluster);
+    if !space.has_user_job {
+        parts.extend(graph(random).into_iter().map(Part::Graph));
+    }
+    if cluster.has_neighbour {
+        parts.push(Part::Steps(0, vec![neighbour(random)]));
+    }
+    parts.extend(faults::episodes(random, space, &cluster));
+    Case { seed, has_graph: !space.has_user_job, fixed, parts }
+}
+
+fn setting(section: Section, key: &str, value: impl Display) -> Part {
+    Part::Setting(section, format!("{key}: {value}"))
+}
+
+fn options(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
+    use Section::{ClusterOptions, LoadOptions};
+    let mut parts = Vec::new();
+    let mut maybe = |percent: u64, section: Section, key: &str, values: &[&str]| {
+        let value = random.one_of(values);
+        parts.extend(random.percent(percent).then(|| setting(section, key, value)));
+    };
+    maybe(if space.has_network { 30 } else { 0 }, Section::Cluster, "latency", &["2ms", "15ms", "40ms", "75ms"]);
+    maybe(65, ClusterOptions, "taskmanager.memory.managed.size", &["256kb", "512kb", "2mb"]);
+    maybe(20, ClusterOptions, "taskmanager.memory.segment-size", &["4kb", "256kb"]);
+    maybe(20, ClusterOptions, "taskmanager.network.memory.buffers-per-channel", &["1", "2"]);
+    maybe(20, ClusterOptions, "jobmanager.raft.snapshot-entries", &["20", "100"]);
+    maybe(20, ClusterOptions, "jobmanager.raft.log-entries-kept", &["10"]);
+    maybe(60, LoadOptions, "execution.checkpointing.interval", &["100ms", "500ms", "1s", "1s"]);
+    maybe(30, LoadOptions, "execution.checkpointing.incremental", &["false"]);
+    maybe(20, LoadOptions, "execution.checkpointing.max-concurrent-checkpoints", &["3"]);
+    maybe(20, LoadOptions, "execution.checkpointing.num-retained", &["3"]);
+    maybe(20, LoadOptions, "execution.checkpointing.tolerable-failed-checkpoints", &["3"]);
+    maybe(15, LoadOptions, "pipeline.operator-chaining.enabled", &["false"]);
+    if cluster.has_external_storage {
+        parts.push(setting(ClusterOptions, "execution.checkpointing.dir", "$DIR/external"));
+    }
+    parts
+}
+
+fn graph(random: &mut Random) -> Vec<String> {
+    let inputs = [
+        "idle-input".to_owned(),
+        "rebalance".to_owned(),
+        format!("slow {}", random.one_of(&[10, 100])),
+        format!("hot-key {}", random.one_of(&[50, 90])),
+    ];
+    let mut words = Vec::from_iter(inputs.into_iter().filter(|_| random.percent(35)));
+    words.extend(Graph::operators().filter(|_| random.percent(25)).map(str::to_owned));
+    words
+}
+
+/// The appended byte gives the job an artifact of its own.
+fn neighbour(random: &mut Random) -> String {
+    let (job, arguments) = random.one_of(&NEIGHBOURS);
+    let options = "-D execution.checkpointing.interval=1s -D restart-strategy.exponential-delay.max-backoff=2s";
+    format!(
+        "sh cp bin/perennial neighbour; echo >>neighbour; perennial run -d {options} -c {job} neighbour -- {arguments}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::scenario::{Fault, Scenario};
+
+    fn space(has_tools: bool) -> Space {
+        Space {
+            has_user_job: false,
+            has_network: has_tools,
+            has_disks: has_tools,
+            has_strace: has_tools,
+            has_clocks: has_tools,
+            max_memory: ByteSize(1 << 27),
+            max_disk: ByteSize(1 << 28),
+        }
+    }
+
+    fn parsed(case: &Case) -> Scenario {
+        let scenario = Scenario::parse("x", &case.to_string()).unwrap_or_else(|error| panic!("{error:#}\n{case}"));
+        assert_eq!(scenario.mistakes(), BTreeSet::new(), "{case}");
+        scenario
+    }
+
+    #[test]
+    fn cases_and_their_subsets_are_valid_scenarios() {
+        for seed in 0..500 {
+            let whole = case(seed, &space(true));
+            assert_eq!(whole.parts, case(seed, &space(true)).parts);
+            assert!(parsed(&whole).faults().next().is_some(), "{whole}");
+            let mut random = Random::new(seed);
+            parsed(&whole.with(&(0..whole.parts.len()).filter(|_| random.percent(50)).collect()));
+        }
+    }
+
+    #[test]
+    fn faults_that_the_machine_cannot_inject_are_left_out() {
+        let needs_tool =
+            |it: &Fault| matches!(it, Fault::Disk(..) | Fault::PowerOff(_) | Fault::Skew(..) | Fault::Network { .. });
+        let has_one = |space| (0..200).any(|seed| parsed(&case(seed, &space)).faults().any(needs_tool));
+        assert!(has_one(space(true)) && !has_one(space(false)));
+    }
+
+    #[test]
+    fn at_most_a_minority_of_jobmanagers_loses_data() {
+        let mut all = 0;
+        for seed in 0..1000 {
+            let scenario = parsed(&case(seed, &space(true)));
+            let losses = ["damage $leader", "damage $follower", "member replace"];
+            let count: usize = losses.iter().map(|loss| scenario.text.matches(loss).count()).sum();
+            assert!(2 * count < scenario.file.cluster.jobmanagers.into(), "{}", scenario.text);
+            all += count;
+        }
+        assert!(all > 0);
+    }
+}
