@@ -30,8 +30,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use perennial::{
-    DataStream, DataStreamSink, JobError, Record, SplitReader, Splits, StreamExecutionEnvironment, TaskContext,
-    UserError,
+    DataStream, DataStreamSink, JobError, Record, Source, Splits, StreamExecutionEnvironment, TaskContext, UserError,
 };
 use perennial_formats::{CsvRow, TextRecord};
 
@@ -131,7 +130,7 @@ fn read<S: Sort<Bad = BadRow>>(
 }
 
 /// Reads the files that are there, or those that are found at intervals: `reader` makes a reader of some splits.
-fn read_by<O: Record, R: SplitReader<Split, O> + 'static>(
+fn read_by<O: Record, R: Source<O, Split = Split> + 'static>(
     env: &StreamExecutionEnvironment,
     store: Store,
     path: PathBuf,
@@ -139,19 +138,19 @@ fn read_by<O: Record, R: SplitReader<Split, O> + 'static>(
     reader: impl Fn(Store, Vec<Split>) -> R + Send + Sync + 'static,
 ) -> DataStream<O> {
     let Some(interval) = monitor else {
-        return env.from_source("File Source", move |context| {
+        return env.add_source("File Source", move |context| {
             let store = store.in_task(context);
             let splits = store.splits(&path, context.attempt.subtask, context.parallelism);
             splits.map(|splits| reader(store, splits)).map_err(FileError::for_task)
         });
     };
     let found = found(env, store.clone(), path, interval);
-    found.read_by(move |context| Ok::<_, UserError>(reader(store.in_task(context), Vec::new())))
+    found.read_with(move |context| Ok::<_, UserError>(reader(store.in_task(context), Vec::new())))
 }
 
 /// Files as they appear.
 fn found(env: &StreamExecutionEnvironment, store: Store, path: PathBuf, interval: Duration) -> Splits<Split> {
-    env.enumerate_splits(
+    env.add_enumerator(
         "File Source",
         move |context| Ok::<_, FileError>(FileEnumerator::new(store.in_task(context), path.clone(), interval)),
         |split: &Split| split.end - split.start,

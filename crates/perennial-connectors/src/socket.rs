@@ -8,7 +8,8 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
 use perennial::{
-    DataStream, Record, RuntimeContext, SourceReader, SourceStatus, StreamExecutionEnvironment, UserError,
+    CheckpointId, DataStream, Record, RuntimeContext, Source, SourceOutput, SourceStatus, StreamExecutionEnvironment,
+    UserError,
 };
 use perennial_formats::{
     CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Text,
@@ -133,7 +134,7 @@ fn read<S: Sort<Bad = BadRow>>(
     source: SocketSource<S::Record>,
     sort: S,
 ) -> DataStream<S::Output> {
-    env.from_single_source("Socket Stream", move |_| Ok::<_, UserError>(SocketReader::new(&source, sort.clone())))
+    env.add_single_source("Socket Stream", move |_| Ok::<_, UserError>(SocketReader::new(&source, sort.clone())))
 }
 
 /// Makes records of the bytes that a thread takes from the server.
@@ -143,12 +144,11 @@ struct SocketReader<S: Sort> {
     csv: Option<CsvFormat>,
     decode: Decode<S::Record>,
     sort: S,
-    /// What the thread says, or why there is no thread.
-    heard: Result<Receiver<Heard>, Option<io::Error>>,
+    /// What the thread says, once the source is open.
+    heard: Option<Receiver<Heard>>,
     stream: Stream,
     /// Records of the last bytes that the task has not asked for yet.
     surplus: VecDeque<S::Output>,
-    bad_rows: u64,
 }
 
 /// What has come over one connection.
@@ -164,27 +164,37 @@ struct Stream {
     offset: u64,
 }
 
-impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for SocketReader<S> {
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        self.heard = listen(self.address.clone(), context.waker()).map_err(Some);
+impl<S: Sort<Bad = BadRow>> Source<S::Output> for SocketReader<S> {
+    type Split = ();
+
+    fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<()>>) -> Result<(), UserError> {
+        if restored.is_some() {
+            tracing::warn!(
+                address = self.address,
+                "a socket cannot be replayed: messages since the checkpoint are lost"
+            );
+        }
+        self.heard = Some(listen(self.address.clone(), context.waker()).map_err(SocketError::Thread)?);
+        Ok(())
     }
 
-    fn poll(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
+    fn poll(&mut self, out: &mut SourceOutput<S::Output>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         if !self.surplus.is_empty() {
-            out.extend(self.surplus.drain(..self.surplus.len().min(max)));
+            out.records().extend(self.surplus.drain(..self.surplus.len().min(max)));
             return Ok(SourceStatus::More);
         }
         let gone = || SocketError::Gone { address: self.address.clone() };
-        let heard = self.heard.as_mut().map_err(|error| error.take().map_or_else(gone, SocketError::Thread))?;
-        match heard.try_recv() {
+        match self.heard.as_ref().ok_or_else(gone)?.try_recv() {
             Ok(Heard::Connected(connection)) => {
                 let csv = self.csv.clone().map(CsvFile::new);
                 self.stream = Stream { _connection: Some(connection), csv, ..Stream::default() };
             }
             Ok(Heard::Bytes(bytes)) => {
-                let most = out.len().saturating_add(max);
+                let most = out.records().len().saturating_add(max);
                 self.take(&bytes, out)?;
-                self.surplus.extend(out.drain(most.min(out.len())..));
+                let records = out.records();
+                self.surplus.extend(records.drain(most.min(records.len())..));
             }
             Ok(Heard::Closed) => return self.take(&[], out).map(|()| SourceStatus::Finished),
             Ok(Heard::Unreachable(source)) => {
@@ -196,8 +206,12 @@ impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for SocketReader<S> {
         Ok(SourceStatus::More)
     }
 
-    fn records_in_errors(&self) -> u64 {
-        self.bad_rows
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
+    }
+
+    fn has_opaque_splits() -> bool {
+        true
     }
 }
 
@@ -205,22 +219,12 @@ impl<S: Sort<Bad = BadRow>> SocketReader<S> {
     fn new(source: &SocketSource<S::Record>, sort: S) -> Self {
         let (address, framing, decode) = (source.address.clone(), source.framing, (source.decode)());
         let csv = source.csv.clone().filter(|_| framing == Framing::Rows);
-        Self {
-            address,
-            framing,
-            csv,
-            decode,
-            sort,
-            heard: Err(None),
-            stream: Stream::default(),
-            surplus: VecDeque::new(),
-            bad_rows: 0,
-        }
+        Self { address, framing, csv, decode, sort, heard: None, stream: Stream::default(), surplus: VecDeque::new() }
     }
 
     /// Reads the messages that are complete with these bytes. Without any bytes it is the end.
-    fn take(&mut self, new: &[u8], out: &mut Vec<S::Output>) -> Result<(), UserError> {
-        let Self { address, framing, decode, sort, bad_rows, .. } = self;
+    fn take(&mut self, new: &[u8], out: &mut SourceOutput<S::Output>) -> Result<(), UserError> {
+        let Self { address, framing, decode, sort, .. } = self;
         let Stream { csv, rest, messages, offset, .. } = &mut self.stream;
         let refused = |problem: String| SocketError::Line { address: address.clone(), problem };
         rest.extend_from_slice(new);
@@ -241,15 +245,15 @@ impl<S: Sort<Bad = BadRow>> SocketReader<S> {
             if !csv.as_mut().map_or(Ok(true), |csv| csv.has_record(message)).map_err(refused)? {
                 continue;
             }
-            let problem = match sort.read(out, |records| decode(message, csv.as_ref(), records)) {
+            let problem = match sort.read(out.records(), |records| decode(message, csv.as_ref(), records)) {
                 Ok(()) => continue,
                 Err(FormatError::Unavailable(error)) => return Err(error),
                 Err(FormatError::BadRecord(problem)) => problem,
             };
             let Some(problem) = explain(&*problem, message, csv.as_ref(), at == 0) else { continue };
-            *bad_rows += 1;
+            out.count_error();
             let (path, text) = (address.clone(), String::from_utf8_lossy(message).into_owned());
-            out.extend(sort.bad_record(BadRow { path, line: Some(*messages), offset: at, text, problem })?);
+            out.records().extend(sort.bad_record(BadRow { path, line: Some(*messages), offset: at, text, problem })?);
         }
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(FramingError::TooLong.into());
@@ -274,19 +278,22 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let source = SocketSource::new(&server.local_addr().unwrap().to_string(), Text);
         let mut reader = SocketReader::new(&source, Records::new(false));
-        reader.set_runtime_context(&RuntimeContext::for_tests());
-        let (mut client, mut lines) = (server.accept().unwrap().0, Vec::new());
+        reader.open(&RuntimeContext::for_tests(), None).unwrap();
+        let (mut client, mut lines) = (server.accept().unwrap().0, SourceOutput::new(10));
         client.write_all(b"one\ntw").unwrap();
-        while lines.is_empty() {
-            let _ = reader.poll(&mut lines, 10).unwrap();
+        while lines.records().is_empty() {
+            let _ = reader.poll(&mut lines).unwrap();
         }
         let status = loop {
-            match reader.poll(&mut lines, 10).unwrap() {
+            match reader.poll(&mut lines).unwrap() {
                 SourceStatus::More => {}
                 status => break status,
             }
         };
-        assert_eq!((lines, status), (vec!["one".to_owned()], SourceStatus::Wait(Duration::from_secs(60))));
+        assert_eq!(
+            (lines.records().clone(), status),
+            (vec!["one".to_owned()], SourceStatus::Wait(Duration::from_secs(60)))
+        );
         drop(reader);
         assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
     }

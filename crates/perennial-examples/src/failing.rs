@@ -27,7 +27,7 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobErr
             numbers().two_phase_sink_to(|_| Ok::<_, UserError>(Nowhere));
         }
         "thread" => {
-            env.from_source("Threaded", |_| Ok::<_, UserError>(Threaded::start())).discard();
+            env.add_source("Threaded", |_| Ok::<_, UserError>(Threaded::start())).discard();
         }
         other => {
             let problem =
@@ -100,16 +100,31 @@ impl Threaded {
     }
 }
 
-impl SourceReader<u64> for Threaded {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
-        out.extend(self.numbers.try_iter().take(max));
+impl Source<u64> for Threaded {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
+        out.records().extend(self.numbers.try_iter().take(max));
         match self.numbers.try_recv() {
             Ok(number) => {
-                out.push(number);
+                out.collect(number);
                 Ok(SourceStatus::More)
             }
             Err(TryRecvError::Empty) => Ok(SourceStatus::Wait(Duration::from_millis(1))),
             Err(TryRecvError::Disconnected) => Err("the reading thread is gone".into()),
         }
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
+    }
+
+    fn has_opaque_splits() -> bool {
+        true
     }
 }

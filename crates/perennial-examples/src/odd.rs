@@ -3,13 +3,14 @@
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 use perennial_connectors::prelude::*;
 
 /// Builds the job.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let numbers = |is_silent: fn(u32) -> bool| {
-        env.from_source("Numbers", move |context| {
+        env.add_source("Numbers", move |context| {
             Ok::<_, UserError>(Numbers { next: 0, is_silent: is_silent(context.attempt.subtask) })
         })
     };
@@ -65,13 +66,27 @@ struct Numbers {
     is_silent: bool,
 }
 
-impl SourceReader<u64> for Numbers {
-    fn poll(&mut self, out: &mut Vec<u64>, _: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Numbers {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
         if self.is_silent {
             return Ok(SourceStatus::Wait(Duration::from_millis(100)));
         }
-        out.push(self.next);
+        out.collect(self.next);
         self.next += 1;
         Ok(SourceStatus::Wait(Duration::from_millis(1)))
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
+    }
+
+    fn has_opaque_splits() -> bool {
+        true
     }
 }

@@ -56,18 +56,18 @@ pub use context::{RuntimeContext, Waker};
 pub use event_time::{
     AlignmentSettings, AssignWatermarks, GeneratorFactory, Timestamps, WatermarkGenerator, WatermarkSettings,
 };
-pub use head::{InputHead, SourceHead, SplitHead, TwoInputHead, TwoInputs};
+pub use head::{InputHead, TwoInputHead, TwoInputs};
 pub use keyed::{HashBy, KeyedFold, keyed_state};
 pub use meters::{EdgeMeter, Metered, OperatorMeters, TaskMeters};
 pub use metrics::{Counter, Gauge, MetricGroup};
-pub use operator::{
-    ChainEvent, Output, SourceReader, SourceStatus, SplitReader, SuppressRestarts, Sweeping, TaskError, UserError,
-};
+pub use operator::{ChainEvent, Output, SuppressRestarts, Sweeping, TaskError, UserError};
 pub use pacing::Sliced;
 pub use perennial_exchange::{Counters, KeyHash, Payload, Route};
 pub use perennial_state::{ByOwned, ByRef, KeySelector};
 pub use restore::{OperatorState, Restored, StateContext};
 pub use snapshot::{Durable, Flushing, SnapshotWriter};
-pub use source::{Source, SourceOutput, SplitsHead, splits_state};
+pub use source::{RawSplit, ReaderAdapter, Source, SourceHead, SourceOutput, SourceStatus, splits_state};
+#[expect(deprecated, reason = "released API")]
+pub use source::{SourceReader, SplitReader};
 pub use timers::{TimeDomain, Timer, Timers};
 pub use vertex::{Delivered, ExecutableJob, Head, TaskContext, VertexFactory};

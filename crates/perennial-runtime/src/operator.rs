@@ -1,13 +1,13 @@
 //! What operators are to each other.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use perennial_exchange::ExchangeError;
 use perennial_state::{KeyedStore, Pages, StateFileError};
 use perennial_types::layout::Unreadable;
 use perennial_types::{CheckpointId, DecodeError, Key, Record};
 
-use crate::{RuntimeContext, SnapshotWriter, StateContext};
+use crate::{SnapshotWriter, StateContext};
 
 /// An error of the user's code.
 pub type UserError = Box<dyn std::error::Error + Send + Sync>;
@@ -259,67 +259,4 @@ pub trait Output<T>: Send {
 
     /// The input has ended: emits what is held back and passes the end on. Called once.
     fn finish(&mut self) -> Result<(), TaskError>;
-}
-
-/// Reads the records of one subtask of a source.
-pub trait SourceReader<T>: Send {
-    /// Hands over what the reader may use of its surroundings, such as the [`Waker`](crate::Waker) for a thread of its own. Called once, before
-    /// anything else.
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        let _ = context;
-    }
-
-    /// Appends up to about `max` records to `out`.
-    ///
-    /// Returns soon: a reader that may have to wait longer than some milliseconds reads on a thread of its own and polls its queue.
-    fn poll(&mut self, out: &mut Vec<T>, max: usize) -> Result<SourceStatus, UserError>;
-
-    /// Records that it could not read and did not fail for, since it was opened. Flink's `numRecordsInErrors`.
-    fn records_in_errors(&self) -> u64 {
-        0
-    }
-
-    /// Where the reader is: one element for each split it reads, with the position in it. Readers of other subtasks may get some of
-    /// them when the parallelism has changed.
-    ///
-    /// A source that cannot go back to a position has none, and leaves this as it is.
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(Vec::new())
-    }
-
-    /// Whether each subtask is given the splits of all of them when it is restored, and takes its own: for readers that can divide what is left
-    /// among any number of subtasks. Otherwise those of a subtask are its own, and a higher parallelism leaves some without any.
-    fn divides_all(&self) -> bool {
-        false
-    }
-
-    /// Called once, first, on a reader that was opened as any other: from now on it reads these splits and no others. None at all
-    /// means that there is nothing left for this subtask.
-    ///
-    /// A source without positions begins anew, and says so.
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        if !splits.is_empty() {
-            return Err("the source has no positions, but the checkpoint has some of it".into());
-        }
-        tracing::warn!("a source that cannot repeat what it has read begins anew after a restore");
-        Ok(())
-    }
-}
-
-/// Reads the splits that an enumerator gives to one subtask. A [`SourceReader`] that is opened without any, and `Finished` whenever it
-/// has read those it was given.
-pub trait SplitReader<S, T>: SourceReader<T> {
-    /// Takes one more split. Flink's `SourceReader.addSplits`.
-    fn add_split(&mut self, split: S) -> Result<(), UserError>;
-}
-
-/// What to expect of a source next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SourceStatus {
-    /// Poll again as soon as there is room.
-    More,
-    /// Nothing for now; poll again after this time.
-    Wait(Duration),
-    /// Nothing more, ever.
-    Finished,
 }

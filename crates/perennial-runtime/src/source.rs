@@ -1,33 +1,31 @@
-//! Where records come from: the contract of sources that know their splits.
+//! The contract of sources.
 
-use std::sync::Arc;
+mod head;
+mod legacy;
+mod raw_split;
 
-use perennial_exchange::Counters;
-use perennial_types::config::options::ALLOW_UNALIGNED_SOURCE_SPLITS;
-use perennial_types::layout::{StateLayout, encoded};
-use perennial_types::planted::Bug;
+use std::time::Duration;
+
+use perennial_types::layout::StateLayout;
 use perennial_types::{CheckpointId, Record};
 
-use crate::batch::batch_records;
-use crate::event_time::PausedSplits;
-use crate::pacing::CallCost;
-use crate::settings::configuration;
-use crate::{
-    ChainEvent, Delivered, Head, Output, RuntimeContext, SourceStatus, StateContext, SuppressRestarts, TaskError,
-    UserError,
-};
+pub use self::head::SourceHead;
+#[expect(deprecated, reason = "released API")]
+pub use self::legacy::{ReaderAdapter, SourceReader, SplitReader};
+pub use self::raw_split::RawSplit;
+use crate::{RuntimeContext, SuppressRestarts, UserError};
 
 /// Name of the state that holds the splits.
 const SPLITS: &str = "splits";
 
 /// What a [`Source`] keeps.
-pub fn splits_state<S: Record>() -> StateLayout {
-    StateLayout::plain::<S>(SPLITS)
+pub fn splits_state<T, S: Source<T>>() -> StateLayout {
+    if S::has_opaque_splits() { StateLayout::opaque(SPLITS) } else { StateLayout::plain::<S::Split>(SPLITS) }
 }
 
 /// Reads the records of one subtask, split by split: partitions of a topic, shards of a table. Flink's `SourceReader`.
 ///
-/// The grammar of calls is `open (poll | backlog | pause_splits | snapshot | notify_checkpoint_complete)*`. All of them are on the slot's thread and return within
+/// The grammar of calls is `open (poll | add_split | backlog | pause_splits | snapshot | notify_checkpoint_complete)*`. All of them are on the slot's thread and return within
 /// milliseconds. A client that blocks has a thread of its own, which fills a bounded queue and wakes the task with
 /// [`RuntimeContext::waker`].
 pub trait Source<T>: Send {
@@ -40,6 +38,15 @@ pub trait Source<T>: Send {
 
     /// Gives records of one split, if there are any, and says when to ask again.
     fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError>;
+
+    /// Takes a split from the enumerator, if the source has one. Flink's `SourceReader.addSplits`.
+    ///
+    /// From now on the split belongs in [`snapshot`](Self::snapshot). `poll` returns `Finished` whenever all splits are read, and is
+    /// called again after the next one has arrived.
+    fn add_split(&mut self, split: Self::Split) -> Result<(), UserError> {
+        let _ = split;
+        Err(SuppressRestarts::new("a source with an enumerator has to implement `Source::add_split`").into())
+    }
 
     /// The splits that have records which `poll` has not emitted yet, or for which that is not known yet, by the numbers given to
     /// [`SourceOutput::set_splits`]. Such a split never becomes idle.
@@ -73,6 +80,17 @@ pub trait Source<T>: Send {
     /// Whether `open` gets the splits of all subtasks and picks its own. Then splits are divided anew when the parallelism changes. Else each
     /// subtask gets back its own, and a higher parallelism leaves some without any.
     fn divides_all(&self) -> bool {
+        false
+    }
+
+    /// Whether splits are stored without a description of their type, so that a restore neither checks nor converts them.
+    ///
+    /// A source that was a `SourceReader` returns true to restore its older savepoints. The encoding of [`Split`](Self::Split) has to
+    /// match the bytes that it stored, which [`RawSplit`] always does.
+    fn has_opaque_splits() -> bool
+    where
+        Self: Sized,
+    {
         false
     }
 }
@@ -120,138 +138,22 @@ impl<T> SourceOutput<T> {
 
     /// Counts a message that no record could be made of. Flink's `numRecordsInErrors`.
     pub fn count_error(&mut self) {
-        self.records_in_errors += 1;
+        self.count_errors(1);
+    }
+
+    /// Counts several such messages.
+    pub fn count_errors(&mut self, count: u64) {
+        self.records_in_errors += count;
     }
 }
 
-/// Begins a chain that reads from a [`Source`].
-pub struct SplitsHead<T, S> {
-    of: StateContext,
-    source: S,
-    /// The newest checkpoint that this attempt has a part in.
-    taken: CheckpointId,
-    output: SourceOutput<T>,
-    poll_cost: CallCost,
-    /// The split of the last records.
-    from: Option<u64>,
-    /// The splits with a backlog, as the chain last heard of them.
-    backlog: Vec<u64>,
-    paused: Arc<PausedSplits>,
-    allows_unaligned_splits: bool,
-    counters: Arc<Counters>,
-    first: Box<dyn Output<T>>,
-}
-
-impl<T: Send + 'static, S: Source<T>> SplitsHead<T, S> {
-    /// Feeds `first` from `source`, which goes on from where the checkpoint is that `of` is restored from.
-    pub fn new(
-        mut of: StateContext,
-        mut source: S,
-        context: &RuntimeContext,
-        counters: Arc<Counters>,
-        first: Box<dyn Output<T>>,
-    ) -> Result<Self, TaskError> {
-        let list = if source.divides_all() { of.take_union_list() } else { of.take_list() };
-        let decode = |list: Vec<Vec<u8>>| list.iter().map(|bytes| of.decode(SPLITS, bytes)).collect();
-        let restored = list.filter(|_| !Bug::SourceForgetsPosition.is_planted()).map(decode).transpose()?;
-        source.open(context, restored).map_err(|error| TaskError::user(&of.name, error))?;
-        let (taken, output) = (CheckpointId(0), SourceOutput::new(0));
-        let poll_cost = CallCost::default();
-        Ok(Self {
-            of,
-            source,
-            taken,
-            output,
-            poll_cost,
-            from: None,
-            backlog: Vec::new(),
-            paused: context.paused_splits(),
-            allows_unaligned_splits: configuration(context.config())
-                .is_ok_and(|config| config.get(&ALLOW_UNALIGNED_SOURCE_SPLITS)),
-            counters,
-            first,
-        })
-    }
-
-    /// Tells the source which splits watermark alignment has paused, if they have changed.
-    fn pause_splits(&mut self) -> Result<(), TaskError> {
-        let Some(splits) = self.paused.take_change() else { return Ok(()) };
-        if self.source.pause_splits(&splits) || splits.is_empty() || self.allows_unaligned_splits {
-            return Ok(());
-        }
-        let problem = format!(
-            "watermark alignment has to pause a split, which this source does not support; implement \
-             `Source::pause_splits`, or set {}=true to pause only whole subtasks",
-            ALLOW_UNALIGNED_SOURCE_SPLITS.key
-        );
-        Err(TaskError::user(&self.of.name, SuppressRestarts::new(problem)))
-    }
-}
-
-impl<T: Send + 'static, S: Source<T>> Head for SplitsHead<T, S> {
-    fn deliver(&mut self, input: usize, _payload: &mut perennial_exchange::Payload) -> Result<Delivered, TaskError> {
-        Err(TaskError::WrongJob { reason: format!("source `{}` has an input {input}", self.of.name) })
-    }
-
-    fn poll_source(&mut self, max: usize) -> Result<SourceStatus, TaskError> {
-        self.pause_splits()?;
-        let output = &mut self.output;
-        let call = self.poll_cost.begin(batch_records::<T>(max));
-        output.max = call.records;
-        let status = self.source.poll(output).map_err(|error| TaskError::user(&self.of.name, error))?;
-        self.poll_cost.end(call, output.records.len());
-        if let Some(splits) = output.splits.take() {
-            self.first.control(&mut ChainEvent::Splits(&splits))?;
-            self.from = None;
-        }
-        if let Some(split) = output.from.take().filter(|split| self.from != Some(*split)) {
-            self.first.control(&mut ChainEvent::From(split))?;
-            self.from = Some(split);
-        }
-        if !output.records.is_empty() {
-            Counters::add(&self.counters.records_in, output.records.len() as u64);
-            self.first.push(&mut output.records)?;
-        }
-        self.of.meters.set_records_in_errors(output.records_in_errors);
-        // A split that has just resumed may have records, which the source did not know when it asked to wait.
-        let has_resumed = matches!(status, SourceStatus::Wait(_)) && self.paused.has_changed();
-        Ok(if has_resumed { SourceStatus::More } else { status })
-    }
-
-    fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        if let ChainEvent::Snapshot(writer) = event {
-            self.taken = self.taken.max(writer.checkpoint());
-        }
-        let user = |error| TaskError::user(&self.of.name, error);
-        match event {
-            // A source that has come to its end has no position.
-            ChainEvent::Snapshot(writer) if !writer.is_finished() => {
-                let splits = self.source.snapshot(writer.checkpoint()).map_err(user)?;
-                let splits = splits.iter().map(encoded).collect();
-                if self.source.divides_all() {
-                    writer.union_list(&self.of, splits);
-                } else {
-                    writer.list(&self.of, splits);
-                }
-            }
-            // One taken without this attempt is of the attempt that has replaced it.
-            ChainEvent::Completed(checkpoint) if *checkpoint <= self.taken => {
-                self.source.notify_checkpoint_complete(*checkpoint).map_err(user)?;
-            }
-            // Idleness is decided by the clock, so this is when the backlog has to be current.
-            ChainEvent::Time(_) => {
-                let backlog = self.source.backlog();
-                if backlog != self.backlog {
-                    self.first.control(&mut ChainEvent::Backlog(&backlog))?;
-                    self.backlog = backlog;
-                }
-            }
-            _ => {}
-        }
-        self.first.control(event)
-    }
-
-    fn finish(&mut self) -> Result<(), TaskError> {
-        self.first.finish()
-    }
+/// What to expect of a source next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceStatus {
+    /// Poll again as soon as there is room.
+    More,
+    /// Nothing for now; poll again after this time.
+    Wait(Duration),
+    /// Nothing more, ever.
+    Finished,
 }

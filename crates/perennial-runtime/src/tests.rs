@@ -22,7 +22,7 @@ use crate::upload::{SnapshotOf, Taken, Uploaded, upload};
 use crate::wiring::{Place, Placement, Wiring};
 use crate::{
     ByOwned, ChainEvent, ExecutableJob, HashBy, Head, InputHead, KeyedFold, Output, Route, RuntimeContext,
-    SnapshotWriter, SourceHead, SourceReader, SourceStatus, StateContext, TaskBuilder, TaskContext, TaskError,
+    SnapshotWriter, Source, SourceHead, SourceOutput, SourceStatus, StateContext, TaskBuilder, TaskContext, TaskError,
     UserError, VertexFactory,
 };
 
@@ -41,26 +41,26 @@ const KEYS: u64 = 5000;
 struct Numbers {
     next: u64,
     end: u64,
-    /// The task sizes its polls by the records that it counts here.
-    counters: Arc<Counters>,
 }
 
-impl SourceReader<u64> for Numbers {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Numbers {
+    type Split = u64;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
+        self.next = restored.map_or(self.next, |splits| splits[0]);
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let until = self.end.min(self.next + max as u64);
-        out.extend(self.next..until);
-        Counters::add(&self.counters.records_in, until - self.next);
+        out.records().extend(self.next..until);
         self.next = until;
         Ok(if self.next == self.end { SourceStatus::Finished } else { SourceStatus::More })
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(vec![self.next.to_le_bytes().to_vec()])
-    }
-
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.next = u64::decode(&mut splits[0].as_slice())?;
-        Ok(())
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
+        Ok(vec![self.next])
     }
 }
 
@@ -107,7 +107,8 @@ fn numbers(end: u64, route: fn() -> Route<u64>) -> Arc<dyn VertexFactory> {
     Arc::new(Factory(move |builder: &mut TaskBuilder| {
         let of = builder.state_of(&operator("numbers"), "numbers")?;
         let out = builder.exchange::<u64>(0, route())?;
-        Ok(Box::new(SourceHead::new(of, Numbers { next: 0, end, counters: builder.counters() }, out)?) as Box<dyn Head>)
+        let context = builder.runtime_context(of.info.id);
+        Ok(Box::new(SourceHead::new(of, Numbers { next: 0, end }, &context, builder.counters(), out)?) as Box<dyn Head>)
     }))
 }
 

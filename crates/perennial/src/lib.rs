@@ -58,10 +58,11 @@ pub use perennial_runtime::operators::{
 };
 pub use perennial_runtime::windows::{AggregateFunction, JoinContext, Side, Sided, TimeWindow, WindowContext};
 pub use perennial_runtime::{
-    Counter, Durable, Flushing, Gauge, KeySelector, MetricGroup, RuntimeContext, Source, SourceOutput, SourceReader,
-    SourceStatus, SplitReader, SuppressRestarts, TaskContext, TaskError, TimeDomain, Timer, UserError, Waker,
-    WatermarkGenerator,
+    Counter, Durable, Flushing, Gauge, KeySelector, MetricGroup, RawSplit, RuntimeContext, Source, SourceOutput,
+    SourceStatus, SuppressRestarts, TaskContext, TaskError, TimeDomain, Timer, UserError, Waker, WatermarkGenerator,
 };
+#[expect(deprecated, reason = "released API")]
+pub use perennial_runtime::{SourceReader, SplitReader};
 #[cfg(feature = "serde")]
 pub use perennial_types::Serde;
 pub use perennial_types::layout::{Shape, Types};
@@ -102,6 +103,8 @@ mod refused_derives {
 
 /// What a job usually needs: `use perennial::prelude::*`.
 pub mod prelude {
+    #[expect(deprecated, reason = "released API")]
+    pub use crate::SourceReader;
     pub use crate::windows::{
         ContinuousEventTimeTrigger, ContinuousProcessingTimeTrigger, CountTrigger, EventTimeSessionWindows,
         EventTimeTrigger, GlobalWindows, ProcessingTimeSessionWindows, ProcessingTimeTrigger, PurgingTrigger,
@@ -114,9 +117,9 @@ pub mod prelude {
         FunctionInitializationContext, FunctionSnapshotContext, JobError, JobRegistry, JoinContext, Key, KeyContext,
         KeySelector, KeyState, KeyedBroadcastProcessFunction, KeyedCoProcessFunction, KeyedProcessFunction,
         KeyedStream, ListState, MapState, OutputTag, ProcessFunction, Record, ReducingState, ResultFuture,
-        RuntimeContext, Sink, Source, SourceOutput, SourceReader, SourceStatus, StateTtlConfig,
-        StreamExecutionEnvironment, TaskContext, TimeDomain, TimeWindow, Timer, UserError, ValueState,
-        WatermarkGenerator, WatermarkStrategy, WindowContext, WindowedStream,
+        RuntimeContext, Sink, Source, SourceOutput, SourceStatus, StateTtlConfig, StreamExecutionEnvironment,
+        TaskContext, TimeDomain, TimeWindow, Timer, UserError, ValueState, WatermarkGenerator, WatermarkStrategy,
+        WindowContext, WindowedStream,
     };
 }
 

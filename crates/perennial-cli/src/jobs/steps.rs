@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 use perennial_commands::demo::{Progress, Reported};
 
@@ -20,7 +21,7 @@ const POLL: Duration = Duration::from_millis(2);
 pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let directory = PathBuf::from(args.require("progress")?);
     let (rate, sources) = (args.parse_or("rate", 1000.0)?, directory.clone());
-    env.from_source("Steps", move |context| Steps::open(&sources, rate, context))
+    env.add_source("Steps", move |context| Steps::open(&sources, rate, context))
         .key_by(|step: &(u64, u64)| step.0)
         .aggregate(
             |first: &(u64, u64)| (first.1, 1),
@@ -60,8 +61,15 @@ impl Steps {
     }
 }
 
-impl SourceReader<(u64, u64)> for Steps {
-    fn poll(&mut self, out: &mut Vec<(u64, u64)>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<(u64, u64)> for Steps {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<(u64, u64)>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         if self.reported.is_asked_to_stop() {
             self.reported.finish()?;
             return Ok(SourceStatus::Finished);
@@ -69,7 +77,7 @@ impl SourceReader<(u64, u64)> for Steps {
         let due = ((self.since.elapsed().as_secs_f64() * self.rate) as u64).saturating_sub(self.made);
         let count = due.min(max as u64);
         for _ in 0..count {
-            out.push((self.index % self.keys, self.index / self.keys));
+            out.collect((self.index % self.keys, self.index / self.keys));
             self.index += self.distance;
         }
         self.made += count;
@@ -77,6 +85,14 @@ impl SourceReader<(u64, u64)> for Steps {
             self.reported.update(|progress| progress.advance(count));
         }
         Ok(if count < due { SourceStatus::More } else { SourceStatus::Wait(POLL) })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
+    }
+
+    fn has_opaque_splits() -> bool {
+        true
     }
 }
 

@@ -10,11 +10,10 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, channel, sync_
 use std::thread;
 use std::time::Duration;
 
-use perennial::{RuntimeContext, SourceReader, SourceStatus, SplitReader, UserError, Waker};
+use perennial::{CheckpointId, RuntimeContext, Source, SourceOutput, SourceStatus, UserError, Waker};
 
 use super::BadRow;
 use super::find::Split;
-use super::parts::{decode_splits, encode_splits};
 use super::read::FileReader;
 use crate::sort::Sort;
 
@@ -52,14 +51,13 @@ pub(super) struct ReadAhead<S: Sort> {
     splits: VecDeque<Split>,
     /// Splits that are no longer among these.
     begun: usize,
-    bad_rows: u64,
 }
 
 impl<S: Sort<Bad = BadRow>> ReadAhead<S> {
     /// Reads these splits. `reader` has none.
     pub(super) fn new(reader: FileReader<S>, splits: Vec<Split>) -> Self {
         let (reader, splits) = (Some(reader), splits.into());
-        Self { reader, waker: None, thread: None, wanted: Arc::default(), rest: None, splits, begun: 0, bad_rows: 0 }
+        Self { reader, waker: None, thread: None, wanted: Arc::default(), rest: None, splits, begun: 0 }
     }
 
     /// Starts the thread with all splits that there are. It ends when nobody takes its batches any more.
@@ -94,10 +92,10 @@ fn run<S: Sort<Bad = BadRow>>(
         let mut has_more = true;
         while has_more {
             let mut records = Vec::new();
-            let batch = reader.poll(&mut records, wanted.load(Ordering::Relaxed)).map(|status| {
+            let batch = reader.read(&mut records, wanted.load(Ordering::Relaxed)).map(|status| {
                 has_more = status != SourceStatus::Finished;
                 let (begun, rest) = (given - reader.parts.left(), reader.parts.rest());
-                Batch { records, begun, rest, bad_rows: reader.records_in_errors() }
+                Batch { records, begun, rest, bad_rows: std::mem::take(&mut reader.bad_rows) }
             });
             let has_failed = batch.is_err();
             if read.send(batch).is_err() {
@@ -111,23 +109,31 @@ fn run<S: Sort<Bad = BadRow>>(
     }
 }
 
-impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for ReadAhead<S> {
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
+impl<S: Sort<Bad = BadRow>> Source<S::Output> for ReadAhead<S> {
+    type Split = Split;
+
+    fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<Split>>) -> Result<(), UserError> {
         self.waker = Some(context.waker());
+        if let Some(splits) = restored {
+            self.splits = splits.into();
+        }
+        Ok(())
     }
 
-    fn poll(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
+    fn poll(&mut self, out: &mut SourceOutput<S::Output>) -> Result<SourceStatus, UserError> {
         if self.rest.is_none() && self.splits.is_empty() {
             return Ok(SourceStatus::Finished);
         }
-        self.wanted.store(max.max(1), Ordering::Relaxed);
+        self.wanted.store(out.room().max(1), Ordering::Relaxed);
         self.start()?;
         match self.thread.as_ref().map_or(Err(TryRecvError::Disconnected), |(_, batches)| batches.try_recv()) {
             Ok(batch) => {
                 let mut batch = batch?;
-                out.append(&mut batch.records);
+                out.records().append(&mut batch.records);
+                out.count_errors(batch.bad_rows);
                 self.splits.drain(..batch.begun - self.begun);
-                (self.begun, self.rest, self.bad_rows) = (batch.begun, batch.rest, batch.bad_rows);
+                self.begun = batch.begun;
+                self.rest = batch.rest;
                 Ok(SourceStatus::More)
             }
             Err(TryRecvError::Empty) => Ok(SourceStatus::Wait(IDLE_WAIT)),
@@ -137,21 +143,14 @@ impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for ReadAhead<S> {
         }
     }
 
-    fn records_in_errors(&self) -> u64 {
-        self.bad_rows
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<Split>, UserError> {
+        Ok(self.rest.iter().chain(&self.splits).cloned().collect())
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(encode_splits(self.rest.iter().chain(&self.splits)))
+    fn has_opaque_splits() -> bool {
+        true
     }
 
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.splits = decode_splits(&splits)?;
-        Ok(())
-    }
-}
-
-impl<S: Sort<Bad = BadRow>> SplitReader<Split, S::Output> for ReadAhead<S> {
     fn add_split(&mut self, split: Split) -> Result<(), UserError> {
         if let Some((to_read, _)) = &self.thread {
             // One that has ended has said why, or will.

@@ -6,7 +6,10 @@ use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use perennial::{Record, RuntimeContext, SourceReader, SourceStatus, UserError, Waker};
+use perennial::{
+    CheckpointId, RawSplit, Record, RuntimeContext, Source, SourceOutput, SourceStatus, SuppressRestarts, UserError,
+    Waker,
+};
 
 use super::FileError;
 use super::find::{Changing, FoundFile, Split};
@@ -80,14 +83,9 @@ impl FileEnumerator {
             }
         }
     }
-}
 
-impl SourceReader<Split> for FileEnumerator {
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        self.waker = Some(context.waker());
-    }
-
-    fn poll(&mut self, out: &mut Vec<Split>, max: usize) -> Result<SourceStatus, UserError> {
+    /// Appends about `max` splits of new files.
+    fn discover(&mut self, out: &mut Vec<Split>, max: usize) -> Result<SourceStatus, UserError> {
         if self.found.is_empty() {
             let left = self.next_look.saturating_duration_since(Instant::now());
             if !left.is_zero() {
@@ -148,6 +146,30 @@ impl SourceReader<Split> for FileEnumerator {
     }
 }
 
+impl Source<Split> for FileEnumerator {
+    type Split = RawSplit;
+
+    fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<RawSplit>>) -> Result<(), UserError> {
+        self.waker = Some(context.waker());
+        let Some(elements) = restored else { return Ok(()) };
+        // A restart would read the same bytes.
+        Ok(self.restore(elements.into_iter().map(RawSplit::into_bytes).collect()).map_err(SuppressRestarts)?)
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<Split>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
+        self.discover(out.records(), max)
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<RawSplit>, UserError> {
+        Ok(FileEnumerator::snapshot(self)?.into_iter().map(RawSplit::new).collect())
+    }
+
+    fn has_opaque_splits() -> bool {
+        true
+    }
+}
+
 /// A file in parts of about so many bytes.
 fn cut(file: &FoundFile, split_bytes: u64) -> impl Iterator<Item = Split> + '_ {
     let count = file.bytes.div_ceil(split_bytes);
@@ -168,7 +190,7 @@ mod tests {
     fn look(enumerator: &mut FileEnumerator) -> Vec<String> {
         let mut out = Vec::new();
         enumerator.next_look = Instant::now();
-        while enumerator.poll(&mut out, 2).unwrap() == SourceStatus::More {}
+        while enumerator.discover(&mut out, 2).unwrap() == SourceStatus::More {}
         let name = |split: Split| split.path().file_name().unwrap().to_str().unwrap().to_owned();
         out.into_iter().map(name).collect()
     }
@@ -198,7 +220,7 @@ mod tests {
         fs::remove_file(directory.path().join("b-1")).unwrap();
         write("b-1", "x\n");
         assert!(look(&mut restored).is_empty());
-        assert!(matches!(restored.poll(&mut Vec::new(), 1).unwrap(), SourceStatus::Wait(time) if !time.is_zero()));
+        assert!(matches!(restored.discover(&mut Vec::new(), 1).unwrap(), SourceStatus::Wait(time) if !time.is_zero()));
         assert!(restored.restore(vec![vec![1]]).is_err());
     }
 

@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use memchr::memchr;
-use perennial::{Record, UserError};
+use perennial::UserError;
 use perennial_formats::{CsvFile, CsvFormat, Framing, NotUtf8};
 
 use super::bad_row::explain;
@@ -169,8 +169,8 @@ impl Parts {
     }
 
     /// What is left: the rest of the part that is open, then the others.
-    pub(super) fn snapshot(&self) -> Vec<Vec<u8>> {
-        encode_splits(self.rest().iter().chain(&self.splits))
+    pub(super) fn snapshot(&self) -> Vec<Split> {
+        self.rest().iter().chain(&self.splits).cloned().collect()
     }
 
     /// The rest of the part that is open.
@@ -179,25 +179,10 @@ impl Parts {
         Some(Split { start: open.split.start.max(open.rows.at), ..open.split.clone() })
     }
 
-    pub(super) fn restore(&mut self, splits: &[Vec<u8>]) -> Result<(), UserError> {
+    pub(super) fn restore(&mut self, splits: Vec<Split>) {
         self.open = None;
-        self.splits = decode_splits(splits)?;
-        Ok(())
+        self.splits = splits.into();
     }
-}
-
-/// Parts as checkpoints have them.
-pub(super) fn encode_splits<'a>(splits: impl Iterator<Item = &'a Split>) -> Vec<Vec<u8>> {
-    let encoded = splits.map(|split| {
-        let mut bytes = Vec::new();
-        split.encode(&mut bytes);
-        bytes
-    });
-    encoded.collect()
-}
-
-pub(super) fn decode_splits(splits: &[Vec<u8>]) -> Result<VecDeque<Split>, UserError> {
-    Ok(splits.iter().map(|split| Split::decode(&mut split.as_slice())).collect::<Result<_, _>>()?)
 }
 
 /// Whether the header of the first file can be read as a record.

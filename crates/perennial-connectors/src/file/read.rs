@@ -1,6 +1,6 @@
 //! Reads the records of a subtask's share.
 
-use perennial::{SourceReader, SourceStatus, SplitReader, UserError};
+use perennial::{CheckpointId, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
 use perennial_formats::FormatError;
 
 use super::BadRow;
@@ -17,7 +17,8 @@ pub(super) struct FileReader<S: Sort> {
     pub(super) parts: Parts,
     decode: Decode<S::Record>,
     sort: S,
-    bad_rows: u64,
+    /// Bad rows that are not counted in the metrics yet.
+    pub(super) bad_rows: u64,
 }
 
 impl<S: Sort> FileReader<S> {
@@ -26,8 +27,9 @@ impl<S: Sort> FileReader<S> {
     }
 }
 
-impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for FileReader<S> {
-    fn poll(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
+impl<S: Sort<Bad = BadRow>> FileReader<S> {
+    /// Appends the records of up to `max` rows.
+    pub(super) fn read(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
         let Self { parts, decode, sort, bad_rows } = self;
         let (mut rows, mut bytes) = (0, 0);
         while rows < max && bytes < POLL_BYTES {
@@ -54,21 +56,33 @@ impl<S: Sort<Bad = BadRow>> SourceReader<S::Output> for FileReader<S> {
         }
         Ok(SourceStatus::More)
     }
+}
 
-    fn records_in_errors(&self) -> u64 {
-        self.bad_rows
+impl<S: Sort<Bad = BadRow>> Source<S::Output> for FileReader<S> {
+    type Split = Split;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<Split>>) -> Result<(), UserError> {
+        if let Some(splits) = restored {
+            self.parts.restore(splits);
+        }
+        Ok(())
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
+    fn poll(&mut self, out: &mut SourceOutput<S::Output>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
+        let status = self.read(out.records(), max);
+        out.count_errors(std::mem::take(&mut self.bad_rows));
+        status
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<Split>, UserError> {
         Ok(self.parts.snapshot())
     }
 
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.parts.restore(&splits)
+    fn has_opaque_splits() -> bool {
+        true
     }
-}
 
-impl<S: Sort<Bad = BadRow>> SplitReader<Split, S::Output> for FileReader<S> {
     fn add_split(&mut self, split: Split) -> Result<(), UserError> {
         self.parts.add(split);
         Ok(())
@@ -86,6 +100,7 @@ mod tests {
     use flate2::write::GzEncoder;
     use perennial::{Record, SuppressRestarts};
     use perennial_formats::{CsvFormat, Framing};
+    use perennial_types::layout::{decoded, encoded};
 
     use super::*;
     use crate::file::input::Content;
@@ -117,15 +132,15 @@ mod tests {
         let mut rows = Vec::new();
         let mut reading = reader(csv, splits.to_vec());
         loop {
-            let status = reading.poll(&mut rows, step).unwrap();
-            let position = reading.snapshot().unwrap();
+            let status = reading.read(&mut rows, step).unwrap();
+            let position = reading.snapshot(CheckpointId(1)).unwrap();
             if status == SourceStatus::Finished {
                 assert!(position.is_empty());
                 return rows;
             }
             // Opened as any other, and then told where it is.
             reading = reader(csv, splits.to_vec());
-            reading.restore(position).unwrap();
+            reading.open(&RuntimeContext::for_tests(), Some(position)).unwrap();
         }
     }
 
@@ -134,9 +149,9 @@ mod tests {
         let (mut rows, mut reading) = (Vec::new(), reader(csv, Vec::new()));
         for split in splits {
             reading.add_split(split.clone()).unwrap();
-            let _ = reading.poll(&mut rows, step).unwrap();
+            let _ = reading.read(&mut rows, step).unwrap();
         }
-        while reading.poll(&mut rows, step).unwrap() != SourceStatus::Finished {}
+        while reading.read(&mut rows, step).unwrap() != SourceStatus::Finished {}
         rows
     }
 
@@ -193,8 +208,8 @@ mod tests {
         let parts = Parts::new(form(true), vec![split(file.path(), 0, 7)]);
         let mut reader = FileReader::<Records<(), BadRow>>::new(parts, decode, Records::new(true));
         let mut read = Vec::new();
-        while reader.poll(&mut read, 2).unwrap() != SourceStatus::Finished {}
-        assert_eq!((read.len(), reader.records_in_errors()), (1, 2), "a blank row is none");
+        while reader.read(&mut read, 2).unwrap() != SourceStatus::Finished {}
+        assert_eq!((read.len(), reader.bad_rows), (1, 2), "a blank row is none");
     }
 
     /// A compressed file that ends early is still being written, or will never be whole.
@@ -204,7 +219,7 @@ mod tests {
         std::fs::write(file.path(), b"\x1f\x8b\x08 and no more").unwrap();
         let is_final = || {
             let mut reader = reader(false, vec![split(file.path(), 0, 9)]);
-            reader.poll(&mut Vec::new(), 1).unwrap_err().is::<SuppressRestarts>()
+            reader.read(&mut Vec::new(), 1).unwrap_err().is::<SuppressRestarts>()
         };
         assert!(!is_final());
         file.as_file().set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
@@ -216,9 +231,9 @@ mod tests {
     fn a_position_is_read_as_it_was_written_before() {
         let mut written = Vec::new();
         ("/data/ä".to_owned(), 3_u64, 9_u64).encode(&mut written);
-        let mut reading = reader(false, Vec::new());
-        reading.restore(vec![written.clone()]).unwrap();
-        assert_eq!(reading.snapshot().unwrap(), [written]);
-        assert!(reading.restore(vec![vec![1, 2, 3]]).is_err());
+        let position = split(Path::new("/data/ä"), 3, 9);
+        assert_eq!(encoded(&position), written);
+        assert_eq!(decoded(&written), Ok(position));
+        assert!(decoded::<Split>(&[1, 2, 3]).is_err());
     }
 }

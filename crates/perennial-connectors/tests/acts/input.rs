@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
-use perennial::{SourceReader, SourceStatus, TaskContext};
-use perennial_types::layout::{decoded, encoded};
 
 /// Every so many-th number is in the same split.
 const SPLITS: u64 = 4;
@@ -42,7 +41,7 @@ impl Input {
                 .filter(|split| split % u64::from(context.parallelism) == u64::from(context.attempt.subtask));
             Ok::<_, UserError>(Reader { input: input.clone(), next: mine.collect() })
         };
-        env.from_source("numbers", open).uid("numbers")
+        env.add_source("numbers", open).uid("numbers")
     }
 }
 
@@ -52,28 +51,32 @@ struct Reader {
     next: Vec<u64>,
 }
 
-impl SourceReader<u64> for Reader {
-    fn poll(&mut self, out: &mut Vec<u64>, _max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Reader {
+    type Split = u64;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
+        if let Some(next) = restored {
+            self.next = next;
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
         if self.input.0.fails.swap(false, Ordering::Relaxed) {
             return Err("provoked".into());
         }
         let count = self.input.count();
-        let before = out.len();
+        let before = out.records().len();
         for next in &mut self.next {
             while *next < count {
-                out.push(*next);
+                out.collect(*next);
                 *next += SPLITS;
             }
         }
-        Ok(if out.len() > before { SourceStatus::More } else { SourceStatus::Wait(Duration::ZERO) })
+        Ok(if out.records().len() > before { SourceStatus::More } else { SourceStatus::Wait(Duration::ZERO) })
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(self.next.iter().map(encoded).collect())
-    }
-
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.next = splits.iter().map(|split| decoded(split)).collect::<Result<_, _>>()?;
-        Ok(())
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
+        Ok(self.next.clone())
     }
 }

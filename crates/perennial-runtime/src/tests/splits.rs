@@ -3,7 +3,7 @@
 use perennial_types::SnapshotKind;
 
 use super::*;
-use crate::{Source, SourceOutput, SplitsHead, Waker};
+use crate::Waker;
 
 /// Two ranges of numbers, with the position in each.
 #[derive(Default)]
@@ -78,7 +78,7 @@ fn a_source_says_which_split_a_batch_is_from_and_hears_of_checkpoints() {
     let completed = Arc::clone(&source.completed);
     let of = StateContext::fresh(OperatorId::of_uid("ranges"), "ranges");
     let (context, first) = (RuntimeContext::for_tests(), Box::new(seen.clone()));
-    let mut head = SplitsHead::new(of, source, &context, Arc::default(), first).unwrap();
+    let mut head = SourceHead::new(of, source, &context, Arc::default(), first).unwrap();
     for _ in 0..3 {
         assert_eq!(head.poll_source(10).unwrap(), SourceStatus::More);
     }
@@ -126,7 +126,7 @@ fn another_thread_wakes_a_source_that_waits() {
         let edge = builder.exchange::<u64>(0, Route::Hash(Box::new(HashBy(ByOwned::new(|n: &u64| n % KEYS)))))?;
         let context = builder.runtime_context(of.info.id);
         let source = Waiting { gate: Arc::clone(&of_source), wakers: Arc::clone(&for_source) };
-        Ok(Box::new(SplitsHead::new(of, source, &context, builder.counters(), edge)?) as Box<dyn Head>)
+        Ok(Box::new(SourceHead::new(of, source, &context, builder.counters(), edge)?) as Box<dyn Head>)
     }));
     let running = start(&job, &BTreeMap::new());
     let deadline = Instant::now() + PATIENCE;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use perennial_runtime::local::LocalRun;
 use perennial_runtime::{
-    AssignWatermarks, ChainEvent, ExecutableJob, Head, InputHead, Output, Route, SourceHead, SourceReader,
-    SourceStatus, StateContext, TaskBuilder, TaskError, UserError, VertexFactory, WatermarkSettings,
+    AssignWatermarks, ChainEvent, ExecutableJob, Head, InputHead, Output, Route, RuntimeContext, Source, SourceHead,
+    SourceOutput, SourceStatus, StateContext, TaskBuilder, TaskError, UserError, VertexFactory, WatermarkSettings,
 };
 use perennial_types::{
-    DEFAULT_SLOT_SHARING_GROUP, ExecutionState, JobEdge, JobGraph, JobVertex, MaxParallelism, OperatorId, ShipStrategy,
-    VertexId,
+    CheckpointId, DEFAULT_SLOT_SHARING_GROUP, ExecutionState, JobEdge, JobGraph, JobVertex, MaxParallelism, OperatorId,
+    ShipStrategy, VertexId,
 };
 
 struct Factory<F>(F);
@@ -33,12 +33,23 @@ struct Times {
     slow: bool,
 }
 
-impl SourceReader<i64> for Times {
-    fn poll(&mut self, out: &mut Vec<i64>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<i64> for Times {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<i64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let until = self.end.min(self.next + if self.slow { 1 } else { max as i64 });
-        out.extend(self.next..until);
+        out.records().extend(self.next..until);
         self.next = until;
         Ok(if self.next == self.end { self.then } else { SourceStatus::More })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -87,7 +98,14 @@ fn job(
         let slow = builder.context.attempt.subtask == 1;
         // The slow one has nothing at all where idleness is looked at.
         let end = if slow && idleness.is_some() { 0 } else { end };
-        Ok(Box::new(SourceHead::new(of, Times { next: 0, end, then, slow }, Box::new(assign))?) as Box<dyn Head>)
+        let head = SourceHead::new(
+            of,
+            Times { next: 0, end, then, slow },
+            &RuntimeContext::for_tests(),
+            builder.counters(),
+            Box::new(assign),
+        )?;
+        Ok(Box::new(head) as Box<dyn Head>)
     });
     let consumer = Factory(move |builder: &mut TaskBuilder| {
         let (subtask, on_watermark) = (builder.context.attempt.subtask, on_watermark.clone());

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use perennial_runtime::local::{LocalError, LocalOutcome, LocalRun};
 use perennial_runtime::{
-    ByOwned, ChainEvent, ExecutableJob, HashBy, Head, InputHead, KeyedFold, Output, Route, SourceHead, SourceReader,
-    SourceStatus, StateContext, TaskBuilder, TaskError, UserError, VertexFactory,
+    ByOwned, ChainEvent, ExecutableJob, HashBy, Head, InputHead, KeyedFold, Output, Route, RuntimeContext, Source,
+    SourceHead, SourceOutput, SourceStatus, StateContext, TaskBuilder, TaskError, UserError, VertexFactory,
 };
 use perennial_types::{
-    DEFAULT_SLOT_SHARING_GROUP, ExecutionState, JobEdge, JobGraph, JobVertex, MaxParallelism, OperatorId, ShipStrategy,
-    VertexId,
+    CheckpointId, DEFAULT_SLOT_SHARING_GROUP, ExecutionState, JobEdge, JobGraph, JobVertex, MaxParallelism, OperatorId,
+    ShipStrategy, VertexId,
 };
 
 struct Factory<F>(F);
@@ -32,12 +32,23 @@ struct Numbers {
     then: SourceStatus,
 }
 
-impl SourceReader<u64> for Numbers {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Numbers {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let until = self.end.min(self.next + max as u64);
-        out.extend(self.next..until);
+        out.records().extend(self.next..until);
         self.next = until;
         Ok(if self.next == self.end { self.then } else { SourceStatus::More })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -83,7 +94,14 @@ where
 {
     let source = Factory(move |builder: &mut TaskBuilder| {
         let out = builder.exchange::<u64>(0, Route::Hash(Box::new(HashBy(ByOwned::new(|n: &u64| n % 1000)))))?;
-        Ok(Box::new(SourceHead::new(state("numbers"), Numbers { next: 0, end, then }, out)?) as Box<dyn Head>)
+        let head = SourceHead::new(
+            state("numbers"),
+            Numbers { next: 0, end, then },
+            &RuntimeContext::for_tests(),
+            builder.counters(),
+            out,
+        )?;
+        Ok(Box::new(head) as Box<dyn Head>)
     });
     let graph = JobGraph {
         name: "test".to_owned(),
@@ -189,10 +207,16 @@ fn a_busy_source_with_few_channels_does_not_wait_for_the_buffer_timeout() {
 #[test]
 fn a_factory_that_forgets_an_edge_is_told_so() {
     let mut wrong = job(1, 1, SourceStatus::Finished, |_| Err(TaskError::WrongJob { reason: String::new() }));
-    wrong.vertices[0] = Arc::new(Factory(|_: &mut TaskBuilder| {
+    wrong.vertices[0] = Arc::new(Factory(|builder: &mut TaskBuilder| {
         let numbers = Numbers { next: 0, end: 1, then: SourceStatus::Finished };
-        Ok(Box::new(SourceHead::new(state("numbers"), numbers, Box::new(Each(|_: &mut Vec<u64>| Ok(()))))?)
-            as Box<dyn Head>)
+        let head = SourceHead::new(
+            state("numbers"),
+            numbers,
+            &RuntimeContext::for_tests(),
+            builder.counters(),
+            Box::new(Each(|_: &mut Vec<u64>| Ok(()))),
+        )?;
+        Ok(Box::new(head) as Box<dyn Head>)
     }));
     let Err(LocalError::Task { source: TaskError::WrongJob { .. }, .. }) = run(&wrong) else {
         panic!("the job is refused");

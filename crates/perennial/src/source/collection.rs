@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use perennial_runtime::{SourceReader, SourceStatus, UserError};
-use perennial_types::Record;
+use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_types::{CheckpointId, Record};
 
 use crate::{DataStream, StreamExecutionEnvironment};
-use perennial_types::layout::{decoded, encoded};
 
 impl StreamExecutionEnvironment {
     /// The records of a collection, in order, from one subtask.
     pub fn from_collection<T: Record>(&self, records: impl IntoIterator<Item = T>) -> DataStream<T> {
         let records: Arc<[T]> = records.into_iter().collect();
-        self.from_single_source("Collection Source", move |_| {
+        self.add_single_source("Collection Source", move |_| {
             Ok::<_, UserError>(Collection { records: records.clone(), next: 0 })
         })
     }
@@ -23,23 +22,31 @@ struct Collection<T> {
     next: usize,
 }
 
-impl<T: Record> SourceReader<T> for Collection<T> {
-    fn poll(&mut self, out: &mut Vec<T>, max: usize) -> Result<SourceStatus, UserError> {
+impl<T: Record> Source<T> for Collection<T> {
+    /// The index of the next record.
+    type Split = u64;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
+        if let Some(splits) = restored {
+            self.next = splits.first().map_or(self.records.len(), |next| usize::try_from(*next).unwrap_or(usize::MAX));
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let left = self.records.get(self.next..).unwrap_or_default();
         let share = left.get(..max).unwrap_or(left);
-        out.extend_from_slice(share);
+        out.records().extend_from_slice(share);
         self.next += share.len();
         Ok(if self.next < self.records.len() { SourceStatus::More } else { SourceStatus::Finished })
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(vec![encoded(&(self.next as u64))])
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
+        Ok(vec![self.next as u64])
     }
 
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        // One subtask has one split.
-        let next = splits.first().map(|split| decoded::<u64>(split)).transpose()?;
-        self.next = next.map_or(self.records.len(), |next| usize::try_from(next).unwrap_or(usize::MAX));
-        Ok(())
+    fn has_opaque_splits() -> bool {
+        true
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use perennial_runtime::{SourceReader, SourceStatus, UserError};
-use perennial_types::Record;
+use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_types::{CheckpointId, Record};
 
-use super::divide::Share;
+use super::divide::{Assigned, Share};
 use crate::{DataStream, JobError, StreamExecutionEnvironment};
 
 /// How far a source catches up after it could not keep its rate. What is beyond is given up, so that a pause downstream is
@@ -48,7 +48,7 @@ impl StreamExecutionEnvironment {
     {
         let settings = Arc::new(Settings { count: AtomicU64::new(u64::MAX), rate: AtomicU64::new(0) });
         let at_open = settings.clone();
-        let stream = self.from_source("Data Generator", move |context| {
+        let stream = self.add_source("Data Generator", move |context| {
             Ok::<_, UserError>(Generator::new(function.clone(), &at_open, Share::of(context)))
         });
         Generated { stream, settings }
@@ -146,6 +146,9 @@ fn part_of(mut all: Vec<Split>, share: Share) -> Vec<Split> {
     old.chain(new.and_then(|new| new.part(share))).collect()
 }
 
+/// The index, step and remaining count of a split.
+type StoredSplit = Assigned<(u64, u64, u64)>;
+
 struct Generator<F> {
     function: F,
     numbers: Numbers,
@@ -157,20 +160,30 @@ impl<F> Generator<F> {
     }
 }
 
-impl<T, F: FnMut(u64) -> T + Send> SourceReader<T> for Generator<F> {
-    fn poll(&mut self, out: &mut Vec<T>, max: usize) -> Result<SourceStatus, UserError> {
+impl<T, F: FnMut(u64) -> T + Send> Source<T> for Generator<F> {
+    type Split = StoredSplit;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<StoredSplit>>) -> Result<(), UserError> {
+        if let Some(splits) = restored {
+            self.numbers.restore(splits);
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let Some(batch) = self.numbers.take(max as u64) else { return Ok(SourceStatus::Finished) };
         let Batch { index, step, count, .. } = batch;
         let function = &mut self.function;
         if step == 1 {
-            out.extend((index..index + count).map(function));
+            out.records().extend((index..index + count).map(function));
         } else {
-            out.extend((0..count).map(|n| function(index + n * step)));
+            out.records().extend((0..count).map(|n| function(index + n * step)));
         }
         Ok(self.numbers.after(&batch))
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<StoredSplit>, UserError> {
         Ok(self.numbers.snapshot())
     }
 
@@ -178,8 +191,8 @@ impl<T, F: FnMut(u64) -> T + Send> SourceReader<T> for Generator<F> {
         true
     }
 
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.numbers.restore(&splits)
+    fn has_opaque_splits() -> bool {
+        true
     }
 }
 
@@ -246,18 +259,17 @@ impl Numbers {
         }
     }
 
-    fn snapshot(&self) -> Vec<Vec<u8>> {
+    fn snapshot(&self) -> Vec<StoredSplit> {
         self.share.snapshot(self.splits.iter().map(|split| (split.index, split.step, split.left)))
     }
 
-    fn restore(&mut self, splits: &[Vec<u8>]) -> Result<(), UserError> {
+    fn restore(&mut self, splits: Vec<StoredSplit>) {
         let split = |(index, step, left)| Split::new(index, step, left);
         let left = self.share.restore(splits, |all: Vec<(u64, u64, u64)>| {
             let mine = part_of(all.into_iter().filter_map(split).collect(), self.share);
             mine.into_iter().map(|split| (split.index, split.step, split.left)).collect()
-        })?;
+        });
         self.splits = left.into_iter().filter_map(split).collect();
-        Ok(())
     }
 }
 
@@ -311,6 +323,13 @@ mod tests {
         assert!(pace.due(start + Duration::from_secs(60)) <= 101);
     }
 
+    fn poll(source: &mut impl Source<u64>, records: &mut Vec<u64>, max: usize) -> SourceStatus {
+        let mut out = SourceOutput::new(max);
+        let status = source.poll(&mut out).unwrap();
+        records.append(out.records());
+        status
+    }
+
     fn generator(count: u64, subtask: u32, parallelism: u32) -> Generator<fn(u64) -> u64> {
         let settings = Settings { count: AtomicU64::new(count), rate: AtomicU64::new(0) };
         Generator::new(|index| index, &settings, Share { subtask, parallelism })
@@ -320,20 +339,25 @@ mod tests {
     fn a_generator_goes_on_where_its_snapshot_was_taken() {
         let mut reader = generator(14, 1, 3);
         let mut out = Vec::new();
-        assert_eq!(reader.poll(&mut out, 2).unwrap(), SourceStatus::More);
-        let snapshot = reader.snapshot().unwrap();
-        assert_eq!(reader.poll(&mut out, 100).unwrap(), SourceStatus::Finished);
+        assert_eq!(poll(&mut reader, &mut out, 2), SourceStatus::More);
+        let snapshot = reader.snapshot(CheckpointId(1)).unwrap();
+        assert_eq!(poll(&mut reader, &mut out, 100), SourceStatus::Finished);
         assert_eq!(out, [1, 4, 7, 10, 13]);
-        assert!(reader.snapshot().unwrap().is_empty());
+        assert!(reader.snapshot(CheckpointId(1)).unwrap().is_empty());
         let mut other = generator(14, 1, 3);
         // Splits of another subtask are not its own.
-        other.restore([snapshot, generator(14, 2, 3).snapshot().unwrap()].concat()).unwrap();
+        other
+            .open(
+                &RuntimeContext::for_tests(),
+                Some([snapshot, generator(14, 2, 3).snapshot(CheckpointId(1)).unwrap()].concat()),
+            )
+            .unwrap();
         out.clear();
-        assert_eq!(other.poll(&mut out, 100).unwrap(), SourceStatus::Finished);
+        assert_eq!(poll(&mut other, &mut out, 100), SourceStatus::Finished);
         assert_eq!(out, [7, 10, 13]);
         // Nothing left is not everything again.
-        other.restore(Vec::new()).unwrap();
-        assert_eq!(other.poll(&mut out, 100).unwrap(), SourceStatus::Finished);
+        other.open(&RuntimeContext::for_tests(), Some(Vec::new())).unwrap();
+        assert_eq!(poll(&mut other, &mut out, 100), SourceStatus::Finished);
         assert_eq!(out.len(), 3);
     }
 
@@ -347,7 +371,7 @@ mod tests {
                 for subtask in 0..parallelism {
                     let mut reader = generator(count, subtask, parallelism);
                     if round > 0 {
-                        reader.restore(taken.clone()).unwrap();
+                        reader.open(&RuntimeContext::for_tests(), Some(taken.clone())).unwrap();
                     }
                     assert!(
                         ends || !reader.numbers.splits.is_empty(),
@@ -357,15 +381,15 @@ mod tests {
                     // Some are faster than others, and where it ends one has ended already.
                     let polls = if ends && subtask == 0 && round > 1 { 1000 } else { 3 + subtask };
                     for _ in 0..polls {
-                        reader.poll(&mut seen, 20).unwrap();
+                        poll(&mut reader, &mut seen, 20);
                     }
-                    snapshot.extend(reader.snapshot().unwrap());
+                    snapshot.extend(reader.snapshot(CheckpointId(1)).unwrap());
                 }
             }
             if count < u64::MAX {
                 let mut last = generator(count, 0, 1);
-                last.restore(snapshot).unwrap();
-                while last.poll(&mut seen, 1000).unwrap() == SourceStatus::More {}
+                last.open(&RuntimeContext::for_tests(), Some(snapshot)).unwrap();
+                while poll(&mut last, &mut seen, 1000) == SourceStatus::More {}
                 assert_eq!(seen.len() as u64, count);
             }
             let made = seen.len();

@@ -3,102 +3,28 @@
 mod collection;
 mod divide;
 mod generator;
+mod legacy;
 mod sequence;
 
 use std::any::type_name;
+use std::convert::identity;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use perennial_runtime::{
-    Counters, Head, OperatorMeters, Route, Source, SourceHead, SourceReader, SourceStatus, SplitHead, SplitReader,
-    SplitsHead, TaskContext, TaskError, UserError, splits_state,
-};
-use perennial_types::layout::StateLayout;
+use perennial_runtime::{Route, Source, SourceHead, TaskContext, TaskError, UserError, splits_state};
 use perennial_types::{Record, ShipStrategy};
 
-use crate::graph::code::{NodeCode, NodeOutputs, OperatorContext, Records};
+use crate::graph::code::{NodeCode, Records};
 use crate::graph::{Chaining, NodeId, NodeKind};
 use crate::stream::{Partition, Port};
 use crate::{DataStream, StreamExecutionEnvironment};
 
 pub use generator::Generated;
 
-/// What sources keep: how far each of their splits is read, as their readers write it.
-const SPLITS: &str = "splits";
-
 impl StreamExecutionEnvironment {
-    /// Reads from a source of the user's: `open` makes a reader for each subtask, where that subtask runs.
+    /// Reads from a custom source: `make` creates one for each subtask, where that subtask runs.
     ///
-    /// An error of `open` fails the task with its text.
-    pub fn from_source<T, R, E, F>(&self, name: &str, open: F) -> DataStream<T>
-    where
-        T: Record,
-        R: SourceReader<T> + 'static,
-        E: Into<UserError>,
-        F: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
-    {
-        let node = self.add_reader(name, open);
-        DataStream::new(self.clone(), vec![Port::main(node)])
-    }
-
-    /// As [`from_source`](Self::from_source), for what has to be read by one subtask, such as one connection.
-    pub fn from_single_source<T, R, E, F>(&self, name: &str, open: F) -> DataStream<T>
-    where
-        T: Record,
-        R: SourceReader<T> + 'static,
-        E: Into<UserError>,
-        F: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
-    {
-        let node = self.add_reader(name, open);
-        self.update(node, |node| (node.parallel, node.parallelism) = (false, 1));
-        DataStream::new(self.clone(), vec![Port::main(node)])
-    }
-
-    /// Reads from a source of the user's whose splits are not known beforehand: an enumerator finds them, in one subtask, and gives
-    /// each to one of the readers: to the one with the least `weight` so far. Flink's `SplitEnumerator` and `SourceReader`.
-    ///
-    /// The enumerator is a source of splits, so what it has given out is in checkpoints; of each split either the enumerator or a reader
-    /// has the rest of it there. Readers read a split as far as the next checkpoint and never hold it up. The stream ends when the enumerator
-    /// does and all splits are read.
-    pub fn from_enumerated_source<T, S, N, R, E, F, G>(
-        &self,
-        name: &str,
-        enumerator: F,
-        weight: fn(&S) -> u64,
-        reader: G,
-    ) -> DataStream<T>
-    where
-        T: Record,
-        S: Record,
-        N: SourceReader<S> + 'static,
-        R: SplitReader<S, T> + 'static,
-        E: Into<UserError>,
-        F: Fn(&TaskContext) -> Result<N, E> + Send + Sync + 'static,
-        G: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
-    {
-        self.enumerate_splits(name, enumerator, weight).read_by(reader)
-    }
-
-    /// The enumerator of [`from_enumerated_source`](Self::from_enumerated_source) alone. A connector whose splits do not depend on the records
-    /// calls it in a function without type parameters: then its code is compiled with the connector, and not in each job.
-    pub fn enumerate_splits<S, N, E, F>(&self, name: &str, enumerator: F, weight: fn(&S) -> u64) -> Splits<S>
-    where
-        S: Record,
-        N: SourceReader<S> + 'static,
-        E: Into<UserError>,
-        F: Fn(&TaskContext) -> Result<N, E> + Send + Sync + 'static,
-    {
-        let node = self.add_reader(&format!("{name} Enumerator"), enumerator);
-        let balanced = Partition::with_route::<S>(ShipStrategy::Custom, move || {
-            let mut given = Vec::new();
-            Route::Custom(Box::new(move |split, readers| to_the_least(&mut given, weight(split), readers)))
-        });
-        Splits { env: self.clone(), name: name.to_owned(), node, balanced, of: PhantomData }
-    }
-
-    /// Reads from a source that knows its splits: `make` makes one for each subtask, where that subtask runs.
-    ///
-    /// Watermarks that are made right behind it are made for each split. An error of `make` fails the task with its text.
+    /// Watermarks that are assigned directly after it are tracked per split. An error of `make` fails the task with its text.
     pub fn add_source<T, S, E, F>(&self, name: &str, make: F) -> DataStream<T>
     where
         T: Record,
@@ -106,37 +32,58 @@ impl StreamExecutionEnvironment {
         E: Into<UserError>,
         F: Fn(&TaskContext) -> Result<S, E> + Send + Sync + 'static,
     {
-        let node = self.add_source_node::<T>(name, splits_state::<S::Split>(), move |context, outputs| {
-            let source = make(context.task).map_err(|error| TaskError::user(context.name, error))?;
-            let (runtime, counters) = (context.runtime(), Arc::clone(&context.counters));
-            Ok(Box::new(SplitsHead::new(context.state()?, source, &runtime, counters, outputs.main::<T>()?)?))
-        });
+        let node = self.add_source_node(name, type_name::<()>(), make, identity);
         DataStream::new(self.clone(), vec![Port::main(node)])
     }
 
-    fn add_reader<T, R, E, F>(&self, name: &str, open: F) -> NodeId
+    /// As [`add_source`](Self::add_source), for a source that has exactly one subtask, such as one connection.
+    pub fn add_single_source<T, S, E, F>(&self, name: &str, make: F) -> DataStream<T>
     where
         T: Record,
-        R: SourceReader<T> + 'static,
+        S: Source<T> + 'static,
         E: Into<UserError>,
-        F: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
+        F: Fn(&TaskContext) -> Result<S, E> + Send + Sync + 'static,
     {
-        self.add_source_node::<T>(name, StateLayout::opaque(SPLITS), move |context, outputs| {
-            let reader = open(context.task).map_err(|error| TaskError::user(context.name, error))?;
-            let reader = Counting::new::<T>(reader, context);
-            Ok(Box::new(SourceHead::new(context.state()?, reader, outputs.main::<T>()?)?))
-        })
+        let node = self.add_source_node(name, type_name::<()>(), make, identity);
+        self.update(node, |node| (node.parallel, node.parallelism) = (false, 1));
+        DataStream::new(self.clone(), vec![Port::main(node)])
     }
 
-    fn add_source_node<T: Record>(
+    /// Discovers splits while the job runs. Flink's `SplitEnumerator`.
+    ///
+    /// The enumerator is a source with one subtask whose records are splits. Each goes to the [reader](Splits::read_with) that has
+    /// received the least `weight` so far. The stream ends when the enumerator has finished and all splits are read.
+    pub fn add_enumerator<T, S, E, F>(&self, name: &str, make: F, weight: fn(&T) -> u64) -> Splits<T>
+    where
+        T: Record,
+        S: Source<T> + 'static,
+        E: Into<UserError>,
+        F: Fn(&TaskContext) -> Result<S, E> + Send + Sync + 'static,
+    {
+        let node = self.add_source_node(&format!("{name} Enumerator"), type_name::<()>(), make, identity);
+        let balanced = Partition::with_route::<T>(ShipStrategy::Custom, move || {
+            let mut given = Vec::new();
+            Route::Custom(Box::new(move |split, readers| to_the_least(&mut given, weight(split), readers)))
+        });
+        Splits { env: self.clone(), name: name.to_owned(), node, balanced, of: PhantomData }
+    }
+
+    fn add_source_node<T: Record, S: Source<T> + 'static, E: Into<UserError>>(
         &self,
         name: &str,
-        state: StateLayout,
-        build: impl Fn(&OperatorContext<'_>, NodeOutputs) -> Result<Box<dyn Head>, TaskError> + Send + Sync + 'static,
+        input_type: &'static str,
+        make: impl Fn(&TaskContext) -> Result<S, E> + Send + Sync + 'static,
+        connect: impl Fn(SourceHead<T, S>) -> SourceHead<T, S> + Send + Sync + 'static,
     ) -> NodeId {
+        let code = NodeCode::Head(Arc::new(move |context, outputs| {
+            let source = make(context.task).map_err(|error| TaskError::user(context.name, error))?;
+            let counters = Arc::clone(&context.counters);
+            let head = SourceHead::new(context.state()?, source, &context.runtime(), counters, outputs.main()?)?;
+            Ok(Box::new(connect(head)))
+        }));
         let output = Some((type_name::<T>(), Records::<T>::code()));
-        let node = self.add_node(NodeKind::Source, name, NodeCode::Head(Arc::new(build)), type_name::<()>(), output);
-        self.update(node, |node| node.states = vec![state]);
+        let node = self.add_node(NodeKind::Source, name, code, input_type, output);
+        self.update(node, |node| node.states = vec![splits_state::<T, S>()]);
         node
     }
 }
@@ -153,28 +100,28 @@ pub struct Splits<S> {
 }
 
 impl<S: Record> Splits<S> {
-    /// The records in them: `reader` makes a reader for each subtask, where that subtask runs.
-    pub fn read_by<T, R, E, G>(self, reader: G) -> DataStream<T>
+    /// Reads the splits: `make` creates a source for each subtask, which gets its splits through [`Source::add_split`].
+    pub fn read_with<T, R, E, F>(self, make: F) -> DataStream<T>
     where
         T: Record,
-        R: SplitReader<S, T> + 'static,
+        R: Source<T, Split = S> + 'static,
         E: Into<UserError>,
-        G: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
+        F: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
     {
+        self.add_readers(make, R::add_split)
+    }
+
+    fn add_readers<T: Record, R: Source<T> + 'static, E: Into<UserError>>(
+        self,
+        make: impl Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
+        add_split: fn(&mut R, S) -> Result<(), UserError>,
+    ) -> DataStream<T> {
         let Self { env, name, node: splits, balanced, .. } = self;
-        let build = NodeCode::Head(Arc::new(move |context, outputs| {
-            let reader = reader(context.task).map_err(|error| TaskError::user(context.name, error))?;
-            let reader = Counting::new::<T>(reader, context);
-            Ok(Box::new(SplitHead::<S, T, _>::new(context.state()?, reader, outputs.main::<T>()?)?))
-        }));
-        let output = Some((type_name::<T>(), Records::<T>::code()));
-        let readers = env.add_node(NodeKind::Source, &name, build, type_name::<S>(), output);
+        let readers = env.add_source_node(&name, type_name::<S>(), make, move |head| head.enumerated(add_split));
         env.update(splits, |node| {
             (node.parallel, node.parallelism, node.enumerates) = (false, 1, Some(readers));
         });
-        env.update(readers, |node| {
-            (node.chaining, node.states) = (Chaining::Head, vec![StateLayout::opaque(SPLITS)]);
-        });
+        env.update(readers, |node| node.chaining = Chaining::Head);
         env.connect(&[Port { partition: Some(balanced), ..Port::main(splits) }], readers);
         DataStream::new(env, vec![Port::main(readers)])
     }
@@ -187,50 +134,4 @@ fn to_the_least(given: &mut Vec<u64>, weight: u64, readers: u32) -> u32 {
     // Also a split that weighs nothing is some work.
     *so_far = so_far.saturating_add(weight.max(1));
     reader
-}
-
-/// Counts what a source reads as what its task reads.
-struct Counting<R> {
-    reader: R,
-    counters: Arc<Counters>,
-    meters: Arc<OperatorMeters>,
-}
-
-impl<R> Counting<R> {
-    fn new<T>(mut reader: R, context: &OperatorContext<'_>) -> Self
-    where
-        R: SourceReader<T>,
-    {
-        reader.set_runtime_context(&context.runtime());
-        let meters = context.builder.operator(context.operator.id);
-        Self { reader, counters: context.counters.clone(), meters }
-    }
-}
-
-impl<T, R: SourceReader<T>> SourceReader<T> for Counting<R> {
-    fn poll(&mut self, out: &mut Vec<T>, max: usize) -> Result<SourceStatus, UserError> {
-        let before = out.len();
-        let status = self.reader.poll(out, max);
-        Counters::add(&self.counters.records_in, (out.len() - before) as u64);
-        self.meters.set_records_in_errors(self.reader.records_in_errors());
-        status
-    }
-
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        self.reader.snapshot()
-    }
-
-    fn divides_all(&self) -> bool {
-        self.reader.divides_all()
-    }
-
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.reader.restore(splits)
-    }
-}
-
-impl<S, T, R: SplitReader<S, T>> SplitReader<S, T> for Counting<R> {
-    fn add_split(&mut self, split: S) -> Result<(), UserError> {
-        self.reader.add_split(split)
-    }
 }

@@ -3,16 +3,17 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use perennial_runtime::{SourceReader, SourceStatus, UserError};
+use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_types::CheckpointId;
 
-use super::divide::Share;
+use super::divide::{Assigned, Share};
 use crate::{DataStream, StreamExecutionEnvironment};
 
 impl StreamExecutionEnvironment {
     /// The numbers of a range; each subtask emits a contiguous share in order. Flink's `fromSequence`, but the end of the
     /// range is not part of it, as everywhere in Rust.
     pub fn from_sequence(&self, range: Range<u64>) -> DataStream<u64> {
-        self.from_source("Sequence Source", move |context| {
+        self.add_source("Sequence Source", move |context| {
             let share = Share::of(context);
             Ok::<_, UserError>(Sequence { share, left: part_of(std::slice::from_ref(&range), share).into() })
         })
@@ -44,11 +45,25 @@ struct Sequence {
     left: VecDeque<Range<u64>>,
 }
 
-impl SourceReader<u64> for Sequence {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Sequence {
+    type Split = Assigned<(u64, u64)>;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<Self::Split>>) -> Result<(), UserError> {
+        let Some(splits) = restored else { return Ok(()) };
+        let left = self.share.restore(splits, |mut all: Vec<(u64, u64)>| {
+            all.sort_unstable();
+            let all: Vec<Range<u64>> = all.into_iter().map(|(start, end)| start..end).collect();
+            part_of(&all, self.share).into_iter().map(|range| (range.start, range.end)).collect()
+        });
+        self.left = left.into_iter().map(|(start, end)| start..end).collect();
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         if let Some(first) = self.left.front_mut() {
             let end = first.start.saturating_add(max as u64).min(first.end);
-            out.extend(first.start..end);
+            out.records().extend(first.start..end);
             first.start = end;
             if first.is_empty() {
                 self.left.pop_front();
@@ -57,7 +72,7 @@ impl SourceReader<u64> for Sequence {
         Ok(if self.left.is_empty() { SourceStatus::Finished } else { SourceStatus::More })
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<Self::Split>, UserError> {
         Ok(self.share.snapshot(self.left.iter().map(|range| (range.start, range.end))))
     }
 
@@ -65,14 +80,8 @@ impl SourceReader<u64> for Sequence {
         true
     }
 
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        let left = self.share.restore(&splits, |mut all: Vec<(u64, u64)>| {
-            all.sort_unstable();
-            let all: Vec<Range<u64>> = all.into_iter().map(|(start, end)| start..end).collect();
-            part_of(&all, self.share).into_iter().map(|range| (range.start, range.end)).collect()
-        })?;
-        self.left = left.into_iter().map(|(start, end)| start..end).collect();
-        Ok(())
+    fn has_opaque_splits() -> bool {
+        true
     }
 }
 
@@ -103,27 +112,26 @@ mod tests {
 
     /// Emits up to so many numbers, in one go.
     fn poll(reader: &mut Sequence, max: usize) -> Vec<u64> {
-        let mut out = Vec::new();
-        reader.poll(&mut out, max).unwrap();
-        out
+        let mut out = SourceOutput::new(max);
+        reader.poll(&mut out).unwrap();
+        std::mem::take(out.records())
     }
 
     #[test]
     fn a_sequence_goes_on_where_its_snapshot_was_taken() {
         let mut reader = sequence(&[10..20], 0, 1);
         assert_eq!(poll(&mut reader, 3), [10, 11, 12]);
-        let splits = reader.snapshot().unwrap();
+        let splits = reader.snapshot(CheckpointId(1)).unwrap();
         assert_eq!(poll(&mut reader, 100), [13, 14, 15, 16, 17, 18, 19]);
         let mut other = sequence(&[10..20], 0, 1);
-        other.restore(splits).unwrap();
+        other.open(&RuntimeContext::for_tests(), Some(splits)).unwrap();
         assert_eq!(poll(&mut other, 100), [13, 14, 15, 16, 17, 18, 19]);
         // At its end it has nothing to keep, and nothing to do after a restore.
-        let splits = reader.snapshot().unwrap();
+        let splits = reader.snapshot(CheckpointId(1)).unwrap();
         assert!(splits.is_empty());
         let mut other = sequence(&[10..20], 0, 1);
-        other.restore(splits).unwrap();
+        other.open(&RuntimeContext::for_tests(), Some(splits)).unwrap();
         assert!(poll(&mut other, 100).is_empty());
-        assert!(other.restore(vec![vec![1]]).is_err());
     }
 
     /// Each subtask has the same to do, up and down, and each number comes once.
@@ -135,18 +143,18 @@ mod tests {
             for subtask in 0..parallelism {
                 let mut reader = sequence(&[0..1000], subtask, parallelism);
                 if left < 1000 {
-                    reader.restore(taken.clone()).unwrap();
+                    reader.open(&RuntimeContext::for_tests(), Some(taken.clone())).unwrap();
                 }
                 let has: u64 = reader.left.iter().map(|range| range.end - range.start).sum();
                 assert!(has.abs_diff(left / u64::from(parallelism)) <= 12, "{has} of {left} at {parallelism}");
                 // Some are faster than others.
                 seen.extend(poll(&mut reader, 10 + subtask as usize));
-                snapshot.extend(reader.snapshot().unwrap());
+                snapshot.extend(reader.snapshot(CheckpointId(1)).unwrap());
             }
             left = 1000 - seen.len() as u64;
         }
         let mut last = sequence(&[], 0, 1);
-        last.restore(snapshot).unwrap();
+        last.open(&RuntimeContext::for_tests(), Some(snapshot)).unwrap();
         while !last.left.is_empty() {
             seen.extend(poll(&mut last, 1000));
         }

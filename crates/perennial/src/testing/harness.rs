@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use perennial_runtime::local::{ClientError, LocalRun, SteppedRun};
-use perennial_runtime::{SourceReader, SourceStatus, UserError};
-use perennial_types::Record;
+use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_types::{CheckpointId, Record};
 
 use super::records::{self, TestEvent};
 use super::{Savepoint, refused};
@@ -107,7 +107,7 @@ impl<T: Record> Harness<T> {
         env.set_parallelism(1);
         let input = Input { events: Given(Arc::default()), timestamp: Arc::default() };
         let (events, timestamp) = (input.events.clone(), Arc::clone(&input.timestamp));
-        let events = env.from_single_source("Test", move |_| Ok::<_, UserError>(events.clone()));
+        let events = env.add_single_source("Test", move |_| Ok::<_, UserError>(events.clone()));
         // Each record is through before the next one comes.
         let records = records::play(&events).with_timestamps(move |_| timestamp.load(Ordering::Relaxed));
         let outputs = build(&records);
@@ -175,11 +175,21 @@ impl<T> Clone for Given<T> {
 /// Reads what a test gives, and waits for more.
 struct Given<T>(Arc<Mutex<Vec<TestEvent<T>>>>);
 
-impl<T: Record> SourceReader<TestEvent<T>> for Given<T> {
-    fn poll(&mut self, out: &mut Vec<TestEvent<T>>, _max: usize) -> Result<SourceStatus, UserError> {
+impl<T: Record> Source<TestEvent<T>> for Given<T> {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<TestEvent<T>>) -> Result<SourceStatus, UserError> {
         let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let status = if given.is_empty() { SourceStatus::Wait(Duration::ZERO) } else { SourceStatus::More };
-        out.append(&mut given);
+        out.records().append(&mut given);
         Ok(status)
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 
 const PARALLELISMS: [u32; 3] = [1, 2, 3];
@@ -57,13 +58,23 @@ struct Late {
     numbers: Vec<u64>,
 }
 
-impl SourceReader<u64> for Late {
-    fn poll(&mut self, out: &mut Vec<u64>, _max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Late {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
         if !self.after.load(Ordering::SeqCst) {
             return Ok(SourceStatus::Wait(Duration::from_millis(1)));
         }
-        out.append(&mut self.numbers);
+        out.records().append(&mut self.numbers);
         Ok(SourceStatus::Finished)
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -74,7 +85,7 @@ fn every_subtask_gets_all_of_a_broadcast_stream() {
         let rules_came = Arc::new(AtomicBool::new(false));
         let rules = env.from_collection((0..10u64).map(|n| (n, format!("number {n}"))));
         let after = rules_came.clone();
-        let numbers = env.from_single_source("late", move |_| {
+        let numbers = env.add_single_source("late", move |_| {
             Ok::<_, UserError>(Late { after: after.clone(), numbers: (0..20).collect() })
         });
         // One subtask is known to have all rules when the numbers come; the others may come to them later.

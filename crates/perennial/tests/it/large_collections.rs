@@ -78,7 +78,7 @@ fn keep<S: Kept>(from: Option<&Savepoint>, until: u64, parallelism: u32, ttl: bo
     let directory = tempfile::tempdir().unwrap();
     env.set_option("execution.checkpointing.dir", directory.path().to_str().unwrap());
     let numbers =
-        env.from_single_source("Numbers", move |_| Ok::<_, UserError>(Numbers { next: 0, until, ends: false }));
+        env.add_single_source("Numbers", move |_| Ok::<_, UserError>(Numbers { next: 0, until, ends: false }));
     let mut keyed = numbers.uid("numbers").key_by(|number| number % KEYS);
     if ttl {
         keyed = keyed.with_state_ttl(StateTtlConfig::new(Duration::from_secs(3600)));

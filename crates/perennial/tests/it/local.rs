@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use perennial::SplitReader;
+use perennial::CheckpointId;
 use perennial::prelude::*;
 
 const PARALLELISMS: [u32; 4] = [1, 2, 3, 4];
@@ -344,7 +344,7 @@ fn errors_and_panics_of_user_code_end_the_job_with_their_text() {
         }),
         ("operator `Source: Broken` failed: cannot read", |stream| {
             let env = stream.environment();
-            env.from_source("Broken", |_| Ok::<_, UserError>(FailingSource)).discard();
+            env.add_source("Broken", |_| Ok::<_, UserError>(FailingSource)).discard();
         }),
         ("panicked: out of order", |stream| {
             stream.map(|n| if n < 5 { n } else { panic!("out of order") }).discard();
@@ -371,9 +371,19 @@ impl Sink<u64> for FailingSink {
 
 struct FailingSource;
 
-impl SourceReader<u64> for FailingSource {
-    fn poll(&mut self, _: &mut Vec<u64>, _: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for FailingSource {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, _: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
         Err("cannot read".into())
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -476,66 +486,4 @@ fn a_result_counts_what_sources_read_and_sinks_wrote() {
     env.from_sequence(0..1000).filter(|n| n % 4 == 0).key_by(|n| *n).count().discard();
     let result = env.execute("count").unwrap();
     assert_eq!((result.records_in, result.records_out), (1000, 250));
-}
-
-/// Finds ranges of numbers one after the other.
-struct Ranges(u64);
-
-impl SourceReader<(u64, u64)> for Ranges {
-    fn poll(&mut self, out: &mut Vec<(u64, u64)>, _max: usize) -> Result<SourceStatus, UserError> {
-        let start = self.0 * 10_000;
-        out.push((start, start + self.0 * 100));
-        self.0 += 1;
-        Ok(match self.0 {
-            20 => SourceStatus::Finished,
-            n if n % 5 == 0 => SourceStatus::Wait(Duration::from_millis(1)),
-            _ => SourceStatus::More,
-        })
-    }
-}
-
-/// Reads the ranges it is given.
-struct InRanges {
-    subtask: u32,
-    ranges: Vec<(u64, u64)>,
-}
-
-impl SourceReader<(u32, u64)> for InRanges {
-    fn poll(&mut self, out: &mut Vec<(u32, u64)>, max: usize) -> Result<SourceStatus, UserError> {
-        let Some((next, end)) = self.ranges.last_mut() else { return Ok(SourceStatus::Finished) };
-        let to = (*next + max as u64).min(*end);
-        out.extend((*next..to).map(|number| (self.subtask, number)));
-        *next = to;
-        if next == end {
-            self.ranges.pop();
-        }
-        Ok(SourceStatus::More)
-    }
-}
-
-impl SplitReader<(u64, u64), (u32, u64)> for InRanges {
-    fn add_split(&mut self, split: (u64, u64)) -> Result<(), UserError> {
-        self.ranges.push(split);
-        Ok(())
-    }
-}
-
-/// All that is enumerated is read once before the stream ends, by readers that get about the same.
-#[test]
-fn splits_of_an_enumerator_are_read_once_and_to_the_end() {
-    for parallelism in 1..=4 {
-        let numbers = env(parallelism).from_enumerated_source(
-            "Ranges",
-            |_| Ok::<_, UserError>(Ranges(0)),
-            |(start, end)| end - start,
-            |context| Ok::<_, UserError>(InRanges { subtask: context.attempt.subtask, ranges: Vec::new() }),
-        );
-        let read = numbers.map(|number| number).execute_and_collect().unwrap();
-        let expect: Vec<u64> = (0..20).flat_map(|n| n * 10_000..n * 10_100).collect();
-        assert!(sorted(read.iter().map(|(_, number)| *number).collect()) == expect, "{} numbers", read.len());
-        for subtask in 0..parallelism {
-            let share = read.iter().filter(|(by, _)| *by == subtask).count();
-            assert!(share.abs_diff(expect.len() / parallelism as usize) < 2000, "{share} of {}", expect.len());
-        }
-    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 use perennial::testing::TestJob;
 
@@ -23,10 +24,18 @@ pub(crate) struct Numbers {
     pub(crate) ends: bool,
 }
 
-impl SourceReader<u64> for Numbers {
-    fn poll(&mut self, out: &mut Vec<u64>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for Numbers {
+    type Split = u64;
+
+    fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
+        self.next = restored.map_or(self.next, |splits| splits[0]);
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let end = self.until.min(self.next + max.min(256) as u64);
-        out.extend(std::mem::replace(&mut self.next, end)..end);
+        out.records().extend(std::mem::replace(&mut self.next, end)..end);
         Ok(match self.ends {
             _ if end < self.until => SourceStatus::More,
             true => SourceStatus::Finished,
@@ -34,13 +43,8 @@ impl SourceReader<u64> for Numbers {
         })
     }
 
-    fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
-        Ok(vec![self.next.to_le_bytes().to_vec()])
-    }
-
-    fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
-        self.next = u64::from_le_bytes(splits.concat().as_slice().try_into()?);
-        Ok(())
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
+        Ok(vec![self.next])
     }
 }
 
@@ -55,7 +59,7 @@ impl TimedNumbers {
             read.store(number + 1, Ordering::Relaxed);
             *number as i64
         });
-        let numbers = env.from_single_source("Numbers", numbers).uid("numbers");
+        let numbers = env.add_single_source("Numbers", numbers).uid("numbers");
         numbers.assign_timestamps_and_watermarks(by_number).set_parallelism(1)
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 
 const PARALLELISMS: [u32; 3] = [1, 2, 3];
@@ -140,15 +141,25 @@ struct UntilAnswered {
     answered: Arc<AtomicU32>,
 }
 
-impl SourceReader<u64> for UntilAnswered {
-    fn poll(&mut self, out: &mut Vec<u64>, _max: usize) -> Result<SourceStatus, UserError> {
+impl Source<u64> for UntilAnswered {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
         if self.next < 10 {
-            out.push(self.next);
+            out.collect(self.next);
             self.next += 1;
             return Ok(SourceStatus::More);
         }
         let all = self.answered.load(Ordering::SeqCst) == 10;
         Ok(if all { SourceStatus::Finished } else { SourceStatus::Wait(Duration::from_millis(1)) })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -157,7 +168,7 @@ fn processing_time_timers_fire_while_nothing_else_happens() {
     let answered = Arc::new(AtomicU32::new(0));
     let (env, seen) = (env(1), answered.clone());
     let source = env
-        .from_single_source("numbers", move |_| Ok::<_, UserError>(UntilAnswered { next: 0, answered: seen.clone() }));
+        .add_single_source("numbers", move |_| Ok::<_, UserError>(UntilAnswered { next: 0, answered: seen.clone() }));
     let answers = source.key_by(|n| *n).process_with(Later(answered)).execute_and_collect().unwrap();
     assert_eq!(sorted(answers), (0..10).collect::<Vec<u64>>());
 }
@@ -338,20 +349,30 @@ fn a_slow_operator_makes_no_source_idle() {
 fn a_source_with_watermarks_is_read_beside_a_slow_task() {
     struct SlowUntil(Arc<AtomicU32>, std::time::Instant);
 
-    impl SourceReader<u64> for SlowUntil {
-        fn poll(&mut self, _out: &mut Vec<u64>, _max: usize) -> Result<SourceStatus, UserError> {
+    impl Source<u64> for SlowUntil {
+        type Split = ();
+
+        fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+            Ok(())
+        }
+
+        fn poll(&mut self, _out: &mut SourceOutput<u64>) -> Result<SourceStatus, UserError> {
             if self.1.elapsed() > Duration::from_secs(60) {
                 return Err("the other source starves".into());
             }
             std::thread::sleep(Duration::from_millis(3));
             Ok(if self.0.load(Ordering::SeqCst) == 100 { SourceStatus::Finished } else { SourceStatus::More })
         }
+
+        fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+            Ok(Vec::new())
+        }
     }
 
     let (env, read) = (env(1), Arc::new(AtomicU32::new(0)));
     let awaited = Arc::clone(&read);
     let slow = move |_: &_| Ok::<_, UserError>(SlowUntil(Arc::clone(&awaited), std::time::Instant::now()));
-    env.from_single_source("slow", slow).discard();
+    env.add_single_source("slow", slow).discard();
     let times = env.generate(|time| time).count(100).rate(1000.0).assign_timestamps_and_watermarks(by_time());
     times.map(move |_| read.fetch_add(1, Ordering::SeqCst)).discard();
     env.execute("neighbours").unwrap();

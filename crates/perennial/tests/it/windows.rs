@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 
 const PARALLELISMS: [u32; 3] = [1, 2, 4];
@@ -201,15 +202,25 @@ struct OneLate {
     at: usize,
 }
 
-impl SourceReader<Reading> for OneLate {
-    fn poll(&mut self, out: &mut Vec<Reading>, _max: usize) -> Result<SourceStatus, UserError> {
+impl Source<Reading> for OneLate {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<Reading>) -> Result<SourceStatus, UserError> {
         if self.at == 2 && !self.fired.load(Ordering::Acquire) {
             return Ok(SourceStatus::Wait(ms(1)));
         }
         let readings = [(1, 500, 0), (1, 10_500, 1), (1, 600, 2), (1, 10_100, 3)];
-        out.extend(readings.get(self.at));
+        out.records().extend(readings.get(self.at));
         self.at += 1;
         Ok(if self.at < readings.len() { SourceStatus::More } else { SourceStatus::Finished })
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -217,7 +228,7 @@ fn one_late(env: &StreamExecutionEnvironment, fired: &Arc<AtomicBool>) -> DataSt
     let fired = fired.clone();
     let strategy =
         WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(|reading: &Reading| reading.1);
-    env.from_single_source("Readings", move |_| Ok::<_, UserError>(OneLate { fired: fired.clone(), at: 0 }))
+    env.add_single_source("Readings", move |_| Ok::<_, UserError>(OneLate { fired: fired.clone(), at: 0 }))
         .assign_timestamps_and_watermarks(strategy)
 }
 

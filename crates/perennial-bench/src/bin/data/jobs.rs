@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use perennial::CheckpointId;
 use perennial::prelude::*;
 
 use crate::counter::Counter;
@@ -41,7 +42,7 @@ fn keyed_count(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobE
 fn window_count(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let counters = PathBuf::from(args.require("counters")?);
     let keys = args.parse_or("keys", 1000)?;
-    let records = env.from_source("Generator", move |context| {
+    let records = env.add_source("Generator", move |context| {
         let generator = Generator::new(u64::from(context.attempt.subtask), keys);
         Ok::<_, io::Error>(TimedSource { generator, counter: Counter::create(&counters)? })
     });
@@ -61,12 +62,23 @@ struct TimedSource {
     counter: Counter,
 }
 
-impl SourceReader<Timed> for TimedSource {
-    fn poll(&mut self, out: &mut Vec<Timed>, max: usize) -> Result<SourceStatus, UserError> {
+impl Source<Timed> for TimedSource {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<Timed>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
         let now = now_ms();
-        out.extend((0..max).map(|_| (self.generator.next().0, now)));
+        out.records().extend((0..max).map(|_| (self.generator.next().0, now)));
         self.counter.add(max)?;
         Ok(SourceStatus::More)
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
@@ -77,24 +89,38 @@ fn generated(
     counters: Option<PathBuf>,
 ) -> Result<DataStream<Rec>, JobError> {
     let keys = args.parse_or("keys", 1000)?;
-    Ok(env.from_source("Generator", move |context| {
+    Ok(env.add_source("Generator", move |context| {
         let counter = counters.as_deref().map(Counter::create).transpose()?;
-        Ok::<_, io::Error>(Source { generator: Generator::new(u64::from(context.attempt.subtask), keys), counter })
+        Ok::<_, io::Error>(RecordSource {
+            generator: Generator::new(u64::from(context.attempt.subtask), keys),
+            counter,
+        })
     }))
 }
 
-struct Source {
+struct RecordSource {
     generator: Generator,
     counter: Option<Counter>,
 }
 
-impl SourceReader<Rec> for Source {
-    fn poll(&mut self, out: &mut Vec<Rec>, max: usize) -> Result<SourceStatus, UserError> {
-        self.generator.fill(out, max);
+impl Source<Rec> for RecordSource {
+    type Split = ();
+
+    fn open(&mut self, _: &RuntimeContext, _: Option<Vec<()>>) -> Result<(), UserError> {
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceOutput<Rec>) -> Result<SourceStatus, UserError> {
+        let max = out.room();
+        self.generator.fill(out.records(), max);
         if let Some(counter) = &mut self.counter {
             counter.add(max)?;
         }
         Ok(SourceStatus::More)
+    }
+
+    fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<()>, UserError> {
+        Ok(Vec::new())
     }
 }
 
