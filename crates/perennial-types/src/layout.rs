@@ -63,6 +63,25 @@ pub enum Shape {
     Unknown(String),
 }
 
+/// Names the first half of a [`length_prefixed`] shape. No Rust type has such a name.
+const LENGTH_PREFIX: &str = "length prefix";
+
+/// A value after its length in bytes, as a `u32`, which a [`Conversion`] updates.
+///
+/// It is a tuple and no variant of [`Shape`], so that JobManagers of earlier releases can read and compare it.
+pub fn length_prefixed(value: Shape) -> Shape {
+    Shape::Tuple(vec![Shape::Fixed(LENGTH_PREFIX.to_owned(), 4), value])
+}
+
+/// The value of a [`length_prefixed`] shape.
+fn after_length(shape: &Shape) -> Option<&Shape> {
+    let Shape::Tuple(parts) = shape else { return None };
+    match parts.as_slice() {
+        [Shape::Fixed(name, _), value] if name == LENGTH_PREFIX => Some(value),
+        _ => None,
+    }
+}
+
 /// How values of a type are laid out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
@@ -189,10 +208,16 @@ impl Types {
         })
     }
 
+    /// The struct or enum that was described under this id.
+    #[doc(hidden)]
+    pub fn find(&self, id: TypeId) -> Option<Shape> {
+        self.found.iter().position(|(found, _)| *found == id).map(Shape::Type)
+    }
+
     /// A type is found once, also when it is a part of itself.
     fn named(&mut self, id: TypeId, name: &str, layout: impl FnOnce(&mut Self, String) -> TypeLayout) -> Shape {
-        if let Some(at) = self.found.iter().position(|(found, _)| *found == id) {
-            return Shape::Type(at);
+        if let Some(shape) = self.find(id) {
+            return shape;
         }
         let at = self.found.len();
         self.found.push((id, TypeLayout::Struct { name: String::new(), fields: Vec::new() }));

@@ -36,6 +36,7 @@ mod environment;
 mod error;
 mod event_time;
 mod graph;
+pub mod operator;
 mod registry;
 mod roles;
 mod sink;

@@ -6,15 +6,17 @@ use perennial_state::KeySelector;
 use perennial_types::layout::{StateLayout, encoded};
 use perennial_types::{Key, Record};
 
-use super::collector::{Collector, SideOutputs, collect_each};
+use super::collector::Collector;
 use super::keyed_context::{KeyContext, KeyState};
 use super::keyed_core::KeyedCore;
 use super::keyed_timed::KeyedInput;
+use super::lifecycle::{Operator, OperatorParts};
+use super::outputs::Outputs;
 use super::ttl::StateTtlConfig;
 use crate::batch::push_in_parts;
 use crate::head::TwoInputs;
 use crate::timers::Timer;
-use crate::{ChainEvent, Output, RuntimeContext, StateContext, TaskClock, TaskError, UserError};
+use crate::{ChainEvent, RuntimeContext, StateContext, TaskError, UserError};
 
 /// A function over a stream and a broadcast one. Flink's `BroadcastProcessFunction`.
 ///
@@ -110,9 +112,7 @@ pub struct BroadcastProcess<A, B, M, F, U> {
     of: StateContext,
     broadcast: M,
     function: F,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
+    outputs: Outputs<U>,
     inputs: PhantomData<fn(A, B)>,
 }
 
@@ -121,26 +121,10 @@ where
     M: Record + Default,
     F: BroadcastProcessFunction<A, B, M, U>,
 {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
-    pub fn new(
-        mut of: StateContext,
-        function: F,
-        sides: SideOutputs,
-        next: Box<dyn Output<U>>,
-    ) -> Result<Self, TaskError> {
-        let (broadcast, results) = (restore(&mut of)?, Vec::new());
-        Ok(Self { of, broadcast, function, results, sides, next, inputs: PhantomData })
-    }
-
-    fn push<T>(
-        &mut self,
-        batch: &mut Vec<T>,
-        mut call: impl FnMut(&mut F, T, &mut M, &mut Collector<'_, U>) -> Result<(), UserError>,
-    ) -> Result<(), TaskError> {
-        let Self { of, broadcast, function, results, sides, next, .. } = self;
-        collect_each(&of.name, batch.drain(..), (results, sides, &mut **next), |record, out| {
-            call(function, record, broadcast, out)
-        })
+    /// The operator with its restored state.
+    pub fn new(parts: OperatorParts<U>, function: F) -> Result<Self, TaskError> {
+        let OperatorParts { mut of, outputs, .. } = parts;
+        Ok(Self { broadcast: restore(&mut of)?, of, function, outputs, inputs: PhantomData })
     }
 }
 
@@ -151,24 +135,29 @@ where
     U: Send,
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
-        self.push(batch, |function, record, broadcast, out| function.process_element(record, broadcast, out))
+        let Self { broadcast, function, outputs, .. } = self;
+        outputs.call_each(batch, |record, out| function.process_element(record, broadcast, out))
     }
 
     fn push2(&mut self, batch: &mut Vec<B>) -> Result<(), TaskError> {
-        self.push(batch, |function, record, broadcast, out| function.process_broadcast_element(record, broadcast, out))
+        let Self { broadcast, function, outputs, .. } = self;
+        outputs.call_each(batch, |record, out| function.process_broadcast_element(record, broadcast, out))
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         snapshot(&self.of, &self.broadcast, event);
-        self.sides.control(event)?;
-        self.next.control(event)
+        self.outputs.control(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.sides.finish()?;
-        self.next.finish()
+        self.outputs.finish()
     }
 }
+
+/// Broadcast functions handle no events of their subtask.
+struct NoEvents;
+
+impl<U> Operator<U> for NoEvents {}
 
 /// Runs a [`KeyedBroadcastProcessFunction`].
 pub struct KeyedBroadcastProcess<A, B, Sel: KeySelector<A>, S, M, F, U> {
@@ -186,15 +175,15 @@ where
     M: Record + Default,
     F: KeyedBroadcastProcessFunction<Sel::Key, A, B, S, M, U>,
 {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
+    /// The operator with its restored state.
     pub fn new(
-        (mut of, clock, ttl): (StateContext, TaskClock, Option<StateTtlConfig>),
+        mut parts: OperatorParts<U>,
+        ttl: Option<StateTtlConfig>,
         input: KeyedInput<A, Sel>,
         function: F,
-        (next, sides): (Box<dyn Output<U>>, SideOutputs),
     ) -> Result<Self, TaskError> {
-        let broadcast = restore(&mut of)?;
-        let core = KeyedCore::new(of, clock, ttl, sides, next)?;
+        let broadcast = restore(&mut parts.of)?;
+        let core = KeyedCore::new(parts, ttl)?;
         Ok(Self { core, input, broadcast, function, second: PhantomData })
     }
 }
@@ -224,19 +213,19 @@ where
 
     fn push2(&mut self, batch: &mut Vec<B>) -> Result<(), TaskError> {
         let Self { core, broadcast, function, .. } = self;
-        for record in batch.drain(..) {
-            core.collect(|out| function.process_broadcast_element(record, broadcast, out))?;
-        }
+        core.outputs().call_each(batch, |record, out| function.process_broadcast_element(record, broadcast, out))?;
         core.end()
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         let Self { core, broadcast, function, .. } = self;
         snapshot(core.of(), broadcast, event);
-        core.control(event, |timer, ctx, state, out| function.on_timer(timer, ctx, state, broadcast, out))
+        core.control(event, &mut NoEvents, |_, timer, ctx, state, out| {
+            function.on_timer(timer, ctx, state, broadcast, out)
+        })
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.core.finish()
+        self.core.finish(&mut NoEvents)
     }
 }

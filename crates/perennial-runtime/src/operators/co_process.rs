@@ -1,8 +1,9 @@
 //! Functions over two streams without keys.
 
-use super::collector::{Collector, SideOutputs, collect_each};
+use super::collector::Collector;
+use super::outputs::Outputs;
 use crate::head::TwoInputs;
-use crate::{ChainEvent, Output, RuntimeContext, TaskError, UserError};
+use crate::{ChainEvent, RuntimeContext, TaskError, UserError};
 
 /// A function over two streams. Flink's `CoProcessFunction`, `CoMapFunction` and `CoFlatMapFunction`.
 ///
@@ -23,26 +24,14 @@ pub trait CoProcessFunction<A, B, U>: Send {
 
 /// Runs a [`CoProcessFunction`].
 pub struct CoProcess<F, U> {
-    name: String,
     function: F,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
+    outputs: Outputs<U>,
 }
 
 impl<F, U> CoProcess<F, U> {
-    /// The operator `name` in front of `next` and of its side outputs.
-    pub fn new(name: &str, function: F, sides: SideOutputs, next: Box<dyn Output<U>>) -> Self {
-        Self { name: name.to_owned(), function, results: Vec::new(), sides, next }
-    }
-
-    fn push<T>(
-        &mut self,
-        batch: &mut Vec<T>,
-        mut call: impl FnMut(&mut F, T, &mut Collector<'_, U>) -> Result<(), UserError>,
-    ) -> Result<(), TaskError> {
-        let Self { name, function, results, sides, next } = self;
-        collect_each(name, batch.drain(..), (results, sides, &mut **next), |record, out| call(function, record, out))
+    /// The operator in front of its outputs.
+    pub fn new(function: F, outputs: Outputs<U>) -> Self {
+        Self { function, outputs }
     }
 }
 
@@ -52,20 +41,18 @@ where
     U: Send,
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
-        self.push(batch, |function, record, out| function.process_element1(record, out))
+        self.outputs.call_each(batch, |record, out| self.function.process_element1(record, out))
     }
 
     fn push2(&mut self, batch: &mut Vec<B>) -> Result<(), TaskError> {
-        self.push(batch, |function, record, out| function.process_element2(record, out))
+        self.outputs.call_each(batch, |record, out| self.function.process_element2(record, out))
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        self.sides.control(event)?;
-        self.next.control(event)
+        self.outputs.control(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.sides.finish()?;
-        self.next.finish()
+        self.outputs.finish()
     }
 }

@@ -5,8 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use crate::batch::flush_records;
-use crate::{ChainEvent, Output, TaskError, UserError, cancellation};
+use crate::{ChainEvent, Output, TaskError};
 
 /// Names a side output and the type of its records. Flink's `OutputTag`.
 ///
@@ -57,6 +56,12 @@ impl<'a, U> Collector<'a, U> {
     #[inline(always)]
     pub fn collect(&mut self, record: U) {
         self.records.push(record);
+    }
+
+    /// The buffer of the main output, to append to. It may hold earlier records, which must stay as they are.
+    #[inline(always)]
+    pub fn records(&mut self) -> &mut Vec<U> {
+        self.records
     }
 
     /// Emits a record to a side output. What nobody reads with `get_side_output` is dropped.
@@ -116,28 +121,6 @@ impl SideOutputs {
     pub fn finish(&mut self) -> Result<(), TaskError> {
         self.outputs.iter_mut().try_for_each(|(_, output)| output.finish())
     }
-}
-
-/// Calls a function with each of `items` and passes on what it emits, in portions that fit the caches. The operator's first error
-/// ends the task.
-#[inline(always)]
-pub(super) fn collect_each<I, U, E: Into<UserError>>(
-    operator: &str,
-    items: impl Iterator<Item = I>,
-    (results, sides, next): (&mut Vec<U>, &mut SideOutputs, &mut dyn Output<U>),
-    mut call: impl FnMut(I, &mut Collector<'_, U>) -> Result<(), E>,
-) -> Result<(), TaskError> {
-    for item in items {
-        cancellation::check();
-        call(item, &mut Collector::new(results, sides)).map_err(|error| TaskError::user(operator, error))?;
-        if results.len() >= flush_records::<U>() {
-            next.push(results)?;
-        }
-    }
-    if !results.is_empty() {
-        next.push(results)?;
-    }
-    sides.flush(operator)
 }
 
 struct Buffered<S> {

@@ -1,13 +1,12 @@
 //! Operator state of functions: lists that belong to no key.
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 
 use perennial_types::Record;
 use perennial_types::layout::{Conversion, Layout, Mismatch, StateLayout, decoded, encoded};
 
-use super::collector::{Collector, SideOutputs, collect_each};
-use crate::{ChainEvent, Output, RuntimeContext, StateContext, SuppressRestarts, TaskError, UserError};
+use super::collector::Collector;
+use crate::{RuntimeContext, StateContext, SuppressRestarts, TaskError, UserError};
 
 /// Does anything with each record of a stream, and may have state that belongs to no key. Flink's `ProcessFunction` and
 /// `CheckpointedFunction`.
@@ -153,59 +152,4 @@ pub fn lists_state() -> StateLayout {
 
 fn named<E: Record>(name: &str, element: &E) -> Vec<u8> {
     encoded(&(name.to_owned(), encoded(element)))
-}
-
-/// Runs a [`ProcessFunction`].
-pub struct StatefulProcess<T, U, F> {
-    of: StateContext,
-    function: F,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
-    input: PhantomData<fn(T)>,
-}
-
-impl<T, U, F: ProcessFunction<T, U>> StatefulProcess<T, U, F> {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
-    pub fn new(
-        mut of: StateContext,
-        mut function: F,
-        sides: SideOutputs,
-        next: Box<dyn Output<U>>,
-    ) -> Result<Self, TaskError> {
-        let state = FunctionInitializationContext::take(&mut of)?;
-        function.initialize_state(&state).map_err(|error| of.error(error))?;
-        Ok(Self { of, function, results: Vec::new(), sides, next, input: PhantomData })
-    }
-
-    #[cfg(test)]
-    pub(super) fn function(&self) -> &F {
-        &self.function
-    }
-}
-
-impl<T: Send, U: Send, F: ProcessFunction<T, U>> Output<T> for StatefulProcess<T, U, F> {
-    fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
-        let Self { of, function, results, sides, next, .. } = self;
-        collect_each(&of.name, batch.drain(..), (results, sides, &mut **next), |record, out| {
-            function.process_element(record, out)
-        })
-    }
-
-    fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        if let ChainEvent::Snapshot(writer) = event {
-            let mut state = FunctionSnapshotContext::default();
-            self.function.snapshot_state(&mut state).map_err(|error| TaskError::user(&self.of.name, error))?;
-            let (list, union_list) = state.into_lists();
-            writer.list(&self.of, list);
-            writer.union_list(&self.of, union_list);
-        }
-        self.sides.control(event)?;
-        self.next.control(event)
-    }
-
-    fn finish(&mut self) -> Result<(), TaskError> {
-        self.sides.finish()?;
-        self.next.finish()
-    }
 }

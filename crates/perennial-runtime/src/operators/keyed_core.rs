@@ -3,23 +3,30 @@
 use perennial_state::{KeySelector, KeyedStore, Pages};
 use perennial_types::{Key, Record};
 
-use super::collector::{Collector, SideOutputs};
+use super::collector::Collector;
 use super::keyed_context::{KeyContext, KeyState};
+use super::lifecycle::{Lifecycle, Operator, OperatorParts};
+use super::outputs::Outputs;
 use super::ttl::{StateTtlConfig, Ttl};
-use crate::batch::flush_records;
 use crate::held_time::HeldTime;
 use crate::pacing::{self, Burst, Firing};
 use crate::timers::{TimeDomain, Timer, Timers};
-use crate::{ChainEvent, Output, StateContext, TaskClock, TaskError, UserError, cancellation};
+use crate::{ChainEvent, StateContext, TaskClock, TaskError, UserError, cancellation};
 
 /// The job's function for a timer that is due.
-pub(super) trait OnTimer<K, S, U>:
-    FnMut(Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
+pub(super) trait OnTimer<O, K, S, U>:
+    FnMut(&mut O, Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
 {
 }
 
-impl<K, S, U, F> OnTimer<K, S, U> for F where
-    F: FnMut(Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
+impl<O, K, S, U, F> OnTimer<O, K, S, U> for F where
+    F: FnMut(
+        &mut O,
+        Timer,
+        &mut KeyContext<'_, K>,
+        &mut KeyState<'_, S>,
+        &mut Collector<'_, U>,
+    ) -> Result<(), UserError>
 {
 }
 
@@ -27,32 +34,65 @@ impl<K, S, U, F> OnTimer<K, S, U> for F where
 pub(super) struct KeyedCore<K, S, U> {
     of: StateContext,
     table: KeyedStore<K, S>,
+    scope: CallScope<K, U>,
+    held: HeldTime,
+    firing: Firing,
+    lifecycle: Lifecycle,
+}
+
+/// What a call of the user's function needs besides its key and value, which are borrowed from the table.
+struct CallScope<K, U> {
     pages: Pages,
     timers: Timers<K>,
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
-    held: HeldTime,
-    firing: Firing,
     watermark: i64,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
+    outputs: Outputs<U>,
+}
+
+impl<K: Key, U> CallScope<K, U> {
+    /// Calls a function with the state of a key. `is_made` says that the value was inserted for this call. Returns whether the key
+    /// has state afterwards.
+    #[inline(always)]
+    fn call<S: Record + Default>(
+        &mut self,
+        key: &K,
+        value: &mut S,
+        is_made: bool,
+        timestamp: Option<i64>,
+        function: impl FnOnce(&mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
+    ) -> Result<bool, TaskError> {
+        let Self { pages, timers, ttl, clock, watermark, outputs } = self;
+        pages.begin(key, value);
+        let is_expired = ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key));
+        if is_expired {
+            *value = S::default();
+        }
+        let mut state = KeyState::new(value);
+        let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers };
+        outputs.call(|out| function(&mut context, &mut state, out))?;
+        let has_state = !state.is_absent(is_made || is_expired);
+        let is_written = state.is_written();
+        pages.end(has_state.then_some(value))?;
+        match ttl {
+            Some(ttl) if has_state => ttl.was_used(key, is_written),
+            Some(ttl) => ttl.is_gone(key),
+            None => {}
+        }
+        Ok(has_state)
+    }
 }
 
 impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     /// With what the checkpoint has of it.
-    pub(super) fn new(
-        mut of: StateContext,
-        clock: TaskClock,
-        ttl: Option<StateTtlConfig>,
-        sides: SideOutputs,
-        next: Box<dyn Output<U>>,
-    ) -> Result<Self, TaskError> {
+    pub(super) fn new(parts: OperatorParts<U>, ttl: Option<StateTtlConfig>) -> Result<Self, TaskError> {
+        let OperatorParts { mut of, clock, tick_interval, outputs } = parts;
         let ((table, pages), mut timers) = (of.take_values()?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
-        let (held, watermark, results) = (HeldTime::new(&clock, timers.has_unread()?), i64::MIN, Vec::new());
-        let firing = Firing::default();
-        let core = Self { of, table, pages, timers, ttl, clock, held, firing, watermark, results, sides, next };
+        let held = HeldTime::new(&clock, timers.has_unread()?);
+        let lifecycle = Lifecycle::new(clock.clone(), tick_interval);
+        let scope = CallScope { pages, timers, ttl, clock, watermark: i64::MIN, outputs };
+        let core = Self { of, table, scope, held, firing: Firing::default(), lifecycle };
         core.ask_for_time();
         Ok(core)
     }
@@ -66,9 +106,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     pub(super) fn begin<T>(&mut self, batch: &[T], selector: &impl KeySelector<T, Key = K>) -> Result<(), TaskError> {
         pacing::as_overhead(|| {
             self.table.begin(batch, selector)?;
-            self.pages.follow(&mut self.table);
-            self.timers.begin(batch, selector)?;
-            self.ttl.as_mut().map_or(Ok(()), |ttl| ttl.begin(batch, selector))
+            self.scope.pages.follow(&mut self.table);
+            self.scope.timers.begin(batch, selector)?;
+            self.scope.ttl.as_mut().map_or(Ok(()), |ttl| ttl.begin(batch, selector))
         })
     }
 
@@ -81,33 +121,18 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         timestamp: Option<i64>,
         call: impl FnOnce(&mut KeyContext<'_, K>, T, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<(), TaskError> {
-        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next, .. } = self;
         cancellation::check();
-        let (key, value, is_made) = table.entry(&record, selector, |_| S::default());
-        pages.begin(key, value);
-        let mut is_new = is_made;
-        if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key)) {
-            *value = S::default();
-            is_new = true;
-        }
-        let mut state = KeyState::new(value);
-        let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers };
-        call(&mut context, record, &mut state, &mut Collector::new(results, sides))
-            .map_err(|error| TaskError::user(&of.name, error))?;
-        let (is_absent, is_written) = (state.is_absent(is_new), state.is_written());
-        pages.end((!is_absent).then_some(value))?;
-        if is_absent {
+        let (key, value, is_made) = self.table.entry(&record, selector, |_| S::default());
+        if !self.scope.call(key, value, is_made, timestamp, |ctx, state, out| call(ctx, record, state, out))? {
             let key = key.clone();
-            if is_made {
-                table.unmake(&key)
-            } else {
-                drop(table.remove(&key))
-            }
-            ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
-        } else if let Some(ttl) = ttl {
-            ttl.was_used(key, is_written);
+            self.remove(&key, is_made);
         }
-        if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
+        self.scope.outputs.push_if_full().map(drop)
+    }
+
+    #[inline(always)]
+    fn remove(&mut self, key: &K, is_made: bool) {
+        if is_made { self.table.unmake(key) } else { drop(self.table.remove(key)) }
     }
 
     /// Whose state it is.
@@ -115,113 +140,98 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         &self.of
     }
 
-    /// Calls a function that is about no key.
-    pub(super) fn collect(
-        &mut self,
-        call: impl FnOnce(&mut Collector<'_, U>) -> Result<(), UserError>,
-    ) -> Result<(), TaskError> {
-        let Self { of, results, sides, next, .. } = self;
-        cancellation::check();
-        call(&mut Collector::new(results, sides)).map_err(|error| TaskError::user(&of.name, error))?;
-        if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
+    /// For calls that are about no key.
+    pub(super) fn outputs(&mut self) -> &mut Outputs<U> {
+        &mut self.scope.outputs
     }
 
     /// Fires what is due, in order; that may register more which is. Returns false if the slice has ended first.
-    fn fire(&mut self, domain: TimeDomain, until: i64, call: &mut impl OnTimer<K, S, U>) -> Result<bool, TaskError> {
-        self.ttl.iter_mut().for_each(Ttl::read_clock);
-        let Self { of, table, pages, timers, ttl, clock, watermark, results, sides, next, .. } = self;
+    fn fire<O>(
+        &mut self,
+        domain: TimeDomain,
+        until: i64,
+        operator: &mut O,
+        call: &mut impl OnTimer<O, K, S, U>,
+    ) -> Result<bool, TaskError> {
+        self.scope.ttl.iter_mut().for_each(Ttl::read_clock);
         let mut burst = Burst::new();
-        while let Some((timer, key)) = timers.pop(domain, until)? {
+        while let Some((timer, key)) = self.scope.timers.pop(domain, until)? {
             cancellation::check();
-            table.load(&key)?;
-            ttl.as_mut().map_or(Ok(()), |ttl| ttl.load(&key))?;
-            let mut is_new = false;
-            let value = table.get_or_insert_with(&key, || {
-                is_new = true;
+            self.table.load(&key)?;
+            self.scope.ttl.as_mut().map_or(Ok(()), |ttl| ttl.load(&key))?;
+            let mut is_made = false;
+            let value = self.table.get_or_insert_with(&key, || {
+                is_made = true;
                 S::default()
             });
-            pages.begin(&key, value);
-            let is_made = is_new;
-            if ttl.as_ref().is_some_and(|ttl| ttl.is_expired(&key)) {
-                *value = S::default();
-                is_new = true;
-            }
-            let mut state = KeyState::new(value);
             let timestamp = (domain == TimeDomain::EventTime).then_some(timer.timestamp);
-            let mut context = KeyContext { key: &key, timestamp, watermark: *watermark, clock, timers };
-            call(timer, &mut context, &mut state, &mut Collector::new(results, sides))
-                .map_err(|error| TaskError::user(&of.name, error))?;
-            let (is_absent, is_written) = (state.is_absent(is_new), state.is_written());
-            pages.end((!is_absent).then_some(value))?;
-            if is_absent {
-                if is_made {
-                    table.unmake(&key)
-                } else {
-                    drop(table.remove(&key))
-                }
-                ttl.iter_mut().for_each(|ttl| ttl.is_gone(&key));
-            } else if let Some(ttl) = ttl {
-                ttl.was_used(&key, is_written);
+            let has_state = self
+                .scope
+                .call(&key, value, is_made, timestamp, |ctx, state, out| call(operator, timer, ctx, state, out))?;
+            if !has_state {
+                self.remove(&key, is_made);
             }
-            if results.len() >= flush_records::<U>() {
-                next.push(results)?;
-            }
+            self.scope.outputs.push_if_full()?;
             if burst.should_stop() {
-                return self.flush().map(|()| false);
+                return self.scope.outputs.flush().map(|()| false);
             }
         }
-        self.flush().map(|()| true)
+        self.scope.outputs.flush().map(|()| true)
     }
 
     /// A batch has ended: passes on what was emitted.
     pub(super) fn end(&mut self) -> Result<(), TaskError> {
-        if let Some(ttl) = &mut self.ttl {
-            ttl.end(&mut self.table, &mut self.pages)?;
+        if let Some(ttl) = &mut self.scope.ttl {
+            ttl.end(&mut self.table, &mut self.scope.pages)?;
         }
-        self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
-        self.flush()
-    }
-
-    fn flush(&mut self) -> Result<(), TaskError> {
-        if !self.results.is_empty() {
-            self.next.push(&mut self.results)?;
-        }
-        self.sides.flush(&self.of.name)
+        self.of.meters.waits_for(self.scope.timers.first(TimeDomain::EventTime));
+        self.scope.outputs.flush()
     }
 
     /// An event of the chain: fires timers first, with `on_timer`, then passes it on.
-    pub(super) fn control(
+    pub(super) fn control<O: Operator<U>>(
         &mut self,
         event: &mut ChainEvent<'_>,
-        mut on_timer: impl OnTimer<K, S, U>,
+        operator: &mut O,
+        mut on_timer: impl OnTimer<O, K, S, U>,
     ) -> Result<(), TaskError> {
-        if self.held.keeps(event, self.timers.has_unread()?) {
+        if self.held.keeps(event, self.scope.timers.has_unread()?) {
             return Ok(());
         }
         while let Some(mut earlier) = self.held.release() {
-            self.sequence(&mut earlier, &mut on_timer)?;
+            self.sequence(&mut earlier, operator, &mut on_timer)?;
         }
-        self.sequence(event, &mut on_timer)
+        self.sequence(event, operator, &mut on_timer)
     }
 
-    fn sequence(&mut self, event: &mut ChainEvent<'_>, on_timer: &mut impl OnTimer<K, S, U>) -> Result<(), TaskError> {
-        Firing::sequence(self, |core| &mut core.firing, event, |core, event| core.act(event, on_timer))
+    fn sequence<O: Operator<U>>(
+        &mut self,
+        event: &mut ChainEvent<'_>,
+        operator: &mut O,
+        on_timer: &mut impl OnTimer<O, K, S, U>,
+    ) -> Result<(), TaskError> {
+        Firing::sequence(self, |core| &mut core.firing, event, |core, event| core.act(event, operator, on_timer))
     }
 
-    fn act(&mut self, event: &mut ChainEvent<'_>, on_timer: &mut impl OnTimer<K, S, U>) -> Result<(), TaskError> {
+    fn act<O: Operator<U>>(
+        &mut self,
+        event: &mut ChainEvent<'_>,
+        operator: &mut O,
+        on_timer: &mut impl OnTimer<O, K, S, U>,
+    ) -> Result<(), TaskError> {
         match event {
             ChainEvent::Watermark(time) => {
-                self.watermark = *time;
-                if !self.fire(TimeDomain::EventTime, *time, on_timer)? {
+                self.scope.watermark = *time;
+                if !self.fire(TimeDomain::EventTime, *time, operator, on_timer)? {
                     self.firing.stopped(event);
                     return Ok(());
                 }
-                self.of.meters.waits_for(self.timers.first(TimeDomain::EventTime));
+                self.of.meters.waits_for(self.scope.timers.first(TimeDomain::EventTime));
                 // The clock may have been due in the meantime.
                 self.ask_for_time();
             }
             ChainEvent::Time(now_ms) if !self.held.is_held() && !self.firing.is_stopped() => {
-                if self.fire(TimeDomain::ProcessingTime, *now_ms, on_timer)? {
+                if self.fire(TimeDomain::ProcessingTime, *now_ms, operator, on_timer)? {
                     self.ask_for_time();
                 } else {
                     self.firing.stopped(event);
@@ -229,24 +239,24 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             }
             _ => {}
         }
-        if let Some(ttl) = &mut self.ttl {
-            ttl.control(&self.of, event, &mut self.table, &mut self.pages)?;
+        self.lifecycle.notify(event, operator, &mut self.scope.outputs)?;
+        if let Some(ttl) = &mut self.scope.ttl {
+            ttl.control(&self.of, event, &mut self.table, &mut self.scope.pages)?;
         }
-        event.values(&self.of, &mut self.table, &self.pages)?;
-        self.timers.control(&self.of, event)?;
-        self.sides.control(event)?;
-        self.next.control(event)
+        event.values(&self.of, &mut self.table, &self.scope.pages)?;
+        self.scope.timers.control(&self.of, event)?;
+        self.lifecycle.forward(event, &mut self.scope.outputs)
     }
 
     fn ask_for_time(&self) {
-        if let Some(first) = self.timers.first(TimeDomain::ProcessingTime) {
-            self.clock.wake_at(first);
+        if let Some(first) = self.scope.timers.first(TimeDomain::ProcessingTime) {
+            self.scope.clock.wake_at(first);
         }
     }
 
     /// The input has ended.
-    pub(super) fn finish(&mut self) -> Result<(), TaskError> {
-        self.sides.finish()?;
-        self.next.finish()
+    pub(super) fn finish(&mut self, operator: &mut dyn Operator<U>) -> Result<(), TaskError> {
+        self.scope.outputs.call(|out| operator.finish(out))?;
+        self.scope.outputs.finish()
     }
 }

@@ -3,8 +3,10 @@
 use perennial_state::{KeySelector, KeyedStore, Pages};
 use perennial_types::Record;
 
-use super::collector::{Collector, SideOutputs, collect_each};
-use crate::batch::{flush_records, push_in_parts};
+use super::collector::Collector;
+use super::lifecycle::OperatorParts;
+use super::outputs::Outputs;
+use crate::batch::push_in_parts;
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError, cancellation, pacing};
 
 /// Calls `process` for each record with the state of its key, and `end` for each key when the input has ended.
@@ -18,9 +20,7 @@ pub struct KeyedFunction<T, Sel: KeySelector<T>, S, I, F, E, U> {
     end: E,
     state: KeyedStore<Sel::Key, S>,
     pages: Pages,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
+    outputs: Outputs<U>,
 }
 
 impl<T, Sel, S, I, F, E, U> KeyedFunction<T, Sel, S, I, F, E, U>
@@ -31,16 +31,11 @@ where
     F: FnMut(&Sel::Key, T, &mut S, &mut Collector<'_, U>) -> Result<(), UserError>,
     E: FnMut(&Sel::Key, &S, &mut Collector<'_, U>) -> Result<(), UserError>,
 {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
-    pub fn new(
-        mut of: StateContext,
-        selector: Sel,
-        (init, process, end): (I, F, E),
-        sides: SideOutputs,
-        next: Box<dyn Output<U>>,
-    ) -> Result<Self, TaskError> {
+    /// The operator with its restored state.
+    pub fn new(parts: OperatorParts<U>, selector: Sel, init: I, process: F, end: E) -> Result<Self, TaskError> {
+        let OperatorParts { mut of, outputs, .. } = parts;
         let (state, pages) = of.take_values()?;
-        Ok(Self { of, selector, init, process, end, state, pages, results: Vec::new(), sides, next })
+        Ok(Self { of, selector, init, process, end, state, pages, outputs })
     }
 }
 
@@ -58,11 +53,10 @@ where
         if batch.len() > self.state.batch_max() {
             return push_in_parts(batch, self.state.batch_max(), &mut |part| self.push(part));
         }
-        let Self { of: StateContext { name, .. }, selector, init, process, state, pages, results, sides, next, .. } =
-            self;
+        let Self { selector, init, process, state, pages, outputs, .. } = self;
         pacing::as_overhead(|| state.begin(batch, selector))?;
         pages.follow(state);
-        collect_each(name, batch.drain(..), (results, sides, &mut **next), |record, out| {
+        outputs.call_each(batch, |record, out| {
             let (key, value, _) = state.entry(&record, selector, &mut *init);
             pages.begin(key, value);
             process(key, record, value, out)?;
@@ -72,23 +66,16 @@ where
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.values(&self.of, &mut self.state, &self.pages)?;
-        self.sides.control(event)?;
-        self.next.control(event)
+        self.outputs.control(event)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        let Self { of: StateContext { name, .. }, end, state, pages, results, sides, next, .. } = self;
+        let Self { end, state, pages, outputs, .. } = self;
         state.scan(|key, value| {
             cancellation::check();
-            let ended = pages.read(key, value, |value| end(key, value, &mut Collector::new(results, sides)));
-            ended.map_err(|error| TaskError::user(name, error))?;
-            if results.len() >= flush_records::<U>() { next.push(results) } else { Ok(()) }
+            outputs.call(|out| pages.read(key, value, |value| end(key, value, out)))?;
+            outputs.push_if_full().map(drop)
         })?;
-        if !results.is_empty() {
-            next.push(results)?;
-        }
-        sides.flush(name)?;
-        sides.finish()?;
-        next.finish()
+        outputs.finish()
     }
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use perennial_state::KeySelector;
 use perennial_types::{Key, Record};
 
-use super::collector::{Collector, SideOutputs};
+use super::collector::Collector;
 use super::keyed_context::{KeyContext, KeyState};
 use super::keyed_core::KeyedCore;
+use super::lifecycle::{Operator, OperatorParts};
 use super::ttl::StateTtlConfig;
 use crate::batch::push_in_parts;
 use crate::head::TwoInputs;
 use crate::timers::Timer;
-use crate::{ChainEvent, Output, RuntimeContext, StateContext, TaskClock, TaskError, Timestamps, UserError};
+use crate::{ChainEvent, Output, RuntimeContext, TaskError, Timestamps, UserError};
 
 /// A function over the records of a keyed stream, with state and timers per key. Flink's `KeyedProcessFunction`.
 ///
@@ -133,14 +134,14 @@ where
     S: Record + Default,
     F: KeyedProcessFunction<Sel::Key, T, S, U>,
 {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
+    /// The operator with its restored state.
     pub fn new(
-        (of, clock, ttl): (StateContext, TaskClock, Option<StateTtlConfig>),
+        parts: OperatorParts<U>,
+        ttl: Option<StateTtlConfig>,
         input: KeyedInput<T, Sel>,
         function: F,
-        (next, sides): (Box<dyn Output<U>>, SideOutputs),
     ) -> Result<Self, TaskError> {
-        Ok(Self { core: KeyedCore::new(of, clock, ttl, sides, next)?, input, function })
+        Ok(Self { core: KeyedCore::new(parts, ttl)?, input, function })
     }
 }
 
@@ -149,7 +150,7 @@ where
     T: Record,
     Sel: KeySelector<T>,
     S: Record + Default,
-    F: KeyedProcessFunction<Sel::Key, T, S, U>,
+    F: KeyedProcessFunction<Sel::Key, T, S, U> + Operator<U>,
     U: Send,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
@@ -167,12 +168,11 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        let Self { core, function, .. } = self;
-        core.control(event, |timer, ctx, state, out| function.on_timer(timer, ctx, state, out))
+        self.core.control(event, &mut self.function, F::on_timer)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.core.finish()
+        self.core.finish(&mut self.function)
     }
 }
 
@@ -189,14 +189,15 @@ where
     SelA: KeySelector<A>,
     S: Record + Default,
 {
-    /// The operator in front of `next` and of its side outputs, with the state that `of` has of it.
+    /// The operator with its restored state.
     pub fn new(
-        (of, clock, ttl): (StateContext, TaskClock, Option<StateTtlConfig>),
-        (first, second): (KeyedInput<A, SelA>, KeyedInput<B, SelB>),
+        parts: OperatorParts<U>,
+        ttl: Option<StateTtlConfig>,
+        first: KeyedInput<A, SelA>,
+        second: KeyedInput<B, SelB>,
         function: F,
-        (next, sides): (Box<dyn Output<U>>, SideOutputs),
     ) -> Result<Self, TaskError> {
-        Ok(Self { core: KeyedCore::new(of, clock, ttl, sides, next)?, first, second, function })
+        Ok(Self { core: KeyedCore::new(parts, ttl)?, first, second, function })
     }
 }
 
@@ -207,7 +208,7 @@ where
     SelA: KeySelector<A>,
     SelB: KeySelector<B, Key = SelA::Key>,
     S: Record + Default,
-    F: KeyedCoProcessFunction<SelA::Key, A, B, S, U>,
+    F: KeyedCoProcessFunction<SelA::Key, A, B, S, U> + Operator<U>,
     U: Send,
 {
     fn push1(&mut self, batch: &mut Vec<A>) -> Result<(), TaskError> {
@@ -239,12 +240,11 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        let Self { core, function, .. } = self;
-        core.control(event, |timer, ctx, state, out| function.on_timer(timer, ctx, state, out))
+        self.core.control(event, &mut self.function, F::on_timer)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.core.finish()
+        self.core.finish(&mut self.function)
     }
 }
 

@@ -9,15 +9,16 @@ mod co_process;
 mod collector;
 mod fan_out;
 mod filter;
-mod flat_map;
 mod function_state;
 mod keyed_context;
 mod keyed_core;
 mod keyed_process;
 mod keyed_timed;
+mod lifecycle;
 mod map;
 #[cfg(test)]
 mod operator_state_tests;
+mod outputs;
 mod process;
 mod sink;
 mod ttl;
@@ -31,14 +32,13 @@ pub use co_process::{CoProcess, CoProcessFunction};
 pub use collector::{Collector, OutputTag, SideOutputs};
 pub use fan_out::{Discard, FanOut};
 pub use filter::{Filter, TryFilter};
-pub use flat_map::FlatMap;
-pub use function_state::{
-    FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, StatefulProcess, lists_state,
-};
+pub use function_state::{FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, lists_state};
 pub use keyed_context::{KeyContext, KeyState};
 pub use keyed_process::KeyedFunction;
 pub use keyed_timed::{KeyedCoProcess, KeyedCoProcessFunction, KeyedInput, KeyedProcess, KeyedProcessFunction};
+pub use lifecycle::{Operator, OperatorParts};
 pub use map::{Map, TryMap};
+pub use outputs::Outputs;
 pub use process::Process;
 pub use sink::{Sink, SinkOperator};
 pub use ttl::{StateTtlConfig, UpdateType};

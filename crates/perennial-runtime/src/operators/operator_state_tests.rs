@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::{CheckpointId, DecodeError, KeyGroupRange, OperatorId, OperatorRestore, Record, SnapshotKind};
+use perennial_types::{CheckpointId, DecodeError, KeyGroupRange, OperatorInfo, OperatorRestore, Record, SnapshotKind};
 
 use super::broadcast::{BroadcastProcess, BroadcastProcessFunction};
-use super::function_state::{FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, StatefulProcess};
-use super::{Collector, Discard, SideOutputs};
+use super::function_state::{FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, lists_state};
+use super::{Collector, Discard, Operator, OperatorParts, Process};
 use crate::head::TwoInputs;
 use crate::snapshot::SnapshotPart;
-use crate::{ChainEvent, OperatorState, Output, Restored, SnapshotWriter, StateContext, UserError};
+use crate::{ChainEvent, OperatorState, Output, Restored, SnapshotWriter, StateContext, TaskClock, UserError};
 
 fn fresh() -> StateContext {
-    StateContext::fresh(OperatorId::of_uid("function"), "function")
+    let info = OperatorInfo { states: vec![lists_state()], ..OperatorInfo::new("function", "function") };
+    StateContext::of(&info, "function")
+}
+
+fn parts(of: StateContext) -> OperatorParts<u64> {
+    OperatorParts::for_tests(of, TaskClock::new(), Discard::default())
 }
 
 fn part(snapshot: impl FnOnce(&mut ChainEvent<'_>)) -> SnapshotPart {
@@ -37,6 +42,8 @@ struct Keep {
     greatest: Vec<u64>,
 }
 
+impl Operator<u64> for Keep {}
+
 impl ProcessFunction<u64, u64> for Keep {
     fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
         (self.numbers, self.greatest) = (state.list_state("numbers")?, state.union_list_state("greatest")?);
@@ -59,7 +66,7 @@ impl ProcessFunction<u64, u64> for Keep {
 
 #[test]
 fn lists_go_back_to_functions_by_name() {
-    let operator = |of| StatefulProcess::new(of, Keep::default(), SideOutputs::default(), Box::new(Discard::default()));
+    let operator = |of| Process::new(parts(of), Keep::default());
     let take = |numbers: &[u64]| {
         let mut operator = operator(fresh()).unwrap();
         operator.push(&mut numbers.to_vec()).unwrap();
@@ -77,15 +84,7 @@ fn lists_go_back_to_functions_by_name() {
     operator.push(&mut vec![4]).unwrap();
     assert_eq!(part(|event| operator.control(event).unwrap()).list.len(), 3);
     // What is no list of that name, or of another type, is an error and not a panic.
-    assert!(
-        StatefulProcess::new(
-            restored(vec![vec![1, 2, 3]], Vec::new(), None),
-            Keep::default(),
-            SideOutputs::default(),
-            Box::new(Discard::default())
-        )
-        .is_err()
-    );
+    assert!(Process::new(parts(restored(vec![vec![1, 2, 3]], Vec::new(), None)), Keep::default()).is_err());
 }
 
 /// Elements are read as what they were written as, or as something wider, and never as something else.
@@ -147,7 +146,7 @@ impl BroadcastProcessFunction<(u64, Option<u64>), (u64, u64), Table, u64> for Lo
 
 #[test]
 fn broadcast_state_goes_on() {
-    let operator = |of| BroadcastProcess::new(of, LookUp, SideOutputs::default(), Box::new(Discard::<u64>::default()));
+    let operator = |of| BroadcastProcess::new(parts(of), LookUp);
     let mut before = operator(fresh()).unwrap();
     before.push1(&mut vec![(1, None)]).unwrap();
     before.push2(&mut vec![(1, 10), (2, 20)]).unwrap();

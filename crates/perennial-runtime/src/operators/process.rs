@@ -2,68 +2,71 @@
 
 use std::marker::PhantomData;
 
-use super::collector::{Collector, SideOutputs};
-use crate::batch::flush_records;
-use crate::{ChainEvent, Output, Sliced, TaskError, UserError, cancellation, pacing};
+use super::lifecycle::{Lifecycle, Operator, OperatorParts};
+use super::{FunctionInitializationContext, FunctionSnapshotContext, Outputs, ProcessFunction};
+use crate::{ChainEvent, Output, StateContext, TaskError, cancellation, pacing};
 
-/// Applies a function that emits into a [`Collector`]; its first error ends the task.
+/// Runs a [`ProcessFunction`]. Its lists are restored and stored only if the operator declares state.
 ///
-/// When a batch has so many results that the slice ends, the operator leaves the other records to the [`Sliced`] in front of it.
+/// When a batch has so many results that the slice ends, the operator leaves the other records to the [`Sliced`](crate::Sliced) that
+/// has to stand in front of it.
 pub struct Process<T, U, F> {
-    name: String,
+    of: StateContext,
     function: F,
-    results: Vec<U>,
-    sides: SideOutputs,
-    next: Box<dyn Output<U>>,
+    lifecycle: Lifecycle,
+    outputs: Outputs<U>,
     input: PhantomData<fn(T)>,
 }
 
-impl<T: 'static, U: 'static, F: 'static> Process<T, U, F>
-where
-    Self: Output<T>,
-{
-    /// The operator `name` in front of `next` and of its side outputs.
-    pub fn sliced(name: &str, function: F, sides: SideOutputs, next: Box<dyn Output<U>>) -> Sliced<T> {
-        let name = name.to_owned();
-        Sliced::new(Box::new(Self { name, function, results: Vec::new(), sides, next, input: PhantomData }))
+impl<T, U, F: ProcessFunction<T, U>> Process<T, U, F> {
+    /// The operator with its restored state.
+    pub fn new(parts: OperatorParts<U>, mut function: F) -> Result<Self, TaskError> {
+        let OperatorParts { mut of, clock, tick_interval, outputs } = parts;
+        if !of.info.states.is_empty() {
+            let state = FunctionInitializationContext::take(&mut of)?;
+            function.initialize_state(&state).map_err(|error| of.error(error))?;
+        }
+        Ok(Self { of, function, lifecycle: Lifecycle::new(clock, tick_interval), outputs, input: PhantomData })
+    }
+
+    #[cfg(test)]
+    pub(super) fn function(&self) -> &F {
+        &self.function
     }
 }
 
-impl<T, U, E, F> Output<T> for Process<T, U, F>
-where
-    T: Send,
-    U: Send,
-    E: Into<UserError>,
-    F: FnMut(T, &mut Collector<'_, U>) -> Result<(), E> + Send,
-{
+impl<T: Send, U: Send, F: ProcessFunction<T, U> + Operator<U>> Output<T> for Process<T, U, F> {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
-        let Self { name, function, results, sides, next, .. } = self;
+        let Self { function, outputs, .. } = self;
         let mut records = batch.drain(..);
         for record in records.by_ref() {
             cancellation::check();
-            function(record, &mut Collector::new(results, sides)).map_err(|error| TaskError::user(name, error))?;
-            if results.len() >= flush_records::<U>() {
-                next.push(results)?;
-                if pacing::should_yield() {
-                    break;
-                }
+            outputs.call(|out| function.process_element(record, out))?;
+            if outputs.push_if_full()? && pacing::should_yield() {
+                break;
             }
         }
         let mut rest: Vec<T> = records.collect();
         batch.append(&mut rest);
-        if !results.is_empty() {
-            next.push(results)?;
-        }
-        sides.flush(name)
+        outputs.flush()
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        self.sides.control(event)?;
-        self.next.control(event)
+        self.lifecycle.notify(event, &mut self.function, &mut self.outputs)?;
+        if let ChainEvent::Snapshot(writer) = event
+            && !self.of.info.states.is_empty()
+        {
+            let mut state = FunctionSnapshotContext::default();
+            self.function.snapshot_state(&mut state).map_err(|error| TaskError::user(&self.of.name, error))?;
+            let (list, union_list) = state.into_lists();
+            writer.list(&self.of, list);
+            writer.union_list(&self.of, union_list);
+        }
+        self.lifecycle.forward(event, &mut self.outputs)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.sides.finish()?;
-        self.next.finish()
+        self.outputs.call(|out| self.function.finish(out))?;
+        self.outputs.finish()
     }
 }

@@ -16,7 +16,8 @@ use perennial_types::{
 
 use super::PATIENCE;
 use crate::operators::{
-    Collector, KeyContext, KeyState, KeyedInput, KeyedProcess, KeyedProcessFunction, SideOutputs, StateTtlConfig,
+    Collector, KeyContext, KeyState, KeyedInput, KeyedProcess, KeyedProcessFunction, Operator, OperatorParts,
+    SideOutputs, StateTtlConfig,
 };
 use crate::timers::Timer;
 use crate::upload::{SnapshotOf, Taken, upload};
@@ -195,11 +196,13 @@ impl KeyedProcessFunction<u64, Event, i64, Event> for Count {
     }
 }
 
+impl Operator<Event> for Count {}
+
 fn counts() -> Arriving<Event> {
     let build = |of, clock, results| -> Box<dyn Output<Event>> {
         let input = KeyedInput::new(ByOwned::new(|event: &Event| event.0), Some(Arc::new(|event: &Event| event.1)));
-        let (ttl, next) = (StateTtlConfig::new(Duration::from_secs(3600)), Box::new(results) as Box<dyn Output<Event>>);
-        Box::new(KeyedProcess::new((of, clock, Some(ttl)), input, Count, (next, SideOutputs::default())).unwrap())
+        let ttl = StateTtlConfig::new(Duration::from_secs(3600));
+        Box::new(KeyedProcess::new(OperatorParts::for_tests(of, clock, results), Some(ttl), input, Count).unwrap())
     };
     Arriving::new(|key| (key, 10 + key as i64 % 7), build)
 }

@@ -5,10 +5,10 @@
 
 use std::fmt;
 
-use super::{Code, Field, Layout, MigrateValue, Migration, Shape, TypeLayout, Variant};
-use crate::DecodeError;
+use super::{Code, Field, Layout, MigrateValue, Migration, Shape, TypeLayout, Variant, after_length};
 use crate::pages::{PageList, PageReader};
 use crate::record::take;
+use crate::{DecodeError, Record};
 
 /// How values that were written in one layout become values of another.
 #[derive(Debug)]
@@ -35,6 +35,8 @@ enum Step {
     /// One after the other.
     Each(Vec<Step>),
     Repeat(Box<Step>, usize),
+    /// The value follows its length, which changes with it.
+    LengthPrefixed(Box<Step>),
     Fields(Fields),
     /// Of each variant its index now, and its fields.
     Variants(Vec<(u32, Fields)>),
@@ -138,6 +140,16 @@ impl Conversion {
             }
             Step::Each(steps) => steps.iter().try_for_each(|step| self.run(step, input, out))?,
             Step::Repeat(step, count) => (0..*count).try_for_each(|_| self.run(step, input, out))?,
+            Step::LengthPrefixed(step) => {
+                let length = number(take(input, 4)?) as usize;
+                let mut value = take(input, length)?;
+                let mut converted = Vec::new();
+                self.run(step, &mut value, &mut converted)?;
+                if !value.is_empty() {
+                    return Err(DecodeError::LeftOver(value.len()));
+                }
+                converted.encode(out);
+            }
             Step::Fields(fields) => self.fields(fields, input, out)?,
             Step::Variants(variants) => {
                 let index = number(take(input, 4)?) as usize;
@@ -195,6 +207,9 @@ impl Pairing<'_> {
             return Ok(Step::Copy(written.clone()));
         }
         let (written, now) = (bare(&self.written.types, written), bare(&self.now.types, now));
+        if let (Some(written), Some(now)) = (after_length(written), after_length(now)) {
+            return Ok(Step::LengthPrefixed(Box::new(self.step(written, now)?)));
+        }
         Ok(match (written, now) {
             (Shape::Option(written), Shape::Option(now)) => Step::Option(Box::new(self.step(written, now)?)),
             (_, Shape::Option(now)) => Step::Some(Box::new(self.step(written, now)?)),

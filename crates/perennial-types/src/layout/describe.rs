@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Field, Layout, Shape, TypeLayout};
+use super::{Field, Layout, Shape, TypeLayout, after_length};
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,7 +25,7 @@ struct Describing<'a> {
 
 impl Describing<'_> {
     fn shape(&mut self, shape: &Shape) -> String {
-        match shape {
+        match after_length(shape).unwrap_or(shape) {
             Shape::U8 => "u8".to_owned(),
             Shape::U16 => "u16".to_owned(),
             Shape::U32 => "u32".to_owned(),

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use perennial_runtime::operators::{Discard, FanOut, SideOutputs};
+use perennial_runtime::operators::{Discard, FanOut, OperatorParts, Outputs, SideOutputs};
 use perennial_runtime::{
     Counters, EdgeMeter, Head, InputHead, Metered, Output, Route, RuntimeContext, Sliced, StateContext, TaskBuilder,
     TaskContext, TaskError, UserError,
@@ -45,6 +45,13 @@ impl OperatorContext<'_> {
     ) -> Result<F, TaskError> {
         open(&mut function, &self.runtime()).map_err(|error| TaskError::user(self.name, error))?;
         Ok(function)
+    }
+
+    /// What an operator that runs a user's function is built from.
+    pub(crate) fn parts<U: Send + 'static>(&self, outputs: NodeOutputs) -> Result<OperatorParts<U>, TaskError> {
+        let (next, sides) = outputs.split()?;
+        let outputs = Outputs::new(self.name, next, sides);
+        Ok(OperatorParts { of: self.state()?, clock: self.builder.clock(), tick_interval: None, outputs })
     }
 
     /// What an operator with state is built with.

@@ -52,7 +52,7 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: AsyncFunction<T, U> + Clone + Sync + 'static,
     {
-        let results = self.transform("async wait operator", move |context, outputs| {
+        let results = self.add_operator("async wait operator", move |context, outputs| {
             let function = context.opened(function.clone(), F::open)?;
             let (runtime, builder) = (context.runtime(), context.builder);
             let surroundings = (&runtime, builder.clock(), builder.hold());

@@ -4,14 +4,14 @@ use std::marker::PhantomData;
 
 use perennial_runtime::operators::{
     BroadcastProcess, BroadcastProcessFunction, KeyedBroadcastProcess, KeyedBroadcastProcessFunction, KeyedInput,
-    ProcessFunction, StateTtlConfig, StatefulProcess, broadcast_state, lists_state,
+    ProcessFunction, StateTtlConfig, broadcast_state,
 };
 use perennial_runtime::{KeySelector, keyed_state};
 use perennial_types::Record;
 
 use super::connected::two_inputs;
 use super::{DataStream, KeyedStream};
-use crate::graph::code::erased;
+use crate::operator::{OperatorSetup, Plain};
 
 impl<T: Record> DataStream<T> {
     /// Does anything with each record, with state that belongs to no key: the function says at each checkpoint what it has to
@@ -52,16 +52,7 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: ProcessFunction<T, U> + Clone + Sync + 'static,
     {
-        let processed = self.transform("Process", move |context, outputs| {
-            let (next, sides) = outputs.split()?;
-            Ok(erased::<T>(StatefulProcess::new(
-                context.state()?,
-                context.opened(function.clone(), F::open)?,
-                sides,
-                next,
-            )?))
-        });
-        processed.keeping(vec![lists_state()])
+        self.transform(OperatorSetup::new("Process"), Plain(function))
     }
 
     /// Puts this stream beside one of which every subtask gets all records: rules, settings, small tables. Flink's `connect` with
@@ -124,8 +115,7 @@ impl<A: Record, B: Record> BroadcastConnectedStream<A, B> {
     {
         let streams = (&self.first, &self.second);
         let processed = two_inputs(streams, "Co-Process-Broadcast", move |context, outputs| {
-            let (next, sides) = outputs.split()?;
-            BroadcastProcess::new(context.state()?, context.opened(function.clone(), F::open)?, sides, next)
+            BroadcastProcess::new(context.parts(outputs)?, context.opened(function.clone(), F::open)?)
         });
         processed.keeping(vec![broadcast_state::<M>()])
     }
@@ -161,14 +151,8 @@ impl<A: Record, Sel: KeySelector<A> + Clone + Sync, B: Record> KeyedBroadcastCon
         let ((selector, timestamps), ttl) = (self.first.clone_parts(), self.ttl);
         let streams = (self.first.stream(), &self.second);
         let processed = two_inputs(streams, "Co-Process-Broadcast-Keyed", move |context, outputs| {
-            let (of, clock, (next, sides)) = (context.state()?, context.builder.clock(), outputs.split()?);
             let input = KeyedInput::new(selector.clone(), timestamps.clone());
-            KeyedBroadcastProcess::new(
-                (of, clock, ttl),
-                input,
-                context.opened(function.clone(), F::open)?,
-                (next, sides),
-            )
+            KeyedBroadcastProcess::new(context.parts(outputs)?, ttl, input, context.opened(function.clone(), F::open)?)
         });
         processed.keeping(vec![keyed_state::<Sel::Key, S>(), broadcast_state::<M>()])
     }

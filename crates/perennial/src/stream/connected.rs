@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use perennial_runtime::operators::{
     CoProcess, CoProcessFunction, Collector, KeyContext, KeyState, KeyedCoProcess, KeyedCoProcessFunction, KeyedInput,
+    OperatorParts, Outputs,
 };
-use perennial_runtime::{KeySelector, TaskError, TwoInputHead, TwoInputs, UserError, keyed_state};
+use perennial_runtime::{KeySelector, TaskError, TwoInputHead, TwoInputs, UserError};
 use perennial_types::{Key, Record};
 
 use super::{DataStream, KeyedStream, Port};
 use crate::JobError;
 use crate::graph::NodeKind;
 use crate::graph::code::{NodeCode, NodeOutputs, OperatorContext, Records};
+use crate::operator::{Operator, OperatorSetup, Plain};
 
 /// Adds an operator that reads two streams.
 pub(crate) fn two_inputs<A: Record, B: Record, U: Record, O: TwoInputs<A, B> + 'static>(
@@ -103,7 +105,7 @@ impl<A: Record, B: Record> ConnectedStreams<A, B> {
     {
         two_inputs((&self.first, &self.second), name, move |context, outputs| {
             let (next, sides) = outputs.split()?;
-            Ok(CoProcess::new(context.name, context.opened(function.clone(), F::open)?, sides, next))
+            Ok(CoProcess::new(context.opened(function.clone(), F::open)?, Outputs::new(context.name, next, sides)))
         })
     }
 }
@@ -255,16 +257,27 @@ where
         U: Record,
         F: KeyedCoProcessFunction<SelA::Key, A, B, S, U> + Clone + Sync + 'static,
     {
-        let (first, second) = (self.first.clone_parts(), self.second.clone_parts());
-        let (streams, ttl) = ((self.first.stream(), self.second.stream()), self.first.ttl());
-        let processed = two_inputs(streams, "Keyed Co-Process", move |context, outputs| {
-            let (of, clock, (next, sides)) = (context.state()?, context.builder.clock(), outputs.split()?);
-            let inputs = (
-                KeyedInput::new(first.0.clone(), first.1.clone()),
-                KeyedInput::new(second.0.clone(), second.1.clone()),
-            );
-            KeyedCoProcess::new((of, clock, ttl), inputs, context.opened(function.clone(), F::open)?, (next, sides))
-        });
-        processed.keeping(vec![keyed_state::<SelA::Key, S>()])
+        self.transform(OperatorSetup::new("Keyed Co-Process"), Plain(function))
+    }
+
+    /// Adds a [custom operator](crate::operator) with two inputs, keyed state and timers. It is cloned for every subtask.
+    pub fn transform<S, U, O>(&self, setup: OperatorSetup, operator: O) -> DataStream<U>
+    where
+        S: Record + Default,
+        U: Record,
+        O: KeyedCoProcessFunction<SelA::Key, A, B, S, U> + Operator<U> + Clone + Sync + 'static,
+    {
+        let first = self.first.clone_parts();
+        let second = self.second.clone_parts();
+        let ttl = self.first.ttl();
+        let states = setup.keyed_states::<SelA::Key, S>(self.first.stream().environment());
+        let processed =
+            two_inputs((self.first.stream(), self.second.stream()), &setup.name, move |context, outputs| {
+                let parts = OperatorParts { tick_interval: setup.tick_interval, ..context.parts(outputs)? };
+                let first = KeyedInput::new(first.0.clone(), first.1.clone());
+                let second = KeyedInput::new(second.0.clone(), second.1.clone());
+                KeyedCoProcess::new(parts, ttl, first, second, context.opened(operator.clone(), O::open)?)
+            });
+        processed.keeping(states)
     }
 }

@@ -4,8 +4,10 @@ use std::any::type_name;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use perennial_runtime::operators::{Collector, Filter, FlatMap, Map, OutputTag, Process, TryFilter, TryMap};
-use perennial_runtime::{ByOwned, ByRef, Route, Timestamps, UserError};
+use perennial_runtime::operators::{
+    Collector, Filter, Map, OperatorParts, OutputTag, Process, ProcessFunction, TryFilter, TryMap,
+};
+use perennial_runtime::{ByOwned, ByRef, Route, Sliced, Timestamps, UserError};
 use perennial_types::layout::StateLayout;
 use perennial_types::{Key, Record, ShipStrategy};
 
@@ -13,6 +15,7 @@ use super::settings::operator_settings;
 use super::{KeyedStream, Partition, Port};
 use crate::graph::code::{AnyOutput, NodeCode, NodeOutputs, OperatorContext, Records, erased};
 use crate::graph::{NodeKind, StreamNode};
+use crate::operator::{ByClosure, Operator, OperatorSetup};
 use crate::{JobError, StreamExecutionEnvironment};
 
 /// A stream of records of one type. Flink's `DataStream`.
@@ -67,7 +70,7 @@ impl<T: Record> DataStream<T> {
     }
 
     /// Adds an operator that reads this stream.
-    pub(crate) fn transform<U: Record>(
+    pub(crate) fn add_operator<U: Record>(
         &self,
         name: &str,
         build: impl Fn(&OperatorContext<'_>, NodeOutputs) -> Result<AnyOutput, perennial_runtime::TaskError>
@@ -98,7 +101,7 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: FnMut(T) -> U + Clone + Send + Sync + 'static,
     {
-        self.transform("Map", move |_, outputs| Ok(erased::<T>(Map::new(function.clone(), outputs.main()?))))
+        self.add_operator("Map", move |_, outputs| Ok(erased::<T>(Map::new(function.clone(), outputs.main()?))))
     }
 
     /// Applies a function that can fail to each record; an error fails the task with its text.
@@ -108,7 +111,7 @@ impl<T: Record> DataStream<T> {
         E: Into<UserError> + 'static,
         F: FnMut(T) -> Result<U, E> + Clone + Send + Sync + 'static,
     {
-        self.transform("Map", move |context, outputs| {
+        self.add_operator("Map", move |context, outputs| {
             Ok(erased::<T>(TryMap::new(context.name, function.clone(), outputs.main()?)))
         })
     }
@@ -121,31 +124,25 @@ impl<T: Record> DataStream<T> {
     /// lines.flat_map(|line: String, out| out.extend(line.split_whitespace().map(str::to_owned)))
     /// # }
     /// ```
-    pub fn flat_map<U, F>(&self, function: F) -> DataStream<U>
+    pub fn flat_map<U, F>(&self, mut function: F) -> DataStream<U>
     where
         U: Record,
         F: FnMut(T, &mut Vec<U>) + Clone + Send + Sync + 'static,
     {
-        self.transform("Flat Map", move |context, outputs| {
-            let mut function = function.clone();
-            let infallible = move |record: T, out: &mut Vec<U>| {
-                function(record, out);
-                Ok::<(), UserError>(())
-            };
-            Ok(erased::<T>(FlatMap::sliced(context.name, infallible, outputs.main()?)))
+        self.process_named("Flat Map", move |record, out| {
+            function(record, out.records());
+            Ok::<(), UserError>(())
         })
     }
 
     /// Makes any number of records of each with a function that can fail; an error fails the task with its text.
-    pub fn try_flat_map<U, E, F>(&self, function: F) -> DataStream<U>
+    pub fn try_flat_map<U, E, F>(&self, mut function: F) -> DataStream<U>
     where
         U: Record,
         E: Into<UserError> + 'static,
         F: FnMut(T, &mut Vec<U>) -> Result<(), E> + Clone + Send + Sync + 'static,
     {
-        self.transform("Flat Map", move |context, outputs| {
-            Ok(erased::<T>(FlatMap::sliced(context.name, function.clone(), outputs.main()?)))
-        })
+        self.process_named("Flat Map", move |record, out| function(record, out.records()))
     }
 
     /// Makes a record of each for which the function has one.
@@ -156,18 +153,14 @@ impl<T: Record> DataStream<T> {
     /// lines.filter_map(|line| line.trim().parse().ok())
     /// # }
     /// ```
-    pub fn filter_map<U, F>(&self, function: F) -> DataStream<U>
+    pub fn filter_map<U, F>(&self, mut function: F) -> DataStream<U>
     where
         U: Record,
         F: FnMut(T) -> Option<U> + Clone + Send + Sync + 'static,
     {
-        self.transform("Filter Map", move |context, outputs| {
-            let mut function = function.clone();
-            let infallible = move |record: T, out: &mut Vec<U>| {
-                out.extend(function(record));
-                Ok::<(), UserError>(())
-            };
-            Ok(erased::<T>(FlatMap::sliced(context.name, infallible, outputs.main()?)))
+        self.process_named("Filter Map", move |record, out| {
+            out.extend(function(record));
+            Ok::<(), UserError>(())
         })
     }
 
@@ -176,7 +169,7 @@ impl<T: Record> DataStream<T> {
     where
         F: FnMut(&T) -> bool + Clone + Send + Sync + 'static,
     {
-        self.transform("Filter", move |_, outputs| Ok(erased::<T>(Filter::new(predicate.clone(), outputs.main()?))))
+        self.add_operator("Filter", move |_, outputs| Ok(erased::<T>(Filter::new(predicate.clone(), outputs.main()?))))
             .timed(self.timestamps.clone())
     }
 
@@ -186,7 +179,7 @@ impl<T: Record> DataStream<T> {
         E: Into<UserError> + 'static,
         F: FnMut(&T) -> Result<bool, E> + Clone + Send + Sync + 'static,
     {
-        self.transform("Filter", move |context, outputs| {
+        self.add_operator("Filter", move |context, outputs| {
             Ok(erased::<T>(TryFilter::new(context.name, predicate.clone(), outputs.main()?)))
         })
         .timed(self.timestamps.clone())
@@ -212,10 +205,31 @@ impl<T: Record> DataStream<T> {
         E: Into<UserError> + 'static,
         F: FnMut(T, &mut Collector<'_, U>) -> Result<(), E> + Clone + Send + Sync + 'static,
     {
-        self.transform("Process", move |context, outputs| {
-            let (next, sides) = outputs.split()?;
-            Ok(erased::<T>(Process::sliced(context.name, function.clone(), sides, next)))
-        })
+        self.process_named("Process", function)
+    }
+
+    fn process_named<U, E, F>(&self, name: &str, function: F) -> DataStream<U>
+    where
+        U: Record,
+        E: Into<UserError>,
+        F: FnMut(T, &mut Collector<'_, U>) -> Result<(), E> + Clone + Send + Sync + 'static,
+    {
+        self.transform(OperatorSetup::new(name).stateless(), ByClosure(function))
+    }
+
+    /// Adds a [custom operator](crate::operator). It is cloned for every subtask.
+    pub fn transform<U, O>(&self, setup: OperatorSetup, operator: O) -> DataStream<U>
+    where
+        U: Record,
+        O: ProcessFunction<T, U> + Operator<U> + Clone + Sync + 'static,
+    {
+        let states = setup.list_states(&self.env);
+        let processed = self.add_operator(&setup.name, move |context, outputs| {
+            let parts = OperatorParts { tick_interval: setup.tick_interval, ..context.parts(outputs)? };
+            let process = Process::new(parts, context.opened(operator.clone(), O::open)?)?;
+            Ok(erased::<T>(Sliced::new(Box::new(process))))
+        });
+        processed.keeping(states)
     }
 
     /// What this operator's function wrote to a side output.

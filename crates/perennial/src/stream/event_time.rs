@@ -33,7 +33,7 @@ impl<T: Record> DataStream<T> {
             self.environment().fail(error);
         }
         let (of_records, of_node) = (Arc::clone(&timestamps), alignment.clone());
-        let stream = self.transform("Timestamps/Watermarks", move |context, outputs| {
+        let stream = self.add_operator("Timestamps/Watermarks", move |context, outputs| {
             let (timestamps, clock) = (Arc::clone(&timestamps), context.builder.clock());
             let (next, lag) = (outputs.main()?, context.runtime().metrics().gauge("currentEmitEventTimeLag"));
             let assign = AssignWatermarks::with_generator(timestamps, settings, generator.clone(), clock, next);

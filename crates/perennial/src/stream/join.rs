@@ -38,7 +38,7 @@ fn with_times<T: Record, U: Record>(
 ) -> (DataStream<U>, bool) {
     let timestamps = stream.timestamps().cloned();
     let has_times = timestamps.is_some();
-    let timed = stream.transform(name, move |_, outputs| {
+    let timed = stream.add_operator(name, move |_, outputs| {
         Ok(erased::<T>(WithTimes::new(timestamps.clone(), function.clone(), outputs.main()?)))
     });
     (timed, has_times)
@@ -321,7 +321,7 @@ impl<A: Record, B: Record, K: Key> IntervalJoined<A, B, K> {
     {
         let (lower, upper, selector) = (self.lower_ms, self.upper_ms, self.both.selector().clone());
         let (left_late, right_late) = (self.left_late.clone(), self.right_late.clone());
-        let joined = self.both.stream().transform("Interval Join", move |context, outputs| {
+        let joined = self.both.stream().add_operator("Interval Join", move |context, outputs| {
             let (left_late, right_late) = (left_late.clone(), right_late.clone());
             let setup = IntervalJoinSetup { of: context.state()?, lower, upper, left_late, right_late };
             let (next, sides) = outputs.split()?;

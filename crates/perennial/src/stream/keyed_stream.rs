@@ -6,10 +6,10 @@ use perennial_runtime::operators::{Collector, KeyedFunction, StateTtlConfig};
 use perennial_runtime::{HashBy, KeySelector, KeyedFold, Route, UserError, keyed_state};
 use perennial_types::{Record, ShipStrategy};
 
-use super::process_function::ByClosure;
 use super::{DataStream, Partition};
 use crate::JobError;
 use crate::graph::code::erased;
+use crate::operator::ByClosure;
 
 /// A stream whose records come to the subtask that owns their key. Flink's `KeyedStream`.
 ///
@@ -205,13 +205,13 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
         self.refuse_ttl(name);
         let selector = self.selector.clone();
         if self.emission == Emission::EveryRecord {
-            let folded = self.stream.transform(name, move |context, outputs| {
+            let folded = self.stream.add_operator(name, move |context, outputs| {
                 let functions = (init.clone(), add.clone(), result.clone());
                 Ok(erased::<T>(KeyedFold::new(context.state()?, selector.clone(), functions, outputs.main()?)?))
             });
             return folded.keeping(vec![keyed_state::<S::Key, A>()]);
         }
-        let folded = self.stream.transform(name, move |context, outputs| {
+        let folded = self.stream.add_operator(name, move |context, outputs| {
             let (mut init, mut add, mut result) = (init.clone(), add.clone(), result.clone());
             let process = move |_: &S::Key, record: T, state: &mut Option<A>, _: &mut Collector<'_, U>| {
                 let is_first = state.is_none();
@@ -222,9 +222,8 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
                 out.extend(state.iter().map(|state| result(key, state)));
                 Ok(())
             };
-            let (next, sides) = outputs.split()?;
-            let functions = (|_: &T| None::<A>, process, end);
-            Ok(erased::<T>(KeyedFunction::new(context.state()?, selector.clone(), functions, sides, next)?))
+            let init = |_: &T| None::<A>;
+            Ok(erased::<T>(KeyedFunction::new(context.parts(outputs)?, selector.clone(), init, process, end)?))
         });
         folded.keeping(vec![keyed_state::<S::Key, Option<A>>()])
     }
@@ -271,16 +270,15 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
     {
         self.refuse_ttl("process_with_end");
         let selector = self.selector.clone();
-        let processed = self.stream.transform("KeyedProcess", move |context, outputs| {
+        let processed = self.stream.add_operator("KeyedProcess", move |context, outputs| {
             let (mut function, mut end) = (function.clone(), end.clone());
             let process = move |key: &S::Key, record: T, state: &mut A, out: &mut Collector<'_, U>| {
                 function(key, record, state, out).map_err(Into::into)
             };
             let end =
                 move |key: &S::Key, state: &A, out: &mut Collector<'_, U>| end(key, state, out).map_err(Into::into);
-            let (next, sides) = outputs.split()?;
-            let functions = (|_: &T| A::default(), process, end);
-            Ok(erased::<T>(KeyedFunction::new(context.state()?, selector.clone(), functions, sides, next)?))
+            let init = |_: &T| A::default();
+            Ok(erased::<T>(KeyedFunction::new(context.parts(outputs)?, selector.clone(), init, process, end)?))
         });
         processed.keeping(vec![keyed_state::<S::Key, A>()])
     }

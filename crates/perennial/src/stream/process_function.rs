@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use perennial_runtime::operators::{
-    Collector, KeyContext, KeyState, KeyedInput, KeyedProcess, KeyedProcessFunction, StateTtlConfig,
-};
-use perennial_runtime::{KeySelector, Timestamps, UserError, keyed_state};
-use perennial_types::{Key, Record};
+use perennial_runtime::operators::{KeyedInput, KeyedProcess, KeyedProcessFunction, OperatorParts, StateTtlConfig};
+use perennial_runtime::{KeySelector, Timestamps};
+use perennial_types::Record;
 
 use super::{DataStream, KeyedStream};
 use crate::graph::code::erased;
+use crate::operator::{Operator, OperatorSetup, Plain};
 
 impl<T: Record, Sel: KeySelector<T> + Clone + Sync> KeyedStream<T, Sel> {
     /// Does anything with each record, the state of its key and timers of the key. The function is cloned for every subtask.
@@ -60,18 +59,25 @@ impl<T: Record, Sel: KeySelector<T> + Clone + Sync> KeyedStream<T, Sel> {
         U: Record,
         F: KeyedProcessFunction<Sel::Key, T, S, U> + Clone + Sync + 'static,
     {
-        let ((selector, timestamps), ttl) = (self.clone_parts(), self.ttl());
-        let processed = self.stream().transform("KeyedProcess", move |context, outputs| {
-            let (of, clock, (next, sides)) = (context.state()?, context.builder.clock(), outputs.split()?);
+        self.transform(OperatorSetup::new("KeyedProcess"), Plain(function))
+    }
+
+    /// Adds a [custom operator](crate::operator) with keyed state and timers. It is cloned for every subtask.
+    pub fn transform<S, U, O>(&self, setup: OperatorSetup, operator: O) -> DataStream<U>
+    where
+        S: Record + Default,
+        U: Record,
+        O: KeyedProcessFunction<Sel::Key, T, S, U> + Operator<U> + Clone + Sync + 'static,
+    {
+        let (selector, timestamps) = self.clone_parts();
+        let ttl = self.ttl();
+        let states = setup.keyed_states::<Sel::Key, S>(self.stream().environment());
+        let processed = self.stream().add_operator(&setup.name, move |context, outputs| {
+            let parts = OperatorParts { tick_interval: setup.tick_interval, ..context.parts(outputs)? };
             let input = KeyedInput::new(selector.clone(), timestamps.clone());
-            Ok(erased::<T>(KeyedProcess::new(
-                (of, clock, ttl),
-                input,
-                context.opened(function.clone(), F::open)?,
-                (next, sides),
-            )?))
+            Ok(erased::<T>(KeyedProcess::new(parts, ttl, input, context.opened(operator.clone(), O::open)?)?))
         });
-        processed.keeping(vec![keyed_state::<Sel::Key, S>()])
+        processed.keeping(states)
     }
 
     /// Makes the state of the process function that follows be forgotten when it has not been used for some time, in processing
@@ -98,26 +104,5 @@ impl<T: Record, Sel: KeySelector<T> + Clone + Sync> KeyedStream<T, Sel> {
     /// What an operator reads the stream with.
     pub(super) fn clone_parts(&self) -> (Sel, Option<Arc<dyn Timestamps<T>>>) {
         (self.selector().clone(), self.stream().timestamps().cloned())
-    }
-}
-
-/// A closure as a process function without timers. Whether it writes to the state is not known: it counts as if it did.
-#[derive(Clone)]
-pub(super) struct ByClosure<F>(pub(super) F);
-
-impl<K, T, S, U, E, F> KeyedProcessFunction<K, T, S, U> for ByClosure<F>
-where
-    K: Key,
-    E: Into<UserError>,
-    F: FnMut(&K, T, &mut S, &mut Collector<'_, U>) -> Result<(), E> + Send,
-{
-    fn process_element(
-        &mut self,
-        ctx: &mut KeyContext<'_, K>,
-        record: T,
-        state: &mut KeyState<'_, S>,
-        out: &mut Collector<'_, U>,
-    ) -> Result<(), UserError> {
-        (self.0)(ctx.key(), record, &mut *state, out).map_err(Into::into)
     }
 }

@@ -363,7 +363,7 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync, Tr: Firing<T>> WindowedStream<
         let is_global = matches!(assigned.windows, Windows::Global);
         let timestamps = timestamps.filter(|_| is_event_time || is_global);
         let state = trigger.state::<S::Key, A::Accumulator>(&assigned);
-        let result = stream.transform(assigned.name, move |context, outputs| {
+        let result = stream.add_operator(assigned.name, move |context, outputs| {
             let (timestamps, clock) = (timestamps.clone(), context.builder.clock());
             let setup = WindowSetup { of: context.state()?, timestamps, clock, allowed_lateness, late: late.clone() };
             let (next, sides) = outputs.split()?;

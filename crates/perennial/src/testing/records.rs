@@ -63,7 +63,7 @@ impl<T: Record> TestRecords<T> {
 
 /// Makes watermarks of the events that are none but that.
 pub(super) fn play<T: Record>(events: &DataStream<TestEvent<T>>) -> DataStream<T> {
-    let records = events.transform("Test Records", |_, outputs| {
+    let records = events.add_operator("Test Records", |_, outputs| {
         Ok(erased::<TestEvent<T>>(Play { records: Vec::new(), next: outputs.main()? }))
     });
     for port in records.ports() {

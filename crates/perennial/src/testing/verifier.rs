@@ -89,7 +89,7 @@ impl Verifier {
     /// is read at full speed.
     pub fn wrap_source<T: Record>(&self, records: &DataStream<T>) -> DataStream<T> {
         let address = self.address.clone();
-        let paced = records.transform("Verifiable", move |context, outputs| {
+        let paced = records.add_operator("Verifiable", move |context, outputs| {
             let surroundings = (&context.runtime(), context.builder.clock(), context.builder.hold());
             let paced = paced::Paced::open(&address, surroundings, outputs.main()?);
             Ok(erased::<T>(paced.map_err(|error| TaskError::user(context.name, error))?))

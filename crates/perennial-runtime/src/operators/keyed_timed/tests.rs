@@ -13,7 +13,7 @@ use super::*;
 use crate::operators::UpdateType;
 use crate::timers::TimeDomain;
 use crate::upload::{SnapshotOf, Taken, upload};
-use crate::{OperatorState, Restored, SnapshotWriter, Sweeping};
+use crate::{OperatorState, Restored, SnapshotWriter, StateContext, Sweeping, TaskClock};
 
 const MAX_PARALLELISM: u32 = 128;
 
@@ -96,6 +96,8 @@ impl KeyedProcessFunction<u64, Order, u64, String> for Obedient {
     }
 }
 
+impl super::Operator<String> for Obedient {}
+
 type Operator = KeyedProcess<Order, ByOwned<fn(&Order) -> u64, u64>, u64, Obedient, String>;
 
 fn operator(of: StateContext, clock: &TaskClock) -> (Operator, Kept) {
@@ -106,8 +108,8 @@ fn with_ttl(of: StateContext, clock: &TaskClock, ttl: Option<StateTtlConfig>) ->
     let kept = Kept::default();
     let selector = ByOwned::new((|order: &Order| order.0) as fn(&Order) -> u64);
     let input = KeyedInput::new(selector, Some(Arc::new(|order: &Order| order.2)));
-    let outputs = (Box::new(kept.clone()) as Box<dyn Output<String>>, SideOutputs::default());
-    (KeyedProcess::new((of, clock.clone(), ttl), input, Obedient, outputs).unwrap(), kept)
+    let parts = OperatorParts::for_tests(of, clock.clone(), kept.clone());
+    (KeyedProcess::new(parts, ttl, input, Obedient).unwrap(), kept)
 }
 
 fn fresh() -> StateContext {
