@@ -1,16 +1,15 @@
-//! The REST port of one JobManager, asked in HTTP/1.1 by hand: what goes over the wire is what is tested.
+//! The REST port of one JobManager.
 
-use std::fmt;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use anyhow::{Context, Result};
-use perennial_security::RestTrust;
-use perennial_security::rustls::{ClientConnection, StreamOwned, pki_types::ServerName};
-use perennial_types::Configuration;
-use perennial_types::config::{Origin, options};
+use perennial_security::rustls::crypto::ring;
+use ureq::Agent;
+use ureq::http::Request;
+use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, TlsConfig, parse_pem};
 
 /// The REST port of one JobManager, for threads that outlive no cluster but hold none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +36,7 @@ impl Endpoint {
         Ok((status, body))
     }
 
-    /// The same with the head of the answer, whose header names are in small letters.
+    /// The same with the headers of the answer, one per line, their names in lower case.
     pub fn answer(&self, method: &str, path: &str, limit: Duration) -> Result<(u16, String, String)> {
         self.send_to(method, path, JSON, b"", limit)
     }
@@ -67,23 +66,34 @@ impl Endpoint {
         body: &[u8],
         limit: Duration,
     ) -> Result<(u16, String, String)> {
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: {content_type}\r\n\
-             Content-Length: {}\r\n\r\n",
-            body.len()
-        );
-        let socket = TcpStream::connect_timeout(&([127, 0, 0, 1], self.port).into(), limit)?;
-        socket.set_read_timeout(Some(limit))?;
-        match self.tls {
-            None => converse(socket, &head, body),
-            Some(dir) => {
-                let mut config = Configuration::new();
-                config.set(options::SSL_DIR.key, &dir.display().to_string(), Origin::Flag("test".to_owned()))?;
-                let client = RestTrust::new(&config).client(&[])?;
-                let session = ClientConnection::new(client, ServerName::try_from("127.0.0.1")?)?;
-                converse(StreamOwned::new(session, socket), &head, body)
-            }
-        }
+        let agent = self.agent(limit)?;
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{scheme}://{self}{path}"))
+            .header("connection", "close")
+            .header("content-type", content_type);
+        let response = match method {
+            "POST" | "PUT" | "PATCH" => agent.run(request.body(body)?)?,
+            _ => agent.run(request.body(())?)?,
+        };
+        let (head, body) = response.into_parts();
+        let headers =
+            head.headers.iter().map(|(name, value)| format!("{name}: {}\n", String::from_utf8_lossy(value.as_bytes())));
+        Ok((head.status.as_u16(), headers.collect(), io::read_to_string(body.into_reader())?))
+    }
+
+    /// Returns every response as it is: tests look at redirects and errors.
+    fn agent(&self, limit: Duration) -> Result<Agent> {
+        let config = Agent::config_builder()
+            .tls_config(self.tls.map(tls_config).transpose()?.unwrap_or_default())
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .timeout_connect(Some(limit))
+            .timeout_per_write(Some(limit))
+            .timeout_per_read(Some(limit));
+        Ok(config.build().into())
     }
 }
 
@@ -96,31 +106,24 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Status code, head and body of the answer.
-fn converse(mut stream: impl Read + Write, head: &str, body: &[u8]) -> Result<(u16, String, String)> {
-    stream.write_all(head.as_bytes())?;
-    // A server that refuses the body need not read all of it.
-    let sent = stream.write_all(body);
-    let mut answer = String::new();
-    let read = stream.read_to_string(&mut answer);
-    if answer.is_empty() {
-        sent?;
-        read?;
-    }
-    let (head, body) = answer.split_once("\r\n\r\n").context("no HTTP answer")?;
-    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no HTTP status")?;
-    let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Ok((status, head.to_owned(), if chunked { dechunk(body) } else { body.to_owned() }))
+/// Trusts the CA in a directory of `perennial tls init`, and presents its certificate if asked.
+fn tls_config(dir: &Path) -> Result<TlsConfig> {
+    let read = |name| fs::read(dir.join(name)).with_context(|| format!("cannot read {name} in {}", dir.display()));
+    let identity =
+        ClientCert::new_with_certs(&certificates(&read("tls.crt")?)?, PrivateKey::from_pem(&read("tls.key")?)?);
+    let config = TlsConfig::builder()
+        .root_certs(certificates(&read("ca.crt")?)?.into())
+        .client_cert(Some(identity))
+        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()));
+    Ok(config.build())
 }
 
-/// Joins the chunks of a chunked body.
-fn dechunk(mut body: &str) -> String {
-    let mut whole = String::new();
-    while let Some((size, rest)) = body.split_once("\r\n") {
-        let Ok(size) = usize::from_str_radix(size.trim(), 16) else { break };
-        let Some((chunk, rest)) = rest.split_at_checked(size) else { break };
-        whole.push_str(chunk);
-        body = rest.trim_start_matches("\r\n");
+fn certificates(pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
+    let mut found = Vec::new();
+    for item in parse_pem(pem) {
+        if let PemItem::Certificate(certificate) = item? {
+            found.push(certificate);
+        }
     }
-    whole
+    Ok(found)
 }

@@ -315,23 +315,14 @@ impl RestTrust {
     }
 }
 
-/// For who fetches files from servers that are none of ours, with HTTP/1.1: believes the CAs of the system as well as those by which REST
-/// ports are known, and shows nothing.
-pub fn web_client(config: &Configuration) -> Result<Arc<ClientConfig>, SecurityError> {
-    let of_system = Store::from(PathBuf::from(OF_THE_SYSTEM)).authorities();
-    let roots = match rest_authority(config) {
-        None => of_system?,
-        Some(ours) => {
-            let mut roots = ours.authorities()?;
-            // A system may have none.
-            roots.extend(of_system.into_iter().flat_map(|of_system| of_system.roots));
-            roots
-        }
-    };
-    let unusable = |error: rustls::Error| SecurityError::unusable(Path::new(OF_THE_SYSTEM), error.to_string());
-    let mut config = believing(roots).map_err(unusable)?.with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Arc::new(config))
+/// The CAs to trust for downloads: those of the system, and those of the cluster's REST ports.
+pub fn web_authorities(config: &Configuration) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    let of_system = Store::from(PathBuf::from(OF_THE_SYSTEM)).certificates();
+    match rest_authority(config) {
+        None => of_system,
+        // A system may have none.
+        Some(ours) => Ok([ours.certificates()?, of_system.unwrap_or_default()].concat()),
+    }
 }
 
 fn believing(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {

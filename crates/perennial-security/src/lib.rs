@@ -25,7 +25,7 @@ mod unmarked;
 mod watched;
 
 pub use check::Usage;
-pub use credentials::{Members, RestServer, RestTrust, is_https, is_mutual_tls, web_client};
+pub use credentials::{Members, RestServer, RestTrust, is_https, is_mutual_tls, web_authorities};
 pub use explain::{Refused, explain, is_tls};
 pub use files::SecurityError;
 pub use rustls;

@@ -1,36 +1,37 @@
 //! Files from elsewhere: over HTTP, in the clear or with TLS, and out of object stores.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use axum::body::Body;
-use axum::http::{Request, StatusCode, Uri, header};
-use hyper::Response;
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
-use perennial_security::{rustls, web_client};
+use perennial_security::rustls::crypto::ring;
+use perennial_security::web_authorities;
 use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_stream::StreamExt;
+use ureq::Agent;
+use ureq::http::{StatusCode, Uri};
+use ureq::tls::{Certificate, TlsConfig};
 
 /// Longest wait for a connection, an answer, and each piece of it.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Other addresses a server may name, one after the other.
-const REDIRECTS_MAX: usize = 5;
+const REDIRECTS_MAX: u32 = 5;
 
 /// Fetches a file from `http://`, `https://` or an object store. One that is there already is replaced.
 pub(crate) async fn file(address: &str, to: &Path, config: &Configuration) -> Result<()> {
     let bytes_max = config.get(&options::REST_MAX_CONTENT_LENGTH).0;
     if address.starts_with("http://") || address.starts_with("https://") {
-        from_server(address, to, bytes_max, config).await?;
+        let uri: Uri = address.parse().with_context(|| format!("{address} is not a valid URL"))?;
+        let agent = agent(&uri, config)?;
+        let into = to.to_owned();
+        let fetched = perennial_base::spawn_blocking(move || from_server(&agent, uri, &into, bytes_max)).await?;
+        fetched.with_context(|| format!("cannot fetch {address}"))?;
     } else {
         let (places, from, into) = (Places::new(config), address.to_owned(), to.to_owned());
         perennial_base::spawn_blocking(move || from_store(&places, &from, &into, bytes_max)).await??;
@@ -47,69 +48,39 @@ fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Resu
     std::fs::write(to, storage.get(name, None)?).with_context(|| format!("cannot write {}", to.display()))
 }
 
-async fn from_server(address: &str, to: &Path, bytes_max: u64, config: &Configuration) -> Result<()> {
-    let mut uri: Uri = address.parse().with_context(|| format!("{address} is not a valid URL"))?;
-    for _ in 0..=REDIRECTS_MAX {
-        let response = get(&uri, config).await.with_context(|| format!("cannot fetch {uri}"))?;
-        let status = response.status();
-        if !status.is_redirection() {
-            ensure!(status == StatusCode::OK, "cannot fetch {uri}: the server answers {status}");
-            let written = write(Body::new(response.into_body()), to, bytes_max).await;
-            return written.with_context(|| format!("cannot fetch {uri} to {}", to.display()));
-        }
-        let next = response.headers().get(header::LOCATION).and_then(|next| next.to_str().ok());
-        let next = next.with_context(|| format!("{uri} answers {status} without another address"))?;
-        let (scheme, authority) = (uri.scheme_str().unwrap_or_default(), uri.authority().context("it has no host")?);
-        let next: Uri = match next.starts_with('/') {
-            true => format!("{scheme}://{authority}{next}").parse()?,
-            false => next.parse()?,
-        };
-        ensure!(
-            scheme == "http" || next.scheme_str() == Some(scheme),
-            "{uri} leads to {next}, which anybody can change"
-        );
-        uri = next;
-    }
-    bail!("cannot fetch {address}: it leads from one address to the next")
+fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
+    let is_https = uri.scheme_str() == Some("https");
+    // Plain HTTP needs CAs only after a redirect, and has to work on a machine without any.
+    let authorities = if is_https { web_authorities(config)? } else { web_authorities(config).unwrap_or_default() };
+    let tls = TlsConfig::builder()
+        .root_certs(authorities.iter().map(|der| Certificate::from_der(der).to_owned()).into())
+        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()));
+    let config = Agent::config_builder()
+        .tls_config(tls.build())
+        .https_only(is_https)
+        .proxy(None)
+        .max_redirects(REDIRECTS_MAX)
+        .max_idle_connections(0)
+        .http_status_as_error(false)
+        .timeout_resolve(Some(DEADLINE))
+        .timeout_connect(Some(DEADLINE))
+        .timeout_per_write(Some(DEADLINE))
+        .timeout_per_read(Some(DEADLINE));
+    Ok(config.build().into())
 }
 
-async fn get(uri: &Uri, config: &Configuration) -> Result<Response<Incoming>> {
-    let authority = uri.authority().context("it has no host")?;
-    let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-    let connect =
-        async |port| timeout(DEADLINE, TcpStream::connect((host, authority.port_u16().unwrap_or(port)))).await;
-    match uri.scheme_str() {
-        Some("http") => ask(connect(80).await??, uri).await,
-        Some("https") => {
-            let tls = TlsConnector::from(web_client(config)?);
-            let name = rustls::pki_types::ServerName::try_from(host.to_owned())?;
-            ask(timeout(DEADLINE, tls.connect(name, connect(443).await??)).await??, uri).await
-        }
-        _ => bail!("only http:// and https:// are read from here"),
-    }
-}
-
-async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, uri: &Uri) -> Result<Response<Incoming>> {
-    let (mut requests, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Ends with the response, or with the request when nobody waits for it any more.
-    perennial_base::spawn(connection);
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let host = uri.authority().map_or("", |authority| authority.as_str());
-    let request = Request::get(path).header(header::HOST, host).body(Body::empty())?;
-    Ok(timeout(DEADLINE, requests.send_request(request)).await??)
-}
-
-async fn write(body: Body, to: &Path, bytes_max: u64) -> Result<()> {
-    let mut file = tokio::fs::File::create(to).await?;
-    let mut pieces = body.into_data_stream();
-    let mut size = 0;
-    while let Some(piece) = timeout(DEADLINE, pieces.next()).await? {
-        let piece = piece?;
-        size += piece.len() as u64;
-        ensure!(size <= bytes_max, "it {}", too_large(bytes_max));
-        file.write_all(&piece).await?;
-    }
-    Ok(file.flush().await?)
+fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()> {
+    let response = match agent.get(uri).call() {
+        Err(ureq::Error::TooManyRedirects) => bail!("it leads from one address to the next"),
+        Err(ureq::Error::RequireHttpsOnly(next)) => bail!("it leads to {next}, which anybody can change"),
+        response => response?,
+    };
+    ensure!(response.status() == StatusCode::OK, "the server answers {}", response.status());
+    let mut file = File::create(to).with_context(|| format!("cannot write {}", to.display()))?;
+    let mut body = response.into_body().into_reader().take(bytes_max.saturating_add(1));
+    let size = io::copy(&mut body, &mut file).with_context(|| format!("cannot download it to {}", to.display()))?;
+    ensure!(size <= bytes_max, "it {}", too_large(bytes_max));
+    Ok(())
 }
 
 fn too_large(bytes_max: u64) -> String {
@@ -123,7 +94,7 @@ mod tests {
     use axum::routing::get;
     use perennial_security::RestServer;
     use perennial_types::config::Origin;
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
@@ -174,6 +145,8 @@ mod tests {
         let acceptor = TlsAcceptor::from(RestServer::new(&known).unwrap().unwrap().server());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("https://{}", listener.local_addr().unwrap());
+        let plain = server.replace("https", "http");
+        let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {plain}/job\r\nContent-Length: 0\r\n\r\n");
         perennial_base::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let Ok(mut stream) = acceptor.accept(stream).await else { continue };
@@ -181,7 +154,7 @@ mod tests {
                 let length = stream.read(&mut request).await.unwrap();
                 let answer: &[u8] = match request[..length].starts_with(b"GET /job ") {
                     true => b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\nprogram",
-                    false => b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1/job\r\nContent-Length: 0\r\n\r\n",
+                    false => redirect.as_bytes(),
                 };
                 stream.write_all(answer).await.unwrap();
                 stream.shutdown().await.unwrap();
