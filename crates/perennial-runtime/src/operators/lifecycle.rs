@@ -129,6 +129,8 @@ impl Lifecycle {
     /// Passes on an event, or the watermark that the operator has chosen in its place.
     pub(super) fn forward<U>(&self, event: &mut ChainEvent<'_>, outputs: &mut Outputs<U>) -> Result<(), TaskError> {
         match event {
+            ChainEvent::Watermark(time) if *time == self.output_watermark => outputs.control(event),
+            ChainEvent::Watermark(_) if self.output_watermark == i64::MIN => outputs.flush(),
             ChainEvent::Watermark(_) => outputs.control(&mut ChainEvent::Watermark(self.output_watermark)),
             _ => outputs.control(event),
         }
