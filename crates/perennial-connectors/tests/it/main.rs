@@ -8,6 +8,7 @@ mod json;
 mod people;
 mod released;
 mod round_trip;
+mod source_state;
 
 use perennial::prelude::*;
 

@@ -9,6 +9,7 @@ mod any_speed;
 mod async_wait;
 mod back_pressure;
 mod broadcast;
+mod custom;
 mod deprecated_sources;
 mod derive;
 mod disk_space;

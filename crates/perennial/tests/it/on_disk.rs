@@ -28,7 +28,7 @@ impl Source<u64> for Numbers {
     type Split = u64;
 
     fn open(&mut self, _: &RuntimeContext, restored: Option<Vec<u64>>) -> Result<(), UserError> {
-        self.next = restored.map_or(self.next, |splits| splits[0]);
+        self.next = restored.and_then(|mut splits| splits.pop()).unwrap_or(self.next);
         Ok(())
     }
 
