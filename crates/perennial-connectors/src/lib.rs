@@ -115,6 +115,8 @@ mod manual {
     mod testing {}
     #[doc = include_str!("../../../docs/writing-connectors.md")]
     mod writing_connectors {}
+    #[doc = include_str!("../../../docs/writing-operators.md")]
+    mod writing_operators {}
     #[doc = include_str!("../../../docs/coming-from-flink.md")]
     mod coming_from_flink {}
 }
