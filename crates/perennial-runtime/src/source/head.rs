@@ -6,7 +6,7 @@ use perennial_exchange::{Counters, Payload};
 use perennial_types::config::options::ALLOW_UNALIGNED_SOURCE_SPLITS;
 use perennial_types::layout::encoded;
 use perennial_types::planted::Bug;
-use perennial_types::{CheckpointId, Record, SnapshotKind};
+use perennial_types::{CheckpointId, Record};
 
 use super::legacy::RestoreError;
 use super::{SPLITS, Source, SourceOutput, SourceStatus};
@@ -27,20 +27,6 @@ struct SplitInput<S> {
     add: AddSplits<S>,
     /// The source has not returned `Finished` since its last split arrived.
     has_more: bool,
-    /// The savepoint that stops the job. Nothing is read after it, unless it is aborted.
-    stopping: Option<CheckpointId>,
-}
-
-impl<S> SplitInput<S> {
-    fn observe(&mut self, event: &ChainEvent<'_>) {
-        match event {
-            ChainEvent::Snapshot(writer) if writer.kind() == (SnapshotKind::Suspend { drain: false }) => {
-                self.stopping = Some(writer.checkpoint());
-            }
-            ChainEvent::Aborted(checkpoint) if self.stopping == Some(*checkpoint) => self.stopping = None,
-            _ => {}
-        }
-    }
 }
 
 /// Begins a chain that reads from a [`Source`].
@@ -109,7 +95,7 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
             // Splits do not count as records.
             Ok(Delivered { records: 0, bytes: 0, ..delivered })
         });
-        Self { input: Some(SplitInput { add, has_more: true, stopping: None }), ..self }
+        Self { input: Some(SplitInput { add, has_more: true }), ..self }
     }
 
     /// Tells the source which splits watermark alignment has paused, if they have changed.
@@ -184,13 +170,10 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
     }
 
     fn has_more(&self) -> bool {
-        self.input.as_ref().is_some_and(|input| input.has_more && input.stopping.is_none())
+        self.input.as_ref().is_some_and(|input| input.has_more)
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        if let Some(input) = &mut self.input {
-            input.observe(event);
-        }
         if let ChainEvent::Snapshot(writer) = event {
             self.taken = self.taken.max(writer.checkpoint());
         }
@@ -232,7 +215,7 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
 mod tests {
     use std::sync::Mutex;
 
-    use perennial_types::OperatorId;
+    use perennial_types::{OperatorId, SnapshotKind};
 
     use super::*;
     use crate::SnapshotWriter;
@@ -293,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_are_read_piece_by_piece_and_not_behind_the_savepoint_a_job_stops_with() {
+    fn splits_are_read_piece_by_piece_also_after_a_stop_that_failed_without_notice() {
         let (seen, of) = (Seen::default(), StateContext::fresh(OperatorId::of_uid("reader"), "reader"));
         let context = RuntimeContext::for_tests();
         let head = SourceHead::new(of, Ranges::default(), &context, Arc::default(), Box::new(seen.clone()));
@@ -310,12 +293,10 @@ mod tests {
             head.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
             head.proceed(2).unwrap()
         };
-        assert_eq!(cut(&mut head, 1, SnapshotKind::Suspend { drain: false }), SourceStatus::Finished);
-        assert!(!head.has_more(), "the job ends without the rest");
+        // A suspended task does not poll. It may resume without `Aborted`, when the next checkpoint begins.
+        assert_eq!(cut(&mut head, 1, SnapshotKind::Suspend { drain: false }), SourceStatus::More);
+        assert!(head.has_more());
         head.deliver(0, &mut splits(&[(20, 21)])).unwrap();
-        head.control(&mut ChainEvent::Aborted(CheckpointId(7))).unwrap();
-        assert_eq!(head.proceed(2).unwrap(), SourceStatus::Finished);
-        head.control(&mut ChainEvent::Aborted(CheckpointId(1))).unwrap();
         assert_eq!(cut(&mut head, 2, SnapshotKind::Suspend { drain: true }), SourceStatus::More);
         assert_eq!(cut(&mut head, 3, SnapshotKind::Checkpoint), SourceStatus::More);
         while head.proceed(10).unwrap() != SourceStatus::Finished {}

@@ -9,7 +9,7 @@ use perennial::prelude::*;
 
 use super::{COUNT, Results, assert_complete, fail_and_rescale};
 
-const CHUNK: u64 = 10;
+const SLOW: SourceStatus = SourceStatus::Wait(Duration::from_millis(20));
 
 #[derive(Clone, Record)]
 struct Chunk {
@@ -19,6 +19,7 @@ struct Chunk {
 
 struct Enumerator {
     next: u64,
+    size: u64,
     pace: SourceStatus,
 }
 
@@ -34,8 +35,8 @@ impl Source<Chunk> for Enumerator {
         if self.next == COUNT {
             return Ok(SourceStatus::Finished);
         }
-        out.collect(Chunk { next: self.next, end: self.next + CHUNK });
-        self.next += CHUNK;
+        out.collect(Chunk { next: self.next, end: self.next + self.size });
+        self.next += self.size;
         Ok(self.pace)
     }
 
@@ -93,12 +94,26 @@ impl Source<u64> for Reader {
 
 #[test]
 fn enumerated_splits_are_read_once_despite_failures_and_rescaling() {
+    read_table(SLOW, 10);
+}
+
+#[test]
+fn splits_outlive_their_enumerator() {
+    read_table(SourceStatus::More, COUNT / 10);
+}
+
+fn read_table(discovery: SourceStatus, size: u64) {
     let results = Results::new();
     let acknowledged = Arc::<Mutex<BTreeSet<u64>>>::default();
     let build = |env: &StreamExecutionEnvironment, ends| {
-        let pace = if ends { SourceStatus::More } else { SourceStatus::Wait(Duration::from_millis(20)) };
+        let pace = if ends { SourceStatus::More } else { SLOW };
+        let discovery = if ends { pace } else { discovery };
         let acknowledged = Arc::clone(&acknowledged);
-        let chunks = env.add_enumerator("Table", move |_| Ok::<_, UserError>(Enumerator { next: 0, pace }), |_| CHUNK);
+        let chunks = env.add_enumerator(
+            "Table",
+            move |_| Ok::<_, UserError>(Enumerator { next: 0, size, pace: discovery }),
+            |_| 1,
+        );
         results.collect(&chunks.read_with(move |_| {
             let acknowledged = Arc::clone(&acknowledged);
             Ok::<_, UserError>(Reader {
@@ -110,7 +125,7 @@ fn enumerated_splits_are_read_once_despite_failures_and_rescaling() {
             })
         }));
     };
-    fail_and_rescale(build, "Enumerator", || acknowledged.lock().unwrap().len());
+    fail_and_rescale(build, "Collect", || acknowledged.lock().unwrap().len());
     assert_complete(results.all());
 }
 
