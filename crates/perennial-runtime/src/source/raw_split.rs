@@ -30,4 +30,8 @@ impl Record for RawSplit {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         Ok(Self(std::mem::take(input).to_vec()))
     }
+
+    fn decode_batch(_: &[u8], _: usize, _: &mut Vec<Self>) -> Result<(), DecodeError> {
+        Err(DecodeError::Invalid("type for streams: a `RawSplit` has no length"))
+    }
 }

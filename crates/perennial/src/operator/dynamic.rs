@@ -5,10 +5,13 @@ use std::any::TypeId;
 use perennial_types::layout::{FieldOf, Shape, Types, encoded, length_prefixed};
 use perennial_types::{DecodeError, Key, Record};
 
+/// Names the bytes of a [`DynamicRecord`] without a layout in its shape.
+pub(super) const UNDECLARED: &str = "byte of an undeclared DynamicRecord";
+
 /// A record whose fields a [`RecordLayout`] declares, such as the accumulators of a query. It holds their encodings, in order.
 ///
 /// It can be a key, a keyed state, or a part of either. A restore converts it like a struct, by the names of its fields. `ID` tells
-/// apart several layouts in one operator. Without a layout it is stored as plain bytes.
+/// apart several layouts in one operator. An operator that declares no layouts stores plain bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DynamicRecord<const ID: u8 = 0>(Vec<u8>);
 
@@ -41,7 +44,8 @@ impl<const ID: u8> Record for DynamicRecord<ID> {
     }
 
     fn shape(types: &mut Types) -> Shape {
-        types.find(TypeId::of::<Self>()).map_or_else(|| Vec::<u8>::shape(types), length_prefixed)
+        let bytes = || Shape::List(Box::new(Shape::Fixed(UNDECLARED.to_owned(), 1)));
+        types.find(TypeId::of::<Self>()).map_or_else(bytes, length_prefixed)
     }
 
     fn heap_bytes(&self) -> usize {

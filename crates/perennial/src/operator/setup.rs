@@ -9,6 +9,7 @@ use perennial_runtime::operators::lists_state;
 use perennial_types::layout::{Layout, Shape, StateLayout, Types, kept};
 use perennial_types::{Key, Record};
 
+use super::dynamic::UNDECLARED;
 use super::{DynamicRecord, RecordLayout};
 use crate::{JobError, StreamExecutionEnvironment};
 
@@ -29,7 +30,7 @@ impl OperatorSetup {
     }
 
     /// Declares that an operator without keys has no state, so that it can be removed from a job without leaving state behind.
-    /// `initialize_state` and `snapshot_state` are not called.
+    /// `initialize_state` and `snapshot_state` are not called, and lists that a savepoint has under its uid are dropped.
     pub fn stateless(self) -> Self {
         Self { is_stateless: true, ..self }
     }
@@ -60,7 +61,11 @@ impl OperatorSetup {
     /// The states of an operator that has an `S` for each key.
     pub(crate) fn keyed_states<K: Key, S: Record>(&self, env: &StreamExecutionEnvironment) -> Vec<StateLayout> {
         self.check_keyed(env);
-        vec![StateLayout { key: Some(self.layout(K::shape)), value: self.layout(kept::<S>), ..keyed_state::<K, S>() }]
+        vec![StateLayout {
+            key: Some(self.layout(env, K::shape)),
+            value: self.layout(env, kept::<S>),
+            ..keyed_state::<K, S>()
+        }]
     }
 
     fn check_keyed(&self, env: &StreamExecutionEnvironment) {
@@ -73,10 +78,15 @@ impl OperatorSetup {
         }
     }
 
-    fn layout(&self, shape: fn(&mut Types) -> Shape) -> Layout {
-        Layout::with(|types| {
+    fn layout(&self, env: &StreamExecutionEnvironment, shape: fn(&mut Types) -> Shape) -> Layout {
+        let layout = Layout::with(|types| {
             self.layouts.values().for_each(|(id, layout)| layout.declare(*id, types));
             shape(types)
-        })
+        });
+        if !self.layouts.is_empty() && layout.to_string().contains(UNDECLARED) {
+            let remedy = "call `with_layout` for each ID, and give a nested record a lower ID than the outer one";
+            env.fail(JobError::operator(&self.name, "a `DynamicRecord` in its key or state has no layout", remedy));
+        }
+        layout
     }
 }

@@ -101,6 +101,8 @@ fn incompatible_and_invalid_declarations_are_refused() {
         (setup("user", RecordLayout::new().with_field::<String>("SUM(price)")), "`i32` does not become `String`"),
         (setup("country", original()), "its key was `DynamicRecord { user: u64 }`"),
         (setup("user", original().with_field::<u8>("MIN(age)")), "`MIN(age)` is used twice"),
+        (OperatorSetup::new("Store").with_layout::<0>(original()), "has no layout"),
+        (setup("user", original().with_field::<Option<DynamicRecord<1>>>("row")), "has no layout"),
         (setup("1 + user", original()), "starts with a digit"),
         (setup("user", original()).stateless(), "a keyed operator always has state"),
     ] {
