@@ -13,9 +13,9 @@ use perennial_security::web_authorities;
 use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
-use ureq::Agent;
 use ureq::http::{StatusCode, Uri};
 use ureq::tls::{Certificate, TlsConfig};
+use ureq::{Agent, ResponseExt};
 
 /// Longest wait for a connection, an answer, and each piece of it.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -48,8 +48,12 @@ fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Resu
     std::fs::write(to, storage.get(name, None)?).with_context(|| format!("cannot write {}", to.display()))
 }
 
+fn is_https(uri: &Uri) -> bool {
+    uri.scheme_str() == Some("https")
+}
+
 fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
-    let is_https = uri.scheme_str() == Some("https");
+    let is_https = is_https(uri);
     // Plain HTTP needs CAs only after a redirect, and has to work on a machine without any.
     let authorities = if is_https { web_authorities(config)? } else { web_authorities(config).unwrap_or_default() };
     let tls = TlsConfig::builder()
@@ -60,6 +64,7 @@ fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
         .https_only(is_https)
         .proxy(None)
         .max_redirects(REDIRECTS_MAX)
+        .save_redirect_history(true)
         .max_idle_connections(0)
         .http_status_as_error(false)
         .timeout_resolve(Some(DEADLINE))
@@ -75,6 +80,11 @@ fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()>
         Err(ureq::Error::RequireHttpsOnly(next)) => bail!("it leads to {next}, which anybody can change"),
         response => response?,
     };
+    // `https_only` does not cover a chain of redirects that starts without TLS.
+    let history = response.get_redirect_history().unwrap_or_default();
+    if let Some(next) = history.iter().skip_while(|uri| !is_https(uri)).find(|uri| !is_https(uri)) {
+        bail!("it leads to {next}, which anybody can change");
+    }
     ensure!(response.status() == StatusCode::OK, "the server answers {}", response.status());
     let mut file = File::create(to).with_context(|| format!("cannot write {}", to.display()))?;
     let mut body = response.into_body().into_reader().take(bytes_max.saturating_add(1));
@@ -145,7 +155,11 @@ mod tests {
         let acceptor = TlsAcceptor::from(RestServer::new(&known).unwrap().unwrap().server());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("https://{}", listener.local_addr().unwrap());
-        let plain = server.replace("https", "http");
+        let away = Redirect::temporary(&format!("{server}/away"));
+        let routes = Router::new().route("/detour", get(away)).route("/job", get("forged"));
+        let plain_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let plain = format!("http://{}", plain_listener.local_addr().unwrap());
+        perennial_base::spawn(axum::serve(plain_listener, routes).into_future());
         let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {plain}/job\r\nContent-Length: 0\r\n\r\n");
         perennial_base::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -163,6 +177,7 @@ mod tests {
         let to = dir.path().join("job");
         file(&format!("{server}/job"), &to, &known).await.unwrap();
         assert_eq!(std::fs::read(&to).unwrap(), b"program");
+        refused(&format!("{plain}/detour"), &to, &known, "anybody can change").await;
         refused(&format!("{server}/away"), &to, &known, "anybody can change").await;
         refused(&format!("{server}/job"), &to, &other, "invalid peer certificate").await;
     }
