@@ -107,6 +107,7 @@ impl fmt::Display for Endpoint {
 }
 
 /// Trusts the CA in a directory of `perennial tls init`, and presents its certificate if asked.
+#[expect(deprecated, reason = "the provider that `perennial-security` uses")]
 fn tls_config(dir: &Path) -> Result<TlsConfig> {
     let read = |name| fs::read(dir.join(name)).with_context(|| format!("cannot read {name} in {}", dir.display()));
     let identity =

@@ -52,6 +52,7 @@ fn is_https(uri: &Uri) -> bool {
     uri.scheme_str() == Some("https")
 }
 
+#[expect(deprecated, reason = "the provider that `perennial-security` uses")]
 fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
     let is_https = is_https(uri);
     // Plain HTTP needs CAs only after a redirect, and has to work on a machine without any.
