@@ -146,7 +146,8 @@ fn running_counts_are_right_at_every_parallelism() {
         assert!(last.values().all(|count| *count == expect), "parallelism {parallelism}");
         let read: u64 = outcome.tasks.iter().map(|task| task.counts.records_in).sum();
         let written: u64 = outcome.tasks.iter().map(|task| task.counts.records_out).sum();
-        assert_eq!((read, written), (u64::from(parallelism) * END, u64::from(parallelism) * END));
+        // Each record is read by the source and by its consumer.
+        assert_eq!((read, written), (2 * u64::from(parallelism) * END, u64::from(parallelism) * END));
     }
 }
 

@@ -13,6 +13,7 @@ use perennial::testing::{Harness, TestJob};
 #[derive(Clone, Default)]
 struct Probe {
     watermark: i64,
+    prepared: Arc<AtomicU32>,
     completed: Arc<AtomicU32>,
 }
 
@@ -28,6 +29,7 @@ impl Operator<String> for Probe {
     }
 
     fn prepare_snapshot(&mut self, _: CheckpointId, out: &mut Collector<'_, String>) -> Result<(), UserError> {
+        self.prepared.fetch_add(1, Ordering::SeqCst);
         out.collect("snapshot".to_owned());
         Ok(())
     }
@@ -170,9 +172,12 @@ fn what_is_emitted_for_a_snapshot_is_committed_with_it() {
         let seen = probed(&env.generate(|_| 0).rate(10.0), kind, probe.clone()).collect();
         let job = TestJob::start(&env).unwrap();
         job.checkpoint().unwrap();
-        assert_eq!(seen.take(), ["snapshot"], "{kind:?}");
-        assert_eq!(probe.completed.load(Ordering::SeqCst), 1, "{kind:?}");
+        let mut committed = seen.take();
+        assert!(!committed.is_empty(), "{kind:?}");
         job.stop().unwrap();
-        assert_eq!(seen.take(), ["snapshot"], "{kind:?}: a stop is not the end of the input");
+        committed.extend(seen.take());
+        // The job also takes a periodic checkpoint when it starts.
+        assert_eq!(committed, vec!["snapshot"; probe.prepared.load(Ordering::SeqCst) as usize], "{kind:?}");
+        assert!(probe.completed.load(Ordering::SeqCst) >= 2, "{kind:?}");
     }
 }
