@@ -18,6 +18,7 @@ mod framing;
 mod header;
 #[cfg(feature = "json")]
 mod json;
+pub mod names;
 #[cfg(feature = "parquet")]
 mod parquet;
 #[cfg(feature = "protobuf")]
