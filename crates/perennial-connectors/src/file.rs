@@ -34,6 +34,7 @@ use perennial::{
 };
 use perennial_formats::{CsvRow, TextRecord};
 
+use crate::resumable::Resumable;
 use crate::sort::{Records, RecordsAndBad, Sort};
 
 pub use bad_row::BadRow;
@@ -208,12 +209,13 @@ fn write_files<T: Record>(stream: &DataStream<T>, mut sink: FileSink<T>, may_sho
     let store = sink.store.clone();
     match sink.build() {
         #[cfg(feature = "s3")]
-        Ok(settings) if store.is_far() => {
-            stream.two_phase_sink_to(move |context| s3::Sink::new(&settings, &store, context)).name("File Sink")
-        }
+        Ok(settings) if store.is_far() => stream
+            .two_phase_sink_to(move |context| s3::Sink::new(&settings, &store, context).map(Resumable))
+            .name("File Sink"),
         Ok(settings) => {
-            let open =
-                move |context: &TaskContext| Ok::<_, FileError>(TwoPhaseParts::new(&settings, context, may_show));
+            let open = move |context: &TaskContext| {
+                Ok::<_, FileError>(Resumable(TwoPhaseParts::new(&settings, context, may_show)))
+            };
             stream.two_phase_sink_to(open).name("File Sink")
         }
         Err(problem) => {

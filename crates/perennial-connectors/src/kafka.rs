@@ -30,6 +30,7 @@ use perennial_kafka::settings::{Settings, SettingsError};
 
 use self::reader::KafkaReader;
 use crate::DeliveryGuarantee;
+use crate::resumable::Resumable;
 use crate::sort::{Records, RecordsAndBad, Sort};
 
 pub use self::bad_record::BadRecord;
@@ -125,7 +126,7 @@ impl<T: Record> KafkaSinks<T> for DataStream<T> {
                 self.sink_to(move |_| at_least_once::AtLeastOnceSink::new(Arc::clone(&plan), schema.clone()))
             }
             DeliveryGuarantee::ExactlyOnce => self.two_phase_sink_to(move |context| {
-                exactly_once::ExactlyOnceSink::new(Arc::clone(&plan), schema.clone(), context)
+                exactly_once::ExactlyOnceSink::new(Arc::clone(&plan), schema.clone(), context).map(Resumable)
             }),
         };
         sink.name("Kafka Sink")

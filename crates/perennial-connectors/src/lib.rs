@@ -36,6 +36,7 @@ mod lines;
 mod pauses;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod resumable;
 mod socket;
 mod sort;
 mod start;

@@ -31,6 +31,7 @@ use at_least_once::AtLeastOnceSink;
 use exactly_once::ExactlyOnceSink;
 
 use crate::DeliveryGuarantee;
+use crate::resumable::Resumable;
 
 /// Sinks that write to PostgreSQL.
 pub trait PostgresSinks<T> {
@@ -50,9 +51,8 @@ impl<T: Record + Serialize> PostgresSinks<T> for DataStream<T> {
         };
         let sink = match settings.guarantee {
             DeliveryGuarantee::AtLeastOnce => self.try_sink_to(move |_| AtLeastOnceSink::new(Arc::clone(&settings))),
-            DeliveryGuarantee::ExactlyOnce => {
-                self.two_phase_sink_to(move |context| ExactlyOnceSink::new(Arc::clone(&settings), context))
-            }
+            DeliveryGuarantee::ExactlyOnce => self
+                .two_phase_sink_to(move |context| ExactlyOnceSink::new(Arc::clone(&settings), context).map(Resumable)),
         };
         sink.name(NAME)
     }

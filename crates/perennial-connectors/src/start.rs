@@ -1,7 +1,6 @@
 //! What a sink does when the output is not as its job needs it, which goes on from a savepoint or checkpoint of another one.
 
-use perennial::{JobOrigin, PreparedOutput, Record, RuntimeContext, SuppressRestarts, UserError};
-use perennial_types::layout::decoded;
+use perennial::{JobOrigin, PreparedOutput, RuntimeContext, SuppressRestarts, UserError};
 
 use crate::turn::{History, Turn, Written};
 
@@ -18,39 +17,24 @@ pub(crate) struct Start {
     has_part: bool,
     /// What the output was last told.
     said: Written,
-    /// Why a note of the restored snapshot could not be decoded.
-    unreadable_note: Option<String>,
 }
 
 impl Start {
-    pub(crate) fn new(context: &RuntimeContext) -> Self {
-        let (restored, history) = (History::default(), History::of(Turn::first(context.task())));
+    /// Starts with the lineage in the restored snapshot. Releases before f8346b3 stored none, so only their job is known.
+    pub(crate) fn new(context: &RuntimeContext, restored: Option<&History>) -> Self {
+        let job = || context.origin().and_then(|origin| origin.job).map(|job| job.to_string()).unwrap_or_default();
+        let restored = restored.cloned().unwrap_or_else(|| History::of(Turn::uncounted(job())));
+        let history = History::of(Turn::first(context.task()));
         Self { context: Some(context.clone()), restored, history, ..Self::default() }
     }
 
-    /// Decodes the notes that the sink's subtasks have left in the restored snapshot. [`Self::check_notes`] reports a failure.
-    ///
-    /// Notes of version 1 have no header, and fixtures freeze their layouts. A changed layout needs a header that version 1 cannot
-    /// decode, and the old type for reading.
-    pub(crate) fn decode_notes<T: Record>(&mut self, notes: &[Vec<u8>]) -> Vec<T> {
-        let decode =
-            |note: &Vec<u8>| decoded(note).map_err(|error| self.unreadable_note = Some(error.to_string())).ok();
-        notes.iter().filter_map(decode).collect()
-    }
-
-    /// Ends the job if a note could not be decoded: without it, the sink cannot tell whether it would duplicate or lose output.
-    pub(crate) fn check_notes(&self) -> Result<(), UserError> {
-        let Some(error) = &self.unreadable_note else { return Ok(()) };
-        self.refuse(&format!(
-            "the restored snapshot describes the sink's output in a format that this job cannot read ({error}), so records may be \
-             duplicated or lost. It was taken with a newer version of Perennial, or with another kind of sink"
-        ))
-    }
-
-    /// Takes what the restored snapshot has, if its version has any.
-    pub(crate) fn recall(&mut self, restored: Option<History>) {
-        let of_origin = || self.origin().and_then(|origin| origin.job).map(|job| job.to_string()).unwrap_or_default();
-        self.restored = restored.unwrap_or_else(|| History::of(Turn::uncounted(of_origin())));
+    /// The job of a snapshot without lineage. If the leader did not name it, it is the job of a restored transaction.
+    #[cfg(any(feature = "kafka", feature = "postgres"))]
+    pub(crate) fn infer_restored_job(&mut self, of_transaction: Option<&str>) -> Option<&str> {
+        if self.restored.turn.name().is_empty() {
+            self.restored = History::of(Turn::uncounted(of_transaction?.to_owned()));
+        }
+        Some(self.restored.turn.name())
     }
 
     /// Begins anew or with a checkpoint, and with what was found in the output if the job starts so. Returns what the checkpoint does not know: it was
@@ -174,9 +158,7 @@ mod tests {
         let any = RuntimeContext::for_tests();
         let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
         let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
-        let mut start = Start::new(&context.starting_from(restored.map(|_| JobOrigin::default())));
-        restored.into_iter().for_each(|restored| start.recall(Some(restored.clone())));
-        start
+        Start::new(&context.starting_from(restored.map(|_| JobOrigin::default())), restored)
     }
 
     #[test]

@@ -231,6 +231,6 @@ mod tests {
     fn version_1_of_a_history_is_read() {
         let first = History::of(Turn { number: 1, job: "a".to_owned() });
         let second = History::of(Turn { number: 1, job: "b".to_owned() }).going_back_to(&first, 5);
-        assert_eq!(perennial_types::layout::decoded::<History>(HISTORY_V1).unwrap(), second);
+        assert_eq!(crate::resumable::read_fixture::<History>(HISTORY_V1), second);
     }
 }

@@ -55,7 +55,7 @@ pub use perennial_runtime::operators::{
     AsyncFunction, AsyncSettings, Blocking, BroadcastProcessFunction, CoProcessFunction, Collector,
     FunctionInitializationContext, FunctionSnapshotContext, KeyContext, KeyState, KeyedBroadcastProcessFunction,
     KeyedCoProcessFunction, KeyedProcessFunction, OutputTag, Prepared, ProcessFunction, Reopened, ResultFuture, Sink,
-    StateTtlConfig, TwoPhaseSink, UpdateType,
+    SinkInit, StateTtlConfig, TwoPhaseSink, UpdateType,
 };
 pub use perennial_runtime::windows::{AggregateFunction, JoinContext, Side, Sided, TimeWindow, WindowContext};
 pub use perennial_runtime::{

@@ -29,11 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use perennial::{
-    CheckpointId, Durable, Prepared, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError,
-};
-
-use perennial_types::layout::encoded;
+use perennial::{CheckpointId, Durable, Prepared, Record, Reopened, TaskContext, UserError};
 
 use self::in_sight::PartInSight;
 use super::bucket::{self, Buckets};
@@ -43,8 +39,9 @@ use super::sink::{Place, Settings};
 use super::sync::Unsynced;
 use super::{FileError, WRITE_BYTES};
 use crate::format::Encode;
+use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
-use crate::turn::Turn;
+use crate::turn::{History, Turn};
 
 /// The number that stands for the end of a stream without checkpoints.
 const END: CheckpointId = CheckpointId(0);
@@ -460,6 +457,13 @@ impl<T> TwoPhaseParts<T> {
         Self { encode: encode(*framing), buckets: buckets.clone(), parts, in_sight: None }
     }
 
+    fn open(&mut self, restored: Option<Reopened<'_, FileTransaction>>) -> Result<(), UserError> {
+        match &mut self.in_sight {
+            Some(part) => part.open(&mut self.parts, restored),
+            None => self.parts.open(restored),
+        }
+    }
+
     fn write_at(&mut self, batch: &mut Vec<T>, now_ms: i64) -> Result<(), FileError> {
         let Self { encode, buckets, parts, in_sight } = self;
         if let Some(part) = in_sight {
@@ -477,33 +481,24 @@ impl<T> TwoPhaseParts<T> {
     }
 }
 
-impl<T> TwoPhaseSink<T> for TwoPhaseParts<T> {
+impl<T> ResumableSink<T> for TwoPhaseParts<T> {
     type Transaction = FileTransaction;
+    type State = History;
+
+    const IS_BLOCKING: bool = false;
 
     fn former_transaction(bytes: &[u8]) -> Option<FileTransaction> {
         first_release::transaction(bytes)
     }
 
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        self.parts.start = Start::new(context);
+    fn resume(&mut self, opening: Opening<'_, FileTransaction, History>) -> Result<(), UserError> {
+        self.parts.start = opening.start;
         self.parts.hidden = attempt_of(self.parts.start.history().turn.name(), self.parts.attempt);
+        self.open(opening.restored)
     }
 
-    fn note(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.parts.start.history()))
-    }
-
-    fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let history = self.parts.start.decode_notes(&notes).into_iter().next();
-        self.parts.start.recall(history);
-    }
-
-    fn open(&mut self, restored: Option<Reopened<'_, FileTransaction>>) -> Result<(), UserError> {
-        self.parts.start.check_notes()?;
-        match &mut self.in_sight {
-            Some(part) => part.open(&mut self.parts, restored),
-            None => self.parts.open(restored),
-        }
+    fn state(&self) -> History {
+        self.parts.start.history().clone()
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {

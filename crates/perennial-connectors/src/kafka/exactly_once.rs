@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{
-    CheckpointId, Prepared, Record, Reopened, RuntimeContext, SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
-};
+use perennial::{CheckpointId, Prepared, Record, Reopened, SuppressRestarts, TaskContext, UserError};
 use perennial_kafka::Cluster;
 use perennial_kafka::producer::{
     EndError, PreparedTransaction, await_commits, committed_transactions, fence, open_transactions,
 };
 use perennial_types::error_chain;
-use perennial_types::layout::encoded;
 
 use super::ages::Ages;
 use super::hidden::Hidden;
@@ -24,8 +21,9 @@ use super::sink::Plan;
 use super::slots::Slots;
 use super::writer::Writer;
 use super::{KafkaError, KafkaRecordSerializationSchema, cluster};
+use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
-use crate::turn::{self, History, Turn};
+use crate::turn;
 
 /// How long a commit is tried. Then the task fails, and its next attempt tries on.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(60);
@@ -167,18 +165,35 @@ impl<S> ExactlyOnceSink<S> {
         Output { topic: &self.plan.topic, checkpoint: *checkpoint, job: Names::job(names) }
     }
 
+    fn restore(&mut self, memos: Vec<Memo>) {
+        self.names.former = memos.iter().map(|memo| memo.names.clone()).collect();
+        match memos.first() {
+            Some(memo) => {
+                self.origin = match memo.names == self.names.operator {
+                    true => Origin::Own,
+                    false if memo.is_last => Origin::Stopped,
+                    false => Origin::Other,
+                };
+                self.restored.1.clone_from(&memo.names);
+            }
+            None => {
+                self.names.former.push(self.names.released.clone());
+                self.restored.1.clone_from(&self.names.operator);
+            }
+        }
+        self.progress = Progress::new(memos, self.names.subtask, self.names.parallelism);
+    }
+
     /// Finds the group of the notes: that of the first job of those that have started from each other's snapshots. A snapshot of a version without
     /// notes only says of which job it is.
     fn find_group(&mut self, restored: Option<&Reopened<'_, KafkaTransaction>>) {
         if self.progress.board.group.is_empty() {
-            let of_origin = self.start.origin().and_then(|origin| origin.job).map(|job| job.to_string());
             let written = || restored?.transactions.iter().find_map(|transaction| transaction.written.as_ref());
-            let of = of_origin.or_else(|| Some(Names::job(&written()?.transactional_id).to_owned()));
-            if let Some(job) = &of {
+            let of_transaction = written().map(|written| Names::job(&written.transactional_id));
+            if let Some(job) = self.start.infer_restored_job(of_transaction) {
                 self.restored.1 = self.names.released_by(job);
             }
             self.progress.board.group.clone_from(&self.restored.1);
-            self.start.recall(of.map(|job| History::of(Turn::uncounted(job))));
         }
     }
 
@@ -334,47 +349,22 @@ fn is_gone(error: &perennial_kafka::Error) -> bool {
     )
 }
 
-impl<T, S: KafkaRecordSerializationSchema<T>> TwoPhaseSink<T> for ExactlyOnceSink<S> {
+impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSink<S> {
     type Transaction = KafkaTransaction;
+    type State = Memo;
 
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        let task = context.task();
-        self.names = Names::new(task, context.operator());
-        self.start = Start::new(context);
+    const IS_BLOCKING: bool = true;
+
+    fn state(&self) -> Memo {
+        self.progress.memo(&self.names.operator, self.start.history())
+    }
+
+    fn resume(&mut self, opening: Opening<'_, KafkaTransaction, Memo>) -> Result<(), UserError> {
+        let Opening { context, start, restored, states } = opening;
+        self.start = start;
+        self.names = Names::new(context.task(), context.operator());
         self.ages.show(context.metrics());
-    }
-
-    fn is_blocking(&self) -> bool {
-        true
-    }
-
-    fn note(&self) -> Option<Vec<u8>> {
-        Some(encoded(&self.progress.memo(&self.names.operator, self.start.history())))
-    }
-
-    fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let memos: Vec<Memo> = self.start.decode_notes(&notes);
-        self.names.former = memos.iter().map(|memo| memo.names.clone()).collect();
-        match memos.first() {
-            Some(memo) => {
-                self.origin = match memo.names == self.names.operator {
-                    true => Origin::Own,
-                    false if memo.is_last => Origin::Stopped,
-                    false => Origin::Other,
-                };
-                self.restored.1.clone_from(&memo.names);
-                self.start.recall(Some(memo.history.clone()));
-            }
-            None => {
-                self.names.former.push(self.names.released.clone());
-                self.restored.1.clone_from(&self.names.operator);
-            }
-        }
-        self.progress = Progress::new(memos, self.names.subtask, self.names.parallelism);
-    }
-
-    fn open(&mut self, restored: Option<Reopened<'_, KafkaTransaction>>) -> Result<(), UserError> {
-        self.start.check_notes()?;
+        self.restore(states);
         let mut kept = Vec::new();
         // The job may live whose savepoint this is.
         let may_be_alive = restored.as_ref().is_none_or(|restored| restored.job_went_on);

@@ -11,6 +11,7 @@ use perennial::Record;
 use perennial_kafka::producer::{NotePlace, notes};
 use perennial_kafka::{Cluster, Error};
 
+use crate::resumable::SinkState;
 use crate::turn::{History, Written};
 
 /// Numbers of records, by the subtask that has written them.
@@ -106,6 +107,12 @@ pub(super) struct Memo {
     written: Counts,
     /// The transactions that may still have to be committed, by name.
     prepared: BTreeMap<String, Share>,
+}
+
+impl SinkState for Memo {
+    fn history(&self) -> &History {
+        &self.history
+    }
 }
 
 /// What became of a transaction.

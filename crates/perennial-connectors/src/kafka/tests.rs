@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial::{
-    CheckpointId, JobOrigin, Reopened, RuntimeContext, StreamExecutionEnvironment, SuppressRestarts, TaskContext,
-    TwoPhaseSink, UserError,
+    CheckpointId, JobOrigin, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment, SuppressRestarts,
+    TaskContext, TwoPhaseSink, UserError,
 };
 use perennial_formats::Text;
 use perennial_kafka::producer::EndError;
@@ -15,13 +15,14 @@ use perennial_types::{ClusterId, JobId};
 use super::exactly_once::{ExactlyOnceSink, KafkaTransaction};
 use super::{KafkaSink, KafkaSource, KafkaSources, WithValue, cluster};
 use crate::DeliveryGuarantee;
+use crate::resumable::Resumable;
 
 #[path = "../../../perennial-kafka/tests/it/broker.rs"]
 #[expect(dead_code, reason = "other tests need the rest")]
 mod broker;
 use broker::{Broker, broker};
 
-type Subtask = ExactlyOnceSink<WithValue<Text>>;
+type Subtask = Resumable<ExactlyOnceSink<WithValue<Text>>>;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -50,15 +51,14 @@ struct Taken {
 fn open(broker: &Broker, topic: &str, context: &RuntimeContext, from: Option<&Taken>) -> Result<Subtask, UserError> {
     let sink = KafkaSink::new(&broker.address, topic, Text).with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
     let (plan, schema) = sink.plan();
-    let mut subtask = ExactlyOnceSink::new(Arc::new(plan?), schema, context.task())?;
-    TwoPhaseSink::<String>::set_runtime_context(&mut subtask, context);
-    TwoPhaseSink::<String>::recall(&mut subtask, from.map(|from| from.notes.clone()).unwrap_or_default());
+    let mut subtask = Resumable(ExactlyOnceSink::new(Arc::new(plan?), schema, context.task())?);
+    let notes = from.map(|from| from.notes.clone()).unwrap_or_default();
     let reopened = from.map(|Taken { checkpoint, transactions, .. }| Reopened {
         checkpoint: *checkpoint,
         job_went_on: false,
         transactions,
     });
-    TwoPhaseSink::<String>::open(&mut subtask, reopened)?;
+    TwoPhaseSink::<String>::initialize(&mut subtask, SinkInit::new(context, reopened, notes))?;
     from.into_iter()
         .flat_map(|from| &from.transactions)
         .try_for_each(|transaction| commit(&mut subtask, transaction))?;
@@ -198,7 +198,7 @@ fn a_snapshot_behind_which_another_job_has_written_is_refused() {
 #[test]
 fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
     let (topic, broker) = ("released", broker());
-    let mut first = open(broker, topic, &context(0, 1, 0, false), None).unwrap().without_notes();
+    let mut first = Resumable(open(broker, topic, &context(0, 1, 0, false), None).unwrap().0.without_notes());
     let taken = [1, 2, 3].map(|checkpoint| {
         write(&mut first, checkpoint * 10..checkpoint * 10 + 10);
         let prepared = take(&mut first, checkpoint.into());
@@ -220,7 +220,7 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
         let task = TaskContext { parallelism: 2, ..context.task().clone() };
         RuntimeContext::new(task, context.operator(), context.metrics().clone(), context.waker())
     };
-    let mut first = open(broker, topic, &rescaled, Some(&taken[2])).unwrap().without_notes();
+    let mut first = Resumable(open(broker, topic, &rescaled, Some(&taken[2])).unwrap().0.without_notes());
     write(&mut first, 40..50);
     let newest = take(&mut first, 4);
     let newest = Taken { notes: Vec::new(), ..newest };

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use perennial::{CheckpointId, Prepared, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError};
+use perennial::{CheckpointId, Prepared, Record, Reopened, TaskContext, UserError};
 use perennial_types::error_chain;
-use perennial_types::layout::encoded;
 use serde::Serialize;
 
 use super::batch::Batch;
@@ -14,8 +13,9 @@ use super::error::PostgresError;
 use super::session::{Session, Transaction};
 use super::sink::{Output, Settings};
 use super::staging::{self, Commit, Writer};
+use crate::resumable::{Opening, ResumableSink, SinkState};
 use crate::start::Start;
-use crate::turn::{self, History, Turn};
+use crate::turn::{self, History};
 
 /// What a subtask has staged for a checkpoint. It can be committed by whoever reaches the database.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -36,12 +36,18 @@ pub(super) struct PostgresTransaction {
 
 /// What a checkpoint has of one subtask, for all that go on from it.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
-struct Memo {
+pub(super) struct Memo {
     line: String,
     history: History,
     writer: String,
     /// What it has written up to the checkpoint.
     rows: i64,
+}
+
+impl SinkState for Memo {
+    fn history(&self) -> &History {
+        &self.history
+    }
 }
 
 /// Stages batches in the database, and has the database move them when their checkpoint is complete.
@@ -102,13 +108,14 @@ impl<T> ExactlyOnceSink<T> {
     }
 
     /// Finds the line of the job. A snapshot of a version that did not count turns only says of which job it is.
-    fn find_line(&mut self, restored: Option<&Reopened<'_, PostgresTransaction>>) {
-        if self.line.is_empty() {
-            let of_origin = self.start.origin().and_then(|origin| origin.job).map(|job| job.to_string());
-            let of = of_origin.or_else(|| Some(restored?.transactions.first()?.job.clone()));
-            self.start.recall(of.clone().map(|job| History::of(Turn::uncounted(job))));
-            self.line = of.unwrap_or_else(|| self.start.history().turn.name().to_owned());
+    fn find_line(&mut self, memos: &[Memo], restored: Option<&Reopened<'_, PostgresTransaction>>) -> String {
+        if let Some(memo) = memos.first() {
+            return memo.line.clone();
         }
+        let of_transaction =
+            restored.and_then(|restored| restored.transactions.first()).map(|first| first.job.as_str());
+        let job = self.start.infer_restored_job(of_transaction).map(str::to_owned);
+        job.unwrap_or_else(|| self.start.history().turn.name().to_owned())
     }
 
     /// Takes its turn. The job that the restored savepoint is of, or another one, may have written rows since.
@@ -176,37 +183,25 @@ impl<T> ExactlyOnceSink<T> {
     }
 }
 
-impl<T: Serialize + Send> TwoPhaseSink<T> for ExactlyOnceSink<T> {
+impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
     type Transaction = PostgresTransaction;
+    type State = Memo;
 
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
+    const IS_BLOCKING: bool = true;
+
+    fn state(&self) -> Memo {
+        let history = self.start.history().clone();
+        Memo { line: self.line.clone(), history, writer: self.writer.clone(), rows: self.number - 1 }
+    }
+
+    fn resume(&mut self, opening: Opening<'_, PostgresTransaction, Memo>) -> Result<(), UserError> {
+        let Opening { context, start, restored, states } = opening;
+        self.start = start;
+        self.line = self.find_line(&states, restored.as_ref());
+        self.known = states.into_iter().map(|memo| (memo.writer, memo.rows)).collect();
         self.session.count_retries(context);
-        self.start = Start::new(context);
-    }
-
-    fn note(&self) -> Option<Vec<u8>> {
-        let (line, history, writer) = (self.line.clone(), self.start.history().clone(), self.writer.clone());
-        Some(encoded(&Memo { line, history, writer, rows: self.number - 1 }))
-    }
-
-    fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let memos: Vec<Memo> = self.start.decode_notes(&notes);
-        if let Some(Memo { line, history, .. }) = memos.first() {
-            self.line.clone_from(line);
-            self.start.recall(Some(history.clone()));
-        }
-        self.known = memos.into_iter().map(|memo| (memo.writer, memo.rows)).collect();
-    }
-
-    fn is_blocking(&self) -> bool {
-        true
-    }
-
-    fn open(&mut self, restored: Option<Reopened<'_, PostgresTransaction>>) -> Result<(), UserError> {
-        self.start.check_notes()?;
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
         self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await)?;
-        self.find_line(restored.as_ref());
         self.begin(restored.as_ref())?;
         let (turn, table) = (&self.start.history().turn, &self.settings.name);
         self.me.task = format!("{} {} {turn} {table}", self.me.task, self.line);

@@ -42,4 +42,4 @@ pub use outputs::Outputs;
 pub use process::Process;
 pub use sink::{Sink, SinkOperator};
 pub use ttl::{StateTtlConfig, UpdateType};
-pub use two_phase::{Prepared, Reopened, TwoPhaseOperator, TwoPhaseSink, transactions_state};
+pub use two_phase::{Prepared, Reopened, SinkInit, TwoPhaseOperator, TwoPhaseSink, transactions_state};

@@ -45,10 +45,28 @@ pub struct Reopened<'a, X> {
     pub transactions: &'a [X],
 }
 
+/// Everything that a [`TwoPhaseSink`] is initialized with.
+#[non_exhaustive]
+pub struct SinkInit<'a, X> {
+    /// The subtask, its metrics, and what the job was started from.
+    pub context: &'a RuntimeContext,
+    /// The restored checkpoint and this subtask's transactions. `None` if the sink starts without state.
+    pub restored: Option<Reopened<'a, X>>,
+    /// Union state: the [notes](TwoPhaseSink::note) of all subtasks that had not finished at the restored checkpoint.
+    pub notes: Vec<Vec<u8>>,
+}
+
+impl<'a, X> SinkInit<'a, X> {
+    /// Lets a test initialize a sink without a job.
+    pub fn new(context: &'a RuntimeContext, restored: Option<Reopened<'a, X>>, notes: Vec<Vec<u8>>) -> Self {
+        Self { context, restored, notes }
+    }
+}
+
 /// A sink that writes in transactions: what it wrote before a checkpoint becomes visible when the checkpoint is complete, and
 /// exactly once. Flink's Sink V2, writer and committer in one.
 ///
-/// The grammar of calls is `open (write | prepare | commit)* abort*`. All of them are on the slot's thread and should not wait for a disk or a
+/// The grammar of calls is `initialize (write | prepare | commit)* abort*`. All of them are on the slot's thread and should not wait for a disk or a
 /// server, unless the sink says that it [blocks](Self::is_blocking).
 pub trait TwoPhaseSink<T>: Send {
     /// Names something that is to be made visible. It lives in checkpoints.
@@ -61,7 +79,18 @@ pub trait TwoPhaseSink<T>: Send {
         None
     }
 
-    /// Hands over what the sink may use of its surroundings. Called once, before `open`.
+    /// Opens the sink. Called once, first; the restored transactions are committed next. The sink should abort what earlier attempts
+    /// left and the checkpoint does not have.
+    ///
+    /// The default calls [`set_runtime_context`](Self::set_runtime_context), [`recall`](Self::recall) and [`open`](Self::open), in
+    /// this order. Nothing else calls them.
+    fn initialize(&mut self, init: SinkInit<'_, Self::Transaction>) -> Result<(), UserError> {
+        self.set_runtime_context(init.context);
+        self.recall(init.notes);
+        self.open(init.restored)
+    }
+
+    /// Receives [`SinkInit::context`] from the default [`initialize`](Self::initialize).
     fn set_runtime_context(&mut self, context: &RuntimeContext) {
         let _ = context;
     }
@@ -77,14 +106,16 @@ pub trait TwoPhaseSink<T>: Send {
         None
     }
 
-    /// Called once, before `open`, with the notes that the checkpoint has of all subtasks.
+    /// Receives [`SinkInit::notes`] from the default [`initialize`](Self::initialize).
     fn recall(&mut self, notes: Vec<Vec<u8>>) {
         let _ = notes;
     }
 
-    /// Called once, first, with what the checkpoint has for this subtask; with nothing in a job that starts anew. What earlier
-    /// attempts left and the checkpoint does not have is to be dropped.
-    fn open(&mut self, restored: Option<Reopened<'_, Self::Transaction>>) -> Result<(), UserError>;
+    /// Receives [`SinkInit::restored`] from the default [`initialize`](Self::initialize).
+    fn open(&mut self, restored: Option<Reopened<'_, Self::Transaction>>) -> Result<(), UserError> {
+        let _ = restored;
+        Ok(())
+    }
 
     /// Takes all records of the batch; whatever is left in it is dropped by the caller.
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError>;
@@ -116,7 +147,7 @@ pub trait TwoPhaseSink<T>: Send {
     fn commit(&mut self, transaction: &Self::Transaction) -> Result<(), UserError>;
 
     /// Drops a transaction that no checkpoint will ever commit, so that nobody waits for it. Called at the end of a task that ends early, of
-    /// a cancelled job for example. It may not be called: what is left then is for the next [`open`](Self::open) to drop.
+    /// a cancelled job for example. It may not be called: what is left then is for the next [`initialize`](Self::initialize) to drop.
     fn abort(&mut self, transaction: &Self::Transaction) {
         let _ = transaction;
     }
@@ -155,7 +186,7 @@ impl<T, S: TwoPhaseSink<T>> TwoPhaseOperator<T, S> {
             }
         };
         let is_committed = origin.as_ref().is_some_and(|origin| origin.output == PreparedOutput::Committed);
-        sink.set_runtime_context(&context.clone().starting_from(origin));
+        let context = context.clone().starting_from(origin);
         let mut restored = Vec::new();
         for bytes in state.take_list().unwrap_or_default() {
             restored
@@ -165,11 +196,11 @@ impl<T, S: TwoPhaseSink<T>> TwoPhaseOperator<T, S> {
             // What they name may be out of reach by now, with the output of another cluster.
             restored.clear();
         }
-        sink.recall(state.take_union_list().unwrap_or_default());
+        let notes = state.take_union_list().unwrap_or_default();
         let user = |error| TaskError::user(&state.name, error);
         let transactions = &restored;
         let reopened = from.map(|(checkpoint, job_went_on)| Reopened { checkpoint, job_went_on, transactions });
-        sink.open(reopened).map_err(user)?;
+        sink.initialize(SinkInit::new(&context, reopened, notes)).map_err(user)?;
         restored.iter().try_for_each(|transaction| sink.commit(transaction)).map_err(user)?;
         let (prepared, taken, undecided) = (BTreeMap::new(), CheckpointId(0), BTreeSet::new());
         Ok(Self {
@@ -331,5 +362,35 @@ mod tests {
         sink.control(&mut ChainEvent::End).unwrap();
         let expect = [(1, false), (2, false), (3, true), (4, true), (0, true), (0, true)];
         assert_eq!(*notes.0.lock().unwrap(), expect);
+    }
+
+    #[test]
+    fn a_sink_without_initialize_gets_the_three_released_calls() {
+        struct Calls(Vec<&'static str>);
+        impl TwoPhaseSink<u64> for Calls {
+            type Transaction = u64;
+            fn set_runtime_context(&mut self, _: &RuntimeContext) {
+                self.0.push("context");
+            }
+            fn recall(&mut self, _: Vec<Vec<u8>>) {
+                self.0.push("recall");
+            }
+            fn open(&mut self, _: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
+                self.0.push("open");
+                Ok(())
+            }
+            fn write(&mut self, _: &mut Vec<u64>) -> Result<(), UserError> {
+                Ok(())
+            }
+            fn prepare(&mut self, _: CheckpointId, _: bool) -> Result<Option<Prepared<u64>>, UserError> {
+                Ok(None)
+            }
+            fn commit(&mut self, _: &u64) -> Result<(), UserError> {
+                Ok(())
+            }
+        }
+        let state = StateContext::fresh(OperatorId::of_uid("sink"), "sink");
+        let operator = TwoPhaseOperator::new(state, Calls(Vec::new()), &RuntimeContext::for_tests(), Arc::default());
+        assert_eq!(operator.unwrap().sink.0, ["context", "recall", "open"]);
     }
 }

@@ -16,11 +16,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use perennial::{
-    CheckpointId, Prepared, PreparedOutput, Record, Reopened, RuntimeContext, TaskContext, TwoPhaseSink, UserError,
-};
+use perennial::{CheckpointId, Prepared, PreparedOutput, Record, TaskContext, UserError};
 use perennial_state::s3::{Bucket, S3Settings, Upload};
-use perennial_types::layout::encoded;
 
 use super::address;
 use super::notes::{self, Notes};
@@ -32,7 +29,9 @@ use crate::file::sink::{Place, Settings};
 use crate::file::store::Store;
 use crate::file::two_phase::now_ms;
 use crate::format::Encode;
+use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
+use crate::turn::History;
 
 const NOT_OPEN: &str = "the sink is not open";
 
@@ -62,8 +61,6 @@ pub(in crate::file) struct Sink<T> {
     subtask: u32,
     attempt: u32,
     start: Start,
-    /// Directory of the notes, below the sink's.
-    notes: String,
     /// Once it is open.
     parts: Option<Parts>,
 }
@@ -79,8 +76,7 @@ impl<T> Sink<T> {
         let (encode, buckets, place) = (encode(*framing), buckets.clone(), place.clone());
         let settings = if let Store::S3(settings) = store.in_task(context) { settings } else { None };
         let (subtask, attempt) = (context.attempt.subtask, context.attempt.attempt);
-        let (start, notes) = (Start::default(), String::new());
-        Ok(Self { encode, buckets, place, settings, subtask, attempt, start, notes, parts: None })
+        Ok(Self { encode, buckets, place, settings, subtask, attempt, start: Start::default(), parts: None })
     }
 
     fn bucket(&self) -> Result<Arc<Bucket>, FileError> {
@@ -161,32 +157,22 @@ fn judge(refused: io::Error, is_there: bool, missing: Missing, address: &str) ->
     }
 }
 
-impl<T> TwoPhaseSink<T> for Sink<T> {
+impl<T> ResumableSink<T> for Sink<T> {
     type Transaction = Vec<SentPart>;
+    type State = History;
 
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        self.notes = format!(".uploads/{}-{}", context.task().job, context.operator());
-        self.start = Start::new(context);
+    const IS_BLOCKING: bool = true;
+
+    fn state(&self) -> History {
+        self.start.history().clone()
     }
 
-    fn note(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.start.history()))
-    }
-
-    fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let history = self.start.decode_notes(&notes).into_iter().next();
-        self.start.recall(history);
-    }
-
-    fn is_blocking(&self) -> bool {
-        true
-    }
-
-    fn open(&mut self, restored: Option<Reopened<'_, Vec<SentPart>>>) -> Result<(), UserError> {
-        self.start.check_notes()?;
+    fn resume(&mut self, opening: Opening<'_, Vec<SentPart>, History>) -> Result<(), UserError> {
+        let Opening { context, start, restored, .. } = opening;
+        self.start = start;
         let bucket = self.bucket()?;
         let checkpoint = restored.as_ref().map(|restored| restored.checkpoint.0);
-        let directory = self.place.directory.join(&self.notes);
+        let directory = self.place.directory.join(format!(".uploads/{}-{}", context.task().job, context.operator()));
         let directory = address(&directory)?.key;
         notes::clean(&bucket, directory, self.subtask, self.attempt, checkpoint).map_err(FileError::S3)?;
         let is_start = self.attempt == 0 || restored.is_none() || self.start.is_of_job();

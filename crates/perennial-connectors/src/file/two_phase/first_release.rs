@@ -41,10 +41,9 @@ pub(super) fn transaction(bytes: &[u8]) -> Option<FileTransaction> {
 
 #[cfg(test)]
 mod tests {
-    use perennial::TwoPhaseSink;
-
     use super::super::TwoPhaseParts;
     use super::*;
+    use crate::resumable::ResumableSink;
 
     /// From a savepoint of commit 0459bb9: two parts are finished, and one goes on.
     const WRITTEN: &[u8] =

@@ -123,11 +123,10 @@ pub(super) fn cut(path: &Path, bytes: u64) -> Result<(), FileError> {
 
 #[cfg(test)]
 mod tests {
-    use perennial::TwoPhaseSink;
-
     use super::super::TwoPhaseParts;
     use super::*;
     use crate::FileSink;
+    use crate::resumable::ResumableSink;
 
     #[test]
     fn after_a_sync_that_failed_no_checkpoint_is_believed() {

@@ -5,11 +5,13 @@ use std::io::Read;
 use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
-use perennial::{JobOrigin, PreparedOutput};
+use perennial::{JobOrigin, PreparedOutput, RuntimeContext, SinkInit, TwoPhaseSink};
 use perennial_types::JobId;
+use perennial_types::layout::encoded;
 
 use super::*;
 use crate::file::part::MARK;
+use crate::resumable::Resumable;
 use crate::{BucketAssigner, Compression, FileSink, RollingPolicy};
 
 type Sink = TwoPhaseParts<u64>;
@@ -106,6 +108,12 @@ fn problem(sink: &mut Sink, restored: &[FileTransaction]) -> String {
 /// A job that was started from a savepoint, of which this is known.
 fn started(output: PreparedOutput) -> RuntimeContext {
     RuntimeContext::for_tests().starting_from(Some(JobOrigin { output, ..JobOrigin::default() }))
+}
+
+fn initialized(sink: Sink, init: SinkInit<'_, FileTransaction>) -> Result<Sink, UserError> {
+    let mut sink = Resumable(sink);
+    sink.initialize(init)?;
+    Ok(sink.0)
 }
 
 fn prepare_for(sink: &mut Sink, checkpoint: u64, is_last: bool) -> FileTransaction {
@@ -298,7 +306,7 @@ fn a_savepoint_behind_which_its_job_went_back_is_refused() {
         let savepoint = [checkpoint.clone(), prepare(&mut sink, 2)];
         let compare = |output| {
             let mut other = parts.attempt(1, 0);
-            other.set_runtime_context(&started(output));
+            other.parts.start = Start::new(&started(output), None);
             other.parts.compare(&reopened(&savepoint).unwrap())
         };
         // While the job lives or has just died it is all there.
@@ -411,8 +419,8 @@ fn a_later_attempt_replaces_the_output_of_its_own_job_and_of_no_other() {
             let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
             let mut sink = parts.attempt(0, attempt);
             sink.in_sight = is_in_sight.then(|| PartInSight::new(0, 1));
-            sink.set_runtime_context(&RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker()));
-            sink.open(None)?;
+            let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
+            let mut sink = initialized(sink, SinkInit::new(&context, None, Vec::new()))?;
             sink.write(&mut vec![record])?;
             sink.prepare(END, true)?.iter().try_for_each(|all| sink.commit(&all.transaction))
         };
@@ -534,10 +542,10 @@ fn a_job_goes_on_beside_later_parts_if_it_accepts_them() {
         let before = parts.files();
         let (mut restored, option) = (savepoint.to_vec(), "execution.state-recovery.accept-inexact-output");
         for attempt in 0..3 {
-            let mut new = parts.attempt(0, attempt);
             let context = if attempt == 0 { started(PreparedOutput::Promised) } else { RuntimeContext::for_tests() };
-            new.set_runtime_context(&context.with_option(option, "true"));
-            new.open(reopened(&restored)).unwrap();
+            let context = context.with_option(option, "true");
+            let init = SinkInit::new(&context, reopened(&restored), Vec::new());
+            let mut new = initialized(parts.attempt(0, attempt), init).unwrap();
             restored.iter().for_each(|of| new.commit(of).unwrap());
             new.write(&mut vec![2]).unwrap();
             restored = vec![prepare_for(&mut new, u64::from(attempt) + 2, true)];
@@ -556,11 +564,10 @@ fn a_job_goes_on_without_lost_parts_if_it_accepts_that() {
         sink.write(&mut vec![1]).unwrap();
         let savepoint = [prepare(&mut sink, 1)];
         fs::remove_dir_all(old.out()).unwrap();
-        let mut sink = new.attempt(0, 0);
         let accepts =
             started(PreparedOutput::Promised).with_option("execution.state-recovery.accept-inexact-output", "true");
-        sink.set_runtime_context(&accepts);
-        sink.open(reopened(&savepoint)).unwrap();
+        let mut sink =
+            initialized(new.attempt(0, 0), SinkInit::new(&accepts, reopened(&savepoint), Vec::new())).unwrap();
         savepoint.iter().for_each(|of| sink.commit(of).unwrap());
         assert!(new.finished().is_empty());
     }
@@ -581,14 +588,14 @@ fn subtask(
     let any = RuntimeContext::for_tests();
     let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
     let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
-    let mut sink = parts.attempt(subtask, 0);
-    sink.set_runtime_context(&context.starting_from(savepoint.map(|_| JobOrigin::default())));
-    sink.recall(savepoint.iter().map(|(_, note)| note.clone()).collect());
+    let context = context.starting_from(savepoint.map(|_| JobOrigin::default()));
+    let notes = savepoint.iter().map(|(_, note)| note.clone()).collect();
     let transactions: Vec<_> = savepoint.iter().map(|(transaction, _)| transaction.clone()).collect();
     let own = if subtask == 0 { &transactions[..] } else { &[] };
     let checkpoint = |of: &FileTransaction| CheckpointId(of.checkpoint);
     let reopened = transactions.first().map(checkpoint);
-    sink.open(reopened.map(|checkpoint| Reopened { checkpoint, job_went_on: false, transactions: own }))?;
+    let reopened = reopened.map(|checkpoint| Reopened { checkpoint, job_went_on: false, transactions: own });
+    let mut sink = initialized(parts.attempt(subtask, 0), SinkInit::new(&context, reopened, notes))?;
     own.iter().try_for_each(|of| sink.commit(of))?;
     Ok(sink)
 }
@@ -599,9 +606,17 @@ fn a_savepoint_whose_note_cannot_be_read_is_refused() {
     let mut first = job(&parts, 1, None).unwrap();
     first.write(&mut vec![1]).unwrap();
     let transaction = prepare(&mut first, 1);
-    let longer = [first.note().unwrap(), vec![0]].concat();
-    let refused = job(&parts, 2, Some(&(transaction, longer))).err().unwrap().to_string();
-    assert!(refused.contains("a format that this job cannot read"), "{refused}");
+    let state = encoded(&first.state());
+    let before = parts.files();
+    for (note, reason) in [
+        ([&state[..], &[0]].concat(), "a format that this job cannot read"),
+        (vec![0xff; 9], "a format that this job cannot read"),
+        ([&[0xff; 8][..], &[2, 0, 0, 0], &state].concat(), "has version 2, and this job reads up to version 1"),
+    ] {
+        let refused = job(&parts, 2, Some(&(transaction.clone(), note))).err().unwrap();
+        assert!(refused.is::<perennial::SuppressRestarts>() && refused.to_string().contains(reason), "{refused}");
+        assert_eq!(parts.files(), before);
+    }
 }
 
 /// The name of a part that went on over a checkpoint says nothing of its later records.
@@ -610,8 +625,8 @@ fn a_part_that_has_grown_since_refuses_its_savepoint_in_every_subtask() {
     let parts = Parts::of(|sink| sink);
     let mut sink = job(&parts, 1, None).unwrap();
     sink.write(&mut vec![1]).unwrap();
-    let savepoint = (prepare(&mut sink, 1), TwoPhaseSink::note(&sink).unwrap());
-    let same = (prepare(&mut sink, 2), TwoPhaseSink::note(&sink).unwrap());
+    let savepoint = (prepare(&mut sink, 1), encoded(&sink.state()));
+    let same = (prepare(&mut sink, 2), encoded(&sink.state()));
     sink.write(&mut vec![2]).unwrap();
     let end = prepare_for(&mut sink, 3, true);
     sink.commit(&end).unwrap();
@@ -621,7 +636,7 @@ fn a_part_that_has_grown_since_refuses_its_savepoint_in_every_subtask() {
         assert!(problem.contains("with records from after checkpoint"), "{problem}");
     }
     assert_eq!(parts.files(), before);
-    let end = (end, TwoPhaseSink::note(&sink).unwrap());
+    let end = (end, encoded(&sink.state()));
     subtask(&parts, 2, 1, Some(&end)).unwrap();
 }
 
@@ -631,7 +646,7 @@ fn of_jobs_that_start_from_one_savepoint_only_the_first_writes() {
     let parts = Parts::new();
     let take = |sink: &mut Sink, checkpoint| {
         sink.write(&mut vec![checkpoint]).unwrap();
-        (prepare(sink, checkpoint), TwoPhaseSink::note(sink).unwrap())
+        (prepare(sink, checkpoint), encoded(&sink.state()))
     };
     let savepoint = take(&mut job(&parts, 1, None).unwrap(), 1);
     let mut jobs = [2, 3].map(|number| job(&parts, number, Some(&savepoint)).unwrap());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use perennial::testing::TestJob;
 use perennial::{
-    CheckpointId, JobOrigin, Reopened, RuntimeContext, StreamExecutionEnvironment, TaskContext, TwoPhaseSink,
+    CheckpointId, JobOrigin, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment, TaskContext, TwoPhaseSink,
 };
 use perennial_types::JobId;
 
@@ -16,12 +16,13 @@ use crate::DeliveryGuarantee;
 use crate::postgres::exactly_once::{ExactlyOnceSink, PostgresTransaction};
 use crate::postgres::sink::Settings;
 use crate::postgres::{PostgresSink, PostgresSinks};
+use crate::resumable::Resumable;
 
 /// A job with one subtask, whose source counts.
 struct Job {
     settings: Arc<Settings<(u64,)>>,
     attempt: u32,
-    sink: ExactlyOnceSink<(u64,)>,
+    sink: Resumable<ExactlyOnceSink<(u64,)>>,
     /// The next number of the source.
     next: u64,
     /// What is prepared and not known to be committed.
@@ -37,7 +38,7 @@ impl Job {
         let sink = attempt(&settings, 0);
         let mut job =
             Self { settings, attempt: 0, sink, next: 0, prepared: Vec::new(), newest: 0, complete: (0, 0, Vec::new()) };
-        job.sink.open(None).unwrap();
+        job.sink.initialize(SinkInit::new(&RuntimeContext::for_tests(), None, Vec::new())).unwrap();
         job
     }
 
@@ -61,25 +62,24 @@ impl Job {
     }
 
     /// Goes on from the newest complete checkpoint with another attempt. What is left of the one before may wake up later.
-    fn restore(&mut self) -> ExactlyOnceSink<(u64,)> {
+    fn restore(&mut self) -> Resumable<ExactlyOnceSink<(u64,)>> {
         self.attempt += 1;
         let before = std::mem::replace(&mut self.sink, attempt(&self.settings, self.attempt));
         let (checkpoint, next, transactions) = &self.complete;
         let reopened = Reopened { checkpoint: CheckpointId(*checkpoint), job_went_on: false, transactions };
-        self.sink.open((*checkpoint > 0).then_some(reopened)).unwrap();
+        let reopened = (*checkpoint > 0).then_some(reopened);
+        self.sink.initialize(SinkInit::new(&RuntimeContext::for_tests(), reopened, Vec::new())).unwrap();
         transactions.iter().for_each(|transaction| self.sink.commit(transaction).unwrap());
         (self.next, self.prepared) = (*next, Vec::new());
         before
     }
 }
 
-fn attempt(settings: &Arc<Settings<(u64,)>>, attempt: u32) -> ExactlyOnceSink<(u64,)> {
+fn attempt(settings: &Arc<Settings<(u64,)>>, attempt: u32) -> Resumable<ExactlyOnceSink<(u64,)>> {
     let context = RuntimeContext::for_tests();
     let mut task = context.task().clone();
     task.attempt.attempt = attempt;
-    let mut sink = ExactlyOnceSink::new(Arc::clone(settings), &task).unwrap();
-    sink.set_runtime_context(&context);
-    sink
+    Resumable(ExactlyOnceSink::new(Arc::clone(settings), &task).unwrap())
 }
 
 fn settings(server: &Server) -> Settings<(u64,)> {
@@ -154,10 +154,10 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
         let any = RuntimeContext::for_tests();
         let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
         let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
-        let mut sink = ExactlyOnceSink::new(Arc::clone(&settings), context.task()).unwrap();
-        sink.set_runtime_context(&context.starting_from(Some(JobOrigin::default())));
-        sink.recall(vec![note.to_vec()]);
-        sink.open(Some(Reopened { checkpoint, job_went_on: true, transactions })).map(|()| sink)
+        let mut sink = Resumable(ExactlyOnceSink::new(Arc::clone(&settings), context.task()).unwrap());
+        let context = context.starting_from(Some(JobOrigin::default()));
+        let reopened = Reopened { checkpoint, job_went_on: true, transactions };
+        sink.initialize(SinkInit::new(&context, Some(reopened), vec![note.to_vec()])).map(|()| sink)
     };
     let reopen = |transactions: &[PostgresTransaction]| start(1, savepoint, transactions, &note);
     let mut sink = reopen(&transactions).unwrap();
