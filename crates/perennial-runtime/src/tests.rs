@@ -446,6 +446,9 @@ fn states_are_found_by_name_and_by_version() {
     let mut snapshot = ChainEvent::Snapshot(&mut writer);
     snapshot.keyed_parts(&of, "words", [(9i64, &mut words)].into_iter()).unwrap();
     snapshot.keyed(&of, "panes", &mut panes).unwrap();
+    let mut newer = perennial_state::KeyedStore::<u64, u64>::new(&of.home);
+    newer.set(1, Some(1)).unwrap();
+    snapshot.keyed(&of, "pages of records v2", &mut newer).unwrap();
     while words.sweep(Instant::now()) {}
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let max_parallelism = MaxParallelism::default_for(1);
@@ -466,6 +469,8 @@ fn states_are_found_by_name_and_by_version() {
     let words = same.take_parts::<u64, String>("words").unwrap();
     assert_eq!((words.len(), words[&9].get(&7).map(String::as_str)), (1, Some("seven")));
     assert!(same.take_entries::<u64, u64>("new in this version").unwrap().is_empty());
+    let newer = same.take_buffers::<u64, u64>("panes", true).err().unwrap();
+    assert!(newer.is_unrecoverable() && perennial_types::error_chain(&newer).contains("format version 2"), "{newer:?}");
     let error =
         restored(4).take_store::<u64, u64>("panes").err().map(|error| perennial_types::error_chain(&error)).unwrap();
     for part in ["`window`", "`panes`", "schema version 3", "version 4"] {

@@ -158,6 +158,16 @@ pub enum StateFileError {
         /// The version it has.
         version: u32,
     },
+    /// A newer build wrote a part of the state that has its own version.
+    #[error(
+        "{what} has format version {version}, which this job cannot read: compile the job with the newer Perennial that wrote it"
+    )]
+    Newer {
+        /// A sorted run, or a state with pages.
+        what: String,
+        /// The version it has.
+        version: u32,
+    },
     /// Not what was written.
     #[error("{path} is damaged at byte {offset}: {problem}")]
     Damaged {

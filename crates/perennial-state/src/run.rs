@@ -260,6 +260,9 @@ impl Footer {
         let footer_at = bytes - FOOTER_BYTES;
         match read(0..HEAD_BYTES).map_err(StateFileError::Read)?.as_chunks().0 {
             [MAGIC, version] if u32::from_le_bytes(*version) == RUN_VERSION => {}
+            [MAGIC, version] if u32::from_le_bytes(*version) > RUN_VERSION => {
+                return Err(StateFileError::Newer { what: path.to_owned(), version: u32::from_le_bytes(*version) });
+            }
             _ => return Err(damaged(path, 0, &format!("it does not begin as a run of version {RUN_VERSION} does"))),
         }
         let footer = read(footer_at..bytes).map_err(StateFileError::Read)?;

@@ -9,6 +9,9 @@ use super::{Command, Effect, ExecutionUpdate, Job, JobStatus, Phase, Stage, Step
 use crate::checkpoint;
 use crate::restart_strategy::FailureKind;
 
+/// Part of the error for keyed state of a newer format. Jobs compiled with 0459bb9 do not flag it as unrecoverable.
+const NEWER_STATE: &str = " is a state file of version ";
+
 impl Job {
     /// Takes a report about one execution.
     pub(super) fn on_report(
@@ -97,6 +100,7 @@ impl Job {
         let at = self.executions.get(attempt).and_then(|execution| execution.assignment());
         let at = at.map_or_else(String::new, |at| format!(" on TaskManager {}", at.taskmanager));
         let failure = failure.unwrap_or_else(|| "no cause was given".to_owned());
+        let unrecoverable = unrecoverable || failure.contains(NEWER_STATE);
         let cause = format!("{}{at} failed: {failure}", self.executions.describe(attempt));
         // Those connected to a dead process often tell first.
         let what = if peer_lost { ExceptionKind::ConnectionLost } else { ExceptionKind::TaskFailed };

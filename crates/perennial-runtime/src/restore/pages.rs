@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use perennial_state::{KeyedStore, PageStore, Pages};
+use perennial_state::{KeyedStore, PageStore, Pages, StateFileError};
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::pages::{Page, PageId, PageList, PageReader};
 use perennial_types::{DecodeError, Key, Record};
@@ -60,7 +60,14 @@ impl StateContext {
     }
 
     fn record_pages(&self) -> Result<Option<PageStore>, TaskError> {
-        self.pages_name().filter(|name| *name == RecordPages::STATE).map(|name| self.store(name)).transpose()
+        let Some(name) = self.pages_name() else { return Ok(None) };
+        if name == RecordPages::STATE {
+            return self.store(name).map(Some);
+        }
+        // Without its pages, the operator would start, and then fail at each window that refers to one.
+        let stem = RecordPages::STATE.trim_end_matches(char::is_numeric);
+        let Some(version) = name.strip_prefix(stem).and_then(|version| version.parse().ok()) else { return Ok(None) };
+        Err(self.error(StateFileError::Newer { what: format!("the state `{name}`"), version }))
     }
 
     /// Whether a state needs no conversion.

@@ -213,3 +213,18 @@ fn a_copy_with_a_damaged_index_is_a_read_error() {
     let error = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap_err();
     assert!(matches!(error, StateFileError::Read(_)), "{error:?}");
 }
+
+#[test]
+fn a_run_of_a_newer_version_is_not_called_damaged() {
+    let home = StateHome::alone(0);
+    let written = write(&home, &sample(10));
+    let path = &written.file.place.path;
+    let mut bytes = fs::read(path).unwrap();
+    bytes[4] += 1;
+    let mut file = written.as_file("a", CheckpointId(1), false);
+    file.crc = crc32fast::hash(&bytes);
+    fs::write(path, bytes).unwrap();
+    let error =
+        Run::restore(&Places::default(), &file, path.to_str().unwrap(), &home.directory, home.groups).unwrap_err();
+    assert!(matches!(error, StateFileError::Newer { version: 2, .. }), "{error:?}");
+}
