@@ -45,7 +45,7 @@ pub enum Failure {
         source: io::Error,
     },
     /// The broker answered with an error.
-    #[error("the Kafka broker {broker} answered {request:?} with {code}{}", detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default())]
+    #[error("the Kafka broker {broker} answered {request:?} with {code}{}{}", detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default(), hint(*code))]
     Refused {
         /// Its address.
         broker: String,
@@ -174,6 +174,16 @@ pub enum Failure {
         /// What is wrong.
         reason: String,
     },
+}
+
+fn hint(code: ResponseError) -> &'static str {
+    match code {
+        ResponseError::TransactionalIdAuthorizationFailed => {
+            "; if ACLs grant transactional ids by prefix, set the sink's `with_transactional_id_prefix` or the property \
+             `sink.transactional-id-prefix`"
+        }
+        _ => "",
+    }
 }
 
 impl Error {

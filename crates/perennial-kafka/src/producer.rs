@@ -37,7 +37,7 @@ use crate::records::NewRecord;
 use crate::{Cluster, Error};
 
 pub use self::divide::name_record;
-pub use self::list::{await_commits, committed_transactions, open_transactions};
+pub use self::list::{await_commits, committed_transactions, lists_transactions, open_transactions};
 pub use self::markers::complete_markers;
 pub use self::notes::{NotePlace, notes};
 pub use self::options::ProducerOptions;

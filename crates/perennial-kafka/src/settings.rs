@@ -132,6 +132,10 @@ const KNOWN: &[(&str, Apply)] = &[
     ("sasl.mechanism", |to, value| to.security.choose_mechanism(value)),
     ("sasl.oauthbearer.token.endpoint.url", |to, value| to.security.token_file(value)),
     ("security.protocol", |to, value| to.security.choose_protocol(value)),
+    ("sink.transactional-id-prefix", |to, value| match value.text.len() {
+        1..=128 => put(&mut to.producer.transactional_id_prefix, Some(value.text.to_owned())),
+        _ => Err(value.invalid("a text of 1 to 128 bytes")),
+    }),
     ("socket.connection.setup.timeout.ms", |to, value| value.millis().map(|time| to.dial.connect_timeout = time)),
     ("ssl.enabled.protocols", |to, value| to.security.choose_versions(value)),
     ("ssl.endpoint.identification.algorithm", |to, value| {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use perennial::{CheckpointId, Prepared, Record, Reopened, SuppressRestarts, TaskContext, UserError};
 use perennial_kafka::Cluster;
+use perennial_kafka::kafka_protocol::ResponseError as Code;
 use perennial_kafka::producer::{
-    EndError, PreparedTransaction, await_commits, committed_transactions, fence, open_transactions,
+    EndError, PreparedTransaction, await_commits, committed_transactions, fence, lists_transactions, open_transactions,
 };
 use perennial_types::error_chain;
 
@@ -16,7 +17,7 @@ use super::hidden::Hidden;
 use super::inexact::Output;
 use super::judge::{Origin, Verdict, judge};
 use super::names::{Names, owner};
-use super::progress::{Fate, Memo, Notes, Progress};
+use super::progress::{Board, Fate, Memo, Notes, Progress};
 use super::sink::Plan;
 use super::slots::Slots;
 use super::writer::Writer;
@@ -33,6 +34,9 @@ const ABORT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long Kafka may take for a note. The transaction does without one then.
 const NOTE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Most slots of an attempt that are fenced on brokers that list no transactions. An attempt uses three unless checkpoints fail.
+const PROBED_SLOTS_MAX: usize = 32;
 
 /// What a checkpoint has of a sink: a transaction that any process can commit.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -88,6 +92,8 @@ pub(super) struct ExactlyOnceSink<S> {
     names: Names,
     slots: Slots,
     progress: Progress,
+    /// Where the restored snapshot has its notes, if a new prefix has moved them. Until this attempt writes its first note.
+    former_board: Option<Board>,
     /// Whether Kafka keeps notes for this job.
     has_notes: bool,
     /// The transaction that records are written to.
@@ -122,6 +128,7 @@ impl<S> ExactlyOnceSink<S> {
             names: Names::default(),
             slots: Slots::default(),
             progress: Progress::default(),
+            former_board: None,
             has_notes: true,
             open: None,
             ages,
@@ -148,8 +155,27 @@ impl<S> ExactlyOnceSink<S> {
 
     /// Aborts open transactions whose names are so.
     fn abort_open(&mut self, is_so: impl Fn(&str) -> bool) -> Result<(), KafkaError> {
+        if !lists_transactions(&mut self.cluster, COMMIT_PATIENCE)? {
+            return self.abort_by_probing(is_so);
+        }
         for name in open_transactions(&mut self.cluster, COMMIT_PATIENCE, is_so)? {
             fence(&mut self.cluster, &name, COMMIT_PATIENCE)?;
+        }
+        Ok(())
+    }
+
+    /// Fences every id that an attempt may have used. The lowest free slot is taken first, so an id that Kafka does not know is the last.
+    fn abort_by_probing(&mut self, is_wanted: impl Fn(&str) -> bool) -> Result<(), KafkaError> {
+        for stem in self.names.stems(self.progress.restored_parallelism()) {
+            for name in (0..PROBED_SLOTS_MAX).map(|slot| format!("{stem}-{slot}")).filter(|name| is_wanted(name)) {
+                match fence(&mut self.cluster, &name, COMMIT_PATIENCE) {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    // The ACLs may no longer cover a former prefix. A listing would not show its ids either.
+                    Err(error) if error.code() == Some(Code::TransactionalIdAuthorizationFailed) => break,
+                    Err(error) => return Err(error.into()),
+                }
+            }
         }
         Ok(())
     }
@@ -206,9 +232,28 @@ impl<S> ExactlyOnceSink<S> {
         }
     }
 
+    /// Moves the notes under a new prefix. All jobs that restore the lineage with that prefix derive the same group.
+    fn apply_prefix(&mut self) {
+        let board = &mut self.progress.board;
+        if !board.group.starts_with(&self.names.prefix) {
+            self.former_board = Some(board.clone());
+            board.group.insert_str(0, &self.names.prefix);
+        }
+    }
+
     fn read_notes(&mut self) -> Result<Notes, perennial_kafka::Error> {
         await_commits(&mut self.cluster, COMMIT_PATIENCE, |name| self.names.is_of_operator(name))?;
-        self.progress.board.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism)
+        let mut notes = self.progress.board.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism)?;
+        if let Some(former) = &self.former_board {
+            match former.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism) {
+                Ok(former) => notes.merge(former),
+                Err(error) => {
+                    self.former_board = None;
+                    tracing::warn!("{}", self.output().maybe_doubled(&error_chain(&error)));
+                }
+            }
+        }
+        Ok(notes)
     }
 
     /// Takes its turn. Somebody may have written after the savepoint or checkpoint that the job was started from.
@@ -281,6 +326,15 @@ impl<S> ExactlyOnceSink<S> {
         let Some(place) = self.progress.board.place(self.names.subtask).filter(|_| self.has_notes) else {
             return Ok(());
         };
+        // Tells a job that restores the old snapshot without the prefix that this one has written.
+        if let Some(former) = self.former_board.take().and_then(|former| former.place(self.names.subtask))
+            && let Err(error) = prepared.note(&mut self.cluster, NOTE_PATIENCE, &former, &share.note(&written))
+        {
+            tracing::warn!(
+                "a restore without the new transactional id prefix will not detect this job's records: {}",
+                error_chain(&error)
+            );
+        }
         match prepared.note(&mut self.cluster, NOTE_PATIENCE, &place, &share.note(&written)) {
             Ok(()) => self.progress.noted(name),
             Err(source) if is_gone(&source) => {
@@ -339,7 +393,6 @@ impl<S> ExactlyOnceSink<S> {
 
 /// Whether a transaction was ended by somebody else, before any checkpoint relies on it.
 fn is_gone(error: &perennial_kafka::Error) -> bool {
-    use perennial_kafka::kafka_protocol::ResponseError as Code;
     let code = error.code();
     matches!(
         code,
@@ -362,7 +415,8 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
     fn resume(&mut self, opening: Opening<'_, KafkaTransaction, Memo>) -> Result<(), UserError> {
         let Opening { context, start, restored, states } = opening;
         self.start = start;
-        self.names = Names::new(context.task(), context.operator());
+        let prefix = self.plan.settings.producer.transactional_id_prefix.as_deref();
+        self.names = Names::new(context.task(), context.operator(), prefix);
         self.ages.show(context.metrics());
         self.restore(states);
         let mut kept = Vec::new();
@@ -371,6 +425,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         self.names.keep_former(may_be_alive);
         self.find_group(restored.as_ref());
         self.find_board();
+        self.apply_prefix();
         if let Some(restored) = restored {
             self.newest = restored.checkpoint;
             self.restored.0 = restored.checkpoint;

@@ -1,7 +1,9 @@
 //! What the transactions of a subtask are called.
 
+use std::collections::BTreeSet;
+
 use perennial::TaskContext;
-use perennial_types::OperatorId;
+use perennial_types::{JobId, OperatorId};
 
 /// What this subtask calls its transactions.
 ///
@@ -10,11 +12,13 @@ use perennial_types::OperatorId;
 /// begins no transaction under a name of its successor, which would abort what is there.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Names {
+    /// The configured prefix and a dash, or nothing.
+    pub(super) prefix: String,
     /// How they begin with the first versions of this library, and in a job without a cluster.
     pub(super) released: String,
     /// How the names of all subtasks of the operator begin. Job and cluster are in it: two clusters may have jobs with the same id.
     pub(super) operator: String,
-    /// How they began before, in another cluster or with an older version of this library.
+    /// How they began before, in another cluster, under another prefix or with an older version of this library.
     pub(super) former: Vec<String>,
     pub(super) parallelism: u32,
     pub(super) subtask: u32,
@@ -26,17 +30,27 @@ const ATTEMPTS: u32 = 16;
 
 impl Names {
     /// The names of a task.
-    pub(super) fn new(task: &TaskContext, operator: OperatorId) -> Self {
+    pub(super) fn new(task: &TaskContext, operator: OperatorId, prefix: Option<&str>) -> Self {
+        let prefix = prefix.map(|prefix| format!("{prefix}-")).unwrap_or_default();
         let released = format!("{}-{operator}", task.job);
-        let operator = task.cluster.map_or_else(|| released.clone(), |cluster| format!("{released}-{cluster}"));
+        let cluster = task.cluster.map(|cluster| format!("-{cluster}")).unwrap_or_default();
+        let operator = format!("{prefix}{released}{cluster}");
         let (former, attempt) = (Vec::new(), task.attempt.attempt % ATTEMPTS);
-        Self { released, operator, former, parallelism: task.parallelism, subtask: task.attempt.subtask, attempt }
+        Self {
+            prefix,
+            released,
+            operator,
+            former,
+            parallelism: task.parallelism,
+            subtask: task.attempt.subtask,
+            attempt,
+        }
     }
 
     /// Of the names that a checkpoint knows, keeps those under which this job alone may have left something.
     pub(super) fn keep_former(&mut self, may_be_alive: bool) {
         let former = std::mem::take(&mut self.former).into_iter();
-        let is_ours = |former: &String| former.starts_with(&self.released) && *former != self.operator;
+        let is_ours = |former: &String| former.contains(&self.released) && *former != self.operator;
         self.former = former.filter(|former| !may_be_alive && is_ours(former)).collect();
         self.former.sort_unstable();
         self.former.dedup();
@@ -50,7 +64,7 @@ impl Names {
 
     /// Whether a transaction is of the same operator, in any job.
     pub(super) fn is_of_operator(&self, name: &str) -> bool {
-        name.starts_with(&self.released_by(Self::job(name)))
+        self.released.split_once('-').is_some_and(|(_, operator)| name.contains(operator))
     }
 
     pub(super) fn of(&self, slot: usize) -> String {
@@ -83,9 +97,22 @@ impl Names {
         self.is_looked_after(name) && self.owner(name).is_none_or(|(parallelism, ..)| parallelism != self.parallelism)
     }
 
+    /// The names, without their slots, of all attempts that this subtask may look after, at its own and the restored parallelism.
+    pub(super) fn stems(&self, restored_parallelism: u32) -> Vec<String> {
+        let mut stems = Vec::new();
+        for operator in self.former.iter().chain([&self.operator]) {
+            for parallelism in BTreeSet::from([self.parallelism, restored_parallelism]) {
+                for subtask in (self.subtask..parallelism).step_by(self.parallelism.max(1) as usize) {
+                    stems.extend((0..ATTEMPTS).map(|attempt| format!("{operator}-{parallelism}-{subtask}-{attempt}")));
+                }
+            }
+        }
+        stems
+    }
+
     /// The job whose transactions have names that begin so.
     pub(super) fn job(operator: &str) -> &str {
-        operator.split_once('-').map_or(operator, |(job, _)| job)
+        operator.split('-').find(|part| part.parse::<JobId>().is_ok()).unwrap_or(operator)
     }
 
     /// The slot in a name of this attempt.

@@ -25,6 +25,22 @@ pub(super) struct Notes {
     pub(super) last: Vec<(Written, u64)>,
 }
 
+impl Notes {
+    /// Adds the notes of another group of the same sink. A transaction may have its note in both.
+    pub(super) fn merge(&mut self, mut other: Self) {
+        raise(&mut self.counts, &other.counts);
+        other.last.retain(|note| !self.last.contains(note));
+        self.last.append(&mut other.last);
+    }
+}
+
+fn raise(counts: &mut Counts, to: &Counts) {
+    for (subtask, total) in to {
+        let known = counts.entry(*subtask).or_default();
+        *known = (*known).max(*total);
+    }
+}
+
 /// Where Kafka keeps the notes of a sink.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 pub(super) struct Board {
@@ -201,8 +217,7 @@ impl Progress {
         match notes.get(&share.subtask) {
             Some(total) if *total >= share.total => Fate::Committed,
             Some(_) => Fate::Aborted,
-            // It would be the first note of this subtask. Notes of others say that they have not expired.
-            None if share.total == share.records && !notes.is_empty() => Fate::Aborted,
+            // In a group without members each offset expires on its own, so notes of other subtasks prove nothing.
             None => Fate::Unknown,
         }
     }
@@ -224,10 +239,12 @@ impl Progress {
 
     /// Goes on from what Kafka has, although that is more than the checkpoint has.
     pub(super) fn catch_up(&mut self, notes: &Counts) {
-        for (subtask, total) in notes {
-            let known = self.written.entry(*subtask).or_default();
-            *known = (*known).max(*total);
-        }
+        raise(&mut self.written, notes);
+    }
+
+    /// Zero without restored state.
+    pub(super) fn restored_parallelism(&self) -> u32 {
+        self.taken.1
     }
 
     /// What the next checkpoint has of this subtask. Of subtasks that are there no more, one keeps the numbers.
@@ -339,6 +356,12 @@ mod tests {
         assert_eq!(restored.written_since(&Counts::new()), None, "all notes have expired");
         restored.catch_up(&Counts::from([(0, 20)]));
         assert_eq!(restored.written_since(&Counts::from([(0, 21), (1, 11)])), Some(1));
+    }
+
+    #[test]
+    fn an_expired_note_does_not_mean_an_aborted_transaction() {
+        let memos = Run::new(&[], Counts::new(), 2).checkpoint(&[5, 7], true);
+        assert_eq!(Progress::new(memos, 0, 2).fate("0-1", &Counts::from([(1, 7)])), Fate::Unknown);
     }
 
     #[test]

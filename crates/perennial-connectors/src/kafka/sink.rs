@@ -72,6 +72,12 @@ impl<S> KafkaSink<S> {
         Self { guarantee, ..self }
     }
 
+    /// Begins the transactional ids and consumer groups of an exactly-once sink with `PREFIX-`, for clusters whose ACLs grant
+    /// names by prefix. Flink's `setTransactionalIdPrefix`, but jobs may share a prefix.
+    pub fn with_transactional_id_prefix(self, prefix: &str) -> Self {
+        self.with_property("sink.transactional-id-prefix", prefix)
+    }
+
     /// Goes on when Kafka has aborted a transaction of a completed checkpoint. Its records are missing in the topic, and the log says so. Without,
     /// the job fails.
     pub fn accept_lost_transactions(self) -> Self {

@@ -15,7 +15,7 @@ use perennial_types::{ClusterId, JobId};
 use super::exactly_once::{ExactlyOnceSink, KafkaTransaction};
 use super::{KafkaSink, KafkaSource, KafkaSources, WithValue, cluster};
 use crate::DeliveryGuarantee;
-use crate::resumable::Resumable;
+use crate::resumable::{Resumable, ResumableSink};
 
 #[path = "../../../perennial-kafka/tests/it/broker.rs"]
 #[expect(dead_code, reason = "other tests need the rest")]
@@ -49,8 +49,15 @@ struct Taken {
 }
 
 fn open(broker: &Broker, topic: &str, context: &RuntimeContext, from: Option<&Taken>) -> Result<Subtask, UserError> {
-    let sink = KafkaSink::new(&broker.address, topic, Text).with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
-    let (plan, schema) = sink.plan();
+    open_sink(KafkaSink::new(&broker.address, topic, Text), context, from)
+}
+
+fn open_sink(
+    sink: KafkaSink<WithValue<Text>>,
+    context: &RuntimeContext,
+    from: Option<&Taken>,
+) -> Result<Subtask, UserError> {
+    let (plan, schema) = sink.with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce).plan();
     let mut subtask = Resumable(ExactlyOnceSink::new(Arc::new(plan?), schema, context.task())?);
     let notes = from.map(|from| from.notes.clone()).unwrap_or_default();
     let reopened = from.map(|Taken { checkpoint, transactions, .. }| Reopened {
@@ -168,6 +175,41 @@ fn a_start_that_would_write_records_again_is_refused() {
     let prepared = take(&mut all_the_same, 5);
     commit_all(&mut all_the_same, &prepared);
     assert_eq!(committed(broker, topic).len(), 55);
+}
+
+#[test]
+fn a_new_prefix_finds_the_transactions_and_notes_from_before() {
+    let topic = "prefixed";
+    let broker = broker();
+    let prefixed = |job, from: &Taken| {
+        let sink = KafkaSink::new(&broker.address, topic, Text).with_transactional_id_prefix("team-a");
+        open_sink(sink, &context(1, job, 0, false), Some(from))
+    };
+    let mut old = open(broker, topic, &context(1, 7, 0, false), None).unwrap();
+    let [older, committed_last, pending, abandoned] = [1, 2, 3, 4].map(|checkpoint| {
+        write(&mut old, checkpoint * 10..checkpoint * 10 + 10);
+        let taken = take(&mut old, checkpoint.into());
+        if checkpoint <= 2 {
+            commit_all(&mut old, &taken);
+        }
+        taken
+    });
+    std::mem::forget(old);
+    assert!(refused(prefixed(8, &older)).contains("has 10 records from after checkpoint 1 of job 0707"));
+    prefixed(8, &committed_last).unwrap();
+
+    let mut new = prefixed(7, &pending).unwrap();
+    write(&mut new, 40..45);
+    let newest = take(&mut new, 4);
+    commit_all(&mut new, &newest);
+    assert!(newest.transactions[0].prepared().unwrap().transactional_id.starts_with("team-a-0707"));
+    assert!(commit(&mut new, &abandoned.transactions[0]).is_err(), "it is aborted");
+    for start in [prefixed(8, &pending), open(broker, topic, &context(1, 8, 0, false), Some(&pending))] {
+        assert!(refused(start).contains("has 5 records from after checkpoint 3"));
+    }
+    let next = prefixed(8, &newest).unwrap();
+    assert!(ResumableSink::<String>::state(&next.0).board.group.starts_with("team-a-0707"));
+    assert_eq!(committed(broker, topic), lines(10..45));
 }
 
 /// Both have written as many records, which are not the same.

@@ -2,6 +2,7 @@
 
 mod scram;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -35,7 +36,12 @@ pub enum Sasl {
         password: String,
     },
     /// `OAUTHBEARER`: a token of somebody whom the broker trusts.
-    OauthBearer(Token),
+    OauthBearer {
+        /// Where the token comes from.
+        token: Token,
+        /// SASL extensions (KIP-342), by which managed services select a cluster or an identity pool.
+        extensions: BTreeMap<String, String>,
+    },
 }
 
 /// Where a token comes from.
@@ -52,7 +58,7 @@ impl Sasl {
         match self {
             Self::Plain { .. } => "PLAIN",
             Self::Scram { hash, .. } => hash.mechanism(),
-            Self::OauthBearer(_) => "OAUTHBEARER",
+            Self::OauthBearer { .. } => "OAUTHBEARER",
         }
     }
 }
@@ -83,13 +89,13 @@ impl Connection {
                 scram.verify(&signature).map_err(|reason| self.unproven(reason))?;
                 Ok(until)
             }
-            Sasl::OauthBearer(token) => {
+            Sasl::OauthBearer { token, extensions } => {
                 let token = match token {
                     Token::Text(token) => token.clone(),
                     Token::File(path) => std::fs::read_to_string(path)
                         .map_err(|source| Error::GiveUp(Failure::Token { path: path.clone(), source }))?,
                 };
-                let (problem, until) = self.prove(format!("n,,\x01auth=Bearer {}\x01\x01", token.trim()))?;
+                let (problem, until) = self.prove(bearer_message(token.trim(), extensions))?;
                 if !problem.is_empty() {
                     // The broker says no in two steps, and waits for this in between.
                     self.prove("\x01")?;
@@ -111,5 +117,41 @@ impl Connection {
 
     fn unproven(&self, reason: &'static str) -> Error {
         Error::GiveUp(Failure::Unproven { broker: self.broker.clone(), reason })
+    }
+}
+
+/// The client's first message of RFC 7628.
+fn bearer_message(token: &str, extensions: &BTreeMap<String, String>) -> String {
+    let extensions: String = extensions.iter().flat_map(|(key, value)| [key, "=", value, "\x01"]).collect();
+    format!("n,,\x01auth=Bearer {token}\x01{extensions}\x01")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::Settings;
+
+    fn message(options: &str) -> Option<String> {
+        let login = format!("OAuthBearerLoginModule required token=t {options};");
+        let settings = Settings::new([
+            ("bootstrap.servers", "localhost:9092"),
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "OAUTHBEARER"),
+            ("sasl.jaas.config", &login),
+        ]);
+        let Some(Sasl::OauthBearer { extensions, .. }) = settings.ok()?.dial.sasl else { panic!() };
+        Some(bearer_message("t", &extensions))
+    }
+
+    #[test]
+    fn extensions_follow_the_token() {
+        assert_eq!(message("scope=s").unwrap(), "n,,\x01auth=Bearer t\x01\x01");
+        assert_eq!(
+            message("extension_logicalCluster='lkc-1' extension_identityPoolId=pool-2").unwrap(),
+            "n,,\x01auth=Bearer t\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"
+        );
+        for invalid in ["extension_auth=x", "extension_=x", "extension_a1=x", "extension_a=''", "extension_a='x\x01'"] {
+            assert_eq!(message(invalid), None, "{invalid}");
+        }
     }
 }

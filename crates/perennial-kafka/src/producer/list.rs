@@ -10,9 +10,21 @@ use super::identity::transactional;
 use crate::error::Failure;
 use crate::{Cluster, Coordinated, Error};
 
+/// Whether all brokers list transactions, as they do since Kafka 3.0.
+pub fn lists_transactions(cluster: &mut Cluster, timeout: Duration) -> Result<bool, Error> {
+    cluster.persist(timeout, |cluster| {
+        for broker in cluster.brokers()? {
+            if cluster.connection(broker)?.version::<ListTransactionsRequest>().is_err() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    })
+}
+
 /// Names of the open transactions that `is_wanted`. Who may write with a transactional id also sees it here.
 ///
-/// Brokers before Kafka 3.0 do not list transactions: then there are none here, and such a transaction ends when it times out.
+/// The result is empty unless the cluster [lists transactions](lists_transactions).
 pub fn open_transactions(
     cluster: &mut Cluster,
     patience: Duration,

@@ -19,8 +19,9 @@ use super::PreparedTransaction;
 use super::identity::{END_TXN_COUNTS_UP, end_txn_version_now, transactional};
 use crate::{Cluster, Coordinated, Error};
 
-/// The offset beside a note. Monitors compare it with the end of the partition, and never find that the group lags behind.
-const OFFSET: i64 = i64::MAX;
+/// The offset beside a note: Kafka's value for "no offset", for which its tools compute no lag. A real offset would fall behind
+/// whenever the subtask is idle. Earlier releases wrote `i64::MAX`.
+const OFFSET: i64 = -1;
 
 /// The version of `TxnOffsetCommit` that adds the group to the transaction by itself. It belongs to [`END_TXN_COUNTS_UP`].
 const COMMIT_ADDS_GROUP: i16 = 5;
@@ -97,7 +98,7 @@ pub fn notes(
         let mut notes = BTreeMap::new();
         for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             connection.refused::<OffsetFetchRequest>(partition.error_code, format!("group {group}"))?;
-            if let Some(text) = partition.metadata.as_ref().filter(|_| partition.committed_offset == OFFSET) {
+            if let Some(text) = partition.metadata.as_ref().filter(|text| !text.is_empty()) {
                 notes.insert(partition.partition_index, text.to_string());
             }
         }

@@ -29,6 +29,8 @@ pub struct ProducerOptions {
     /// this has to cover the longest time until another process commits it. Brokers refuse more than their
     /// `transaction.max.timeout.ms`, which is 15 minutes unless changed.
     pub transaction_timeout: Duration,
+    /// `sink.transactional-id-prefix`: what a sink's transactional ids and consumer groups begin with.
+    pub transactional_id_prefix: Option<String>,
 }
 
 impl Default for ProducerOptions {
@@ -44,6 +46,7 @@ impl Default for ProducerOptions {
             metadata_age: Duration::from_secs(5 * 60),
             ignore_keys: false,
             transaction_timeout: Duration::from_secs(60),
+            transactional_id_prefix: None,
         }
     }
 }

@@ -107,8 +107,10 @@ impl PreparedTransaction {
 }
 
 /// Aborts what is open under a transactional id, whoever has begun it. Its producer is fenced: it can neither write nor
-/// commit any more.
-pub fn fence(cluster: &mut Cluster, transactional_id: &str, patience: Duration) -> Result<(), Error> {
+/// commit any more. Returns whether Kafka knew the id before.
+pub fn fence(cluster: &mut Cluster, transactional_id: &str, patience: Duration) -> Result<bool, Error> {
     // The timeout holds for a transaction that begins with the answer, and none does.
-    cluster.persist(patience, |cluster| init(cluster, Some(transactional_id), Duration::from_secs(60))).map(|_| ())
+    cluster
+        .persist(patience, |cluster| init(cluster, Some(transactional_id), Duration::from_secs(60)))
+        .map(|(_, epoch, _)| epoch > 0)
 }

@@ -1,6 +1,6 @@
 //! The options of security, which have a meaning only together.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -105,18 +105,32 @@ impl Security {
         Ok(match self.mechanism {
             Mechanism::Plain => Sasl::Plain { username: login("username")?, password: login("password")? },
             Mechanism::Scram(hash) => Sasl::Scram { hash, username: login("username")?, password: login("password")? },
-            Mechanism::OauthBearer => Sasl::OauthBearer(match (self.login.remove("token"), self.token_file.take()) {
-                (Some(token), _) => Token::Text(token),
-                (None, Some(path)) => Token::File(path),
-                (None, None) => {
-                    let key = "sasl.oauthbearer.token.endpoint.url, or token=\"…\" in sasl.jaas.config,";
-                    return Err(SettingsError::Missing { key, because: "OAUTHBEARER" });
-                }
-            }),
+            Mechanism::OauthBearer => Sasl::OauthBearer { token: self.token()?, extensions: self.extensions()? },
             Mechanism::None => {
                 return Err(SettingsError::Missing { key: "sasl.mechanism", because: "security.protocol" });
             }
         })
+    }
+
+    fn token(&mut self) -> Result<Token, SettingsError> {
+        let key = "sasl.oauthbearer.token.endpoint.url, or token=\"…\" in sasl.jaas.config,";
+        let token = self.login.remove("token").map(Token::Text).or(self.token_file.take().map(Token::File));
+        token.ok_or(SettingsError::Missing { key, because: "OAUTHBEARER" })
+    }
+
+    /// The login's options `extension_NAME`.
+    fn extensions(&self) -> Result<BTreeMap<String, String>, SettingsError> {
+        let mut extensions = BTreeMap::new();
+        for (option, value) in &self.login {
+            let Some(name) = option.strip_prefix("extension_") else { continue };
+            let is_name = !matches!(name, "" | "auth") && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+            if !is_name || value.is_empty() || !value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+                let expected = "a SASL extension: printable ASCII, under a name of letters other than `auth`";
+                return Err(SettingsError::Invalid { key: format!("{option} in sasl.jaas.config"), expected });
+            }
+            extensions.insert(name.to_owned(), value.clone());
+        }
+        Ok(extensions)
     }
 }
 

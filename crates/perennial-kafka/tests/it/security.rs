@@ -45,6 +45,9 @@ fn every_mechanism_logs_in() {
     let url = format!("file://{}", file.path().display());
     let token = [("sasl.mechanism", "OAUTHBEARER"), ("sasl.oauthbearer.token.endpoint.url", url.as_str())];
     open("sasl_ssl", &token).unwrap();
+    let extensions =
+        ("sasl.jaas.config", "OAuthBearerLoginModule required extension_cluster=c-1 extension_pool='p 2';");
+    open("sasl_ssl", &[token[0], token[1], extensions]).unwrap();
 
     fs::write(file.path(), "nonsense").unwrap();
     let error = open("sasl_ssl", &token).unwrap_err();

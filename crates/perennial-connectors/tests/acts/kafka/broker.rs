@@ -72,6 +72,8 @@ struct Cluster {
     offsets: BTreeMap<(String, i32), (i64, String)>,
     /// Clients whose processes are dead.
     dead: BTreeSet<String>,
+    /// Like Kafka before 3.0, it neither lists nor describes transactions.
+    is_old: bool,
     /// Nobody connects any more.
     closed: bool,
 }
@@ -196,6 +198,17 @@ impl Broker {
         Self { cluster, address: format!("127.0.0.1:{port}"), port }
     }
 
+    pub(super) fn before_3_0() -> Self {
+        let broker = Self::start();
+        broker.cluster().is_old = true;
+        broker
+    }
+
+    /// The offsets of all groups, as a lag monitor sees them.
+    pub(super) fn group_offsets(&self) -> BTreeSet<i64> {
+        self.cluster().offsets.values().map(|(offset, _)| *offset).collect()
+    }
+
     fn cluster(&self) -> MutexGuard<'_, Cluster> {
         self.cluster.lock().unwrap()
     }
@@ -306,10 +319,11 @@ fn respond(mut request: Request<'_>, answer: &mut Answer, cluster: &mut Cluster,
             answer.i32(0).i16(0).absent().i32(0).string("127.0.0.1").i32(i32::from(port));
         }
         18 => {
+            let apis: Vec<_> = APIS.into_iter().filter(|(api, _)| !cluster.is_old || *api < 61).collect();
             answer
                 .flexible()
                 .i16(0)
-                .list(&APIS, |answer, (api, version)| answer.i16(*api).i16(*version).i16(*version).tags());
+                .list(&apis, |answer, (api, version)| answer.i16(*api).i16(*version).i16(*version).tags());
             answer.i32(0).tags();
         }
         22 => {
