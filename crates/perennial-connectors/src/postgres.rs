@@ -3,6 +3,7 @@
 //! Records travel as a JSON array, and the server makes rows of it: the types of the columns are its business alone, and a batch of any size
 //! is one statement with one parameter.
 
+mod address;
 mod at_least_once;
 mod batch;
 mod cache;

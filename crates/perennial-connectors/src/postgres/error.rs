@@ -106,7 +106,12 @@ fn passes(state: &SqlState) -> bool {
     let class = state.code().get(..2).unwrap_or_default();
     // Connection exceptions, rollbacks, missing resources, interventions of the operator.
     matches!(class, "08" | "40" | "53" | "57")
-        || [SqlState::LOCK_NOT_AVAILABLE, SqlState::READ_ONLY_SQL_TRANSACTION].contains(state)
+        || [
+            SqlState::LOCK_NOT_AVAILABLE,
+            SqlState::READ_ONLY_SQL_TRANSACTION,
+            SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+        ]
+        .contains(state)
 }
 
 /// Whether data or statement are at fault. Missing rights, a missing row of another table and a table that is being made anew may be there
@@ -129,6 +134,7 @@ mod tests {
             ("40P01", "wait"),    // deadlock
             ("53300", "wait"),    // too many connections
             ("25006", "wait"),    // a replica
+            ("25P03", "wait"),    // this process was paused in a transaction
             ("55P03", "wait"),    // a lock
             ("42501", "restart"), // no right
             ("23503", "restart"), // no row in another table

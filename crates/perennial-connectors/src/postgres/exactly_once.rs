@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use perennial::{CheckpointId, Prepared, Record, Reopened, TaskContext, UserError};
+use perennial::{CheckpointId, Prepared, PreparedOutput, Record, Reopened, TaskContext, UserError};
 use perennial_types::error_chain;
 use serde::Serialize;
 
@@ -12,7 +12,7 @@ use super::culprit;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
 use super::sink::{Output, Settings};
-use super::staging::{self, Commit, Writer};
+use super::staging::{self, EarlierRows, Loss, Writer};
 use crate::resumable::{Opening, ResumableSink, SinkState};
 use crate::start::Start;
 use crate::turn::{self, History};
@@ -123,6 +123,14 @@ impl<T> ExactlyOnceSink<T> {
         let (line, table) = (&self.line, &self.settings.name);
         let written = async |transaction: &Transaction<'_>| staging::written(transaction, line, table).await;
         let written = if self.start.is_of_job() { self.session.transaction(written)? } else { Vec::new() };
+        if self.start.output() == PreparedOutput::Committed {
+            // A stopped job leaves no transactions whose commits would notice this.
+            let missing = |share: &staging::Share| Some((self.known.get(&share.writer)? - share.rows?).max(0));
+            match written.iter().filter_map(missing).sum() {
+                0 => {}
+                rows => self.start.refuse(&self.went_back(rows, "the stopped job"))?,
+            }
+        }
         let checkpoint = restored.map(|restored| restored.checkpoint.0);
         let turns: Vec<turn::Written> = written.iter().map(|share| share.written.clone()).collect();
         // Rows with a key may be written again: they end as they would have.
@@ -145,11 +153,80 @@ impl<T> ExactlyOnceSink<T> {
         self.start.refuse(&format!("{problem}: {table} in {server}{rows}. Write rows with a key, or {way_out}"))
     }
 
-    /// The database does not have what is to be committed.
-    fn refuse_lost(&self, prepared: &PostgresTransaction) -> Result<(), UserError> {
+    fn make_tables(&mut self) -> Result<(), PostgresError> {
+        let mut made =
+            self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await);
+        if let Err(PostgresError::Refused { what, .. }) = &mut made {
+            "to create perennial_staged and perennial_commits, the tables that exactly once needs (create them, and GRANT SELECT, \
+             INSERT, UPDATE, DELETE on both)".clone_into(what);
+        }
+        made
+    }
+
+    fn register(&mut self) -> Result<(), PostgresError> {
+        let id = Some(self.writer.as_str()).filter(|id| !id.is_empty());
+        let register = async |transaction: &Transaction<'_>| staging::register(transaction, &self.me, id).await;
+        self.writer = self.session.transaction(register)?;
+        Ok(())
+    }
+
+    /// Commits a transaction, and checks that the database still has the earlier rows of its writer.
+    fn commit_rows(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
+        let is_own = prepared.writer == self.writer;
+        let is_counted = is_own || prepared.rows > 0 || self.known.contains_key(&prepared.writer);
+        let earlier = if is_counted { EarlierRows::Required } else { EarlierRows::Uncounted };
+        let mut loss = self.try_commit(prepared, earlier)?;
+        if loss != Loss::default() {
+            self.refuse_lost(prepared, loss)?;
+            // The job accepts the loss, so it writes what is left.
+            if is_own {
+                self.register()?;
+            }
+            if is_counted {
+                loss = self.try_commit(prepared, EarlierRows::Optional)?;
+            }
+        }
+        if prepared.parts > 0 && !loss.has_prepared {
+            self.start.write(prepared.checkpoint.try_into()?, true);
+        }
+        Ok(())
+    }
+
+    fn try_commit(&mut self, prepared: &PostgresTransaction, earlier: EarlierRows) -> Result<Loss, UserError> {
+        let commit = async |transaction: &Transaction<'_>| staging::commit(transaction, prepared, earlier).await;
+        if prepared.parts == 0 && prepared.writer == self.writer && prepared.checkpoint > 0 {
+            // An outage does not restart an idle job: the next checkpoint checks again.
+            return Ok(self.session.try_once(commit).unwrap_or_else(|error| {
+                tracing::warn!(
+                    "cannot check the committed rows in PostgreSQL at {}: {}",
+                    self.session.server(),
+                    error_chain(&error)
+                );
+                Loss::default()
+            }));
+        }
+        self.session.transaction(commit).map_err(|refused| self.blame(prepared, refused).for_task())
+    }
+
+    fn went_back(&self, rows: i64, writer: &str) -> String {
+        format!(
+            "{rows} rows of {writer} are missing in {}: PostgreSQL at {} does not have the rows that it had committed. It has failed over \
+             to a replica that was behind, was restored from a backup, or is another database. Restore the job from a savepoint that \
+             is older than these rows",
+            self.settings.name,
+            self.session.server(),
+        )
+    }
+
+    /// The database does not have what is to be committed, or what was.
+    fn refuse_lost(&self, prepared: &PostgresTransaction, loss: Loss) -> Result<(), UserError> {
+        if loss.committed_rows > 0 && self.start.cause_of_loss().is_none_or(|_| !loss.has_prepared) {
+            let rows = loss.committed_rows + if loss.has_prepared { prepared.rows } else { 0 };
+            return self.start.refuse(&self.went_back(rows, "one subtask"));
+        }
         let (server, checkpoint) = (self.session.server(), prepared.checkpoint);
         let lost = PostgresError::Lost { server, checkpoint };
-        let cause = self.start.cause_of_loss().unwrap_or("Is it the same database?");
+        let cause = self.start.cause_of_loss().unwrap_or("Is it another database, or a replica that was behind?");
         let count = match prepared.rows {
             0 => format!("{} batches", prepared.parts),
             rows => rows.to_string(),
@@ -170,9 +247,9 @@ impl<T> ExactlyOnceSink<T> {
     fn blame(&mut self, prepared: &PostgresTransaction, mut refused: PostgresError) -> PostgresError {
         let output = Output { statements: prepared.statements.clone(), key: self.settings.output.key.clone() };
         for part in 0..prepared.parts {
-            let json = self
-                .session
-                .rehearsal(async |transaction: &Transaction<'_>| staging::take(transaction, prepared, part).await);
+            let json = self.session.rehearsal(async |transaction: &Transaction<'_>| {
+                staging::take(transaction, &prepared.writer, prepared.number, part).await
+            });
             let Ok(Some(json)) = json else { break };
             if output.rehearse(&mut self.session, &json).is_err() {
                 refused = culprit::with_record(&mut self.session, &output, &json, refused);
@@ -201,14 +278,11 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         self.known = states.into_iter().map(|memo| (memo.writer, memo.rows)).collect();
         self.session.count_retries(context);
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
-        self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await)?;
+        self.make_tables()?;
         self.begin(restored.as_ref())?;
         let (turn, table) = (&self.start.history().turn, &self.settings.name);
         self.me.task = format!("{} {} {turn} {table}", self.me.task, self.line);
-        let (session, me) = (&mut self.session, &self.me);
-        self.writer =
-            session.transaction(async |transaction: &Transaction<'_>| staging::register(transaction, me).await)?;
-        Ok(())
+        Ok(self.register()?)
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
@@ -228,8 +302,9 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
     ) -> Result<Option<Prepared<PostgresTransaction>>, UserError> {
         self.stage()?;
         self.start.take_part();
-        // The first commit removes what earlier attempts have left.
-        if self.parts == 0 && (end_of_input || self.swept) {
+        // An empty transaction has two uses. Its commit checks the earlier rows, and the first one removes what earlier attempts left.
+        let checks = self.number > 1 && (!end_of_input || checkpoint == CheckpointId(0));
+        if self.parts == 0 && !checks && (end_of_input || self.swept) {
             return Ok(None);
         }
         let transaction = PostgresTransaction {
@@ -247,13 +322,8 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
     }
 
     fn commit(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
-        if prepared.parts > 0 {
-            let commit = async |transaction: &Transaction<'_>| staging::commit(transaction, prepared).await;
-            match self.session.transaction(commit) {
-                Ok(Commit::Done) => _ = self.start.write(prepared.checkpoint.try_into()?, true),
-                Ok(Commit::Lost) => self.refuse_lost(prepared)?,
-                Err(refused) => return Err(self.blame(prepared, refused).for_task()),
-            }
+        if prepared.parts > 0 || prepared.number > 1 {
+            self.commit_rows(prepared)?;
         }
         if !self.swept && prepared.writer == self.writer && prepared.checkpoint > 0 {
             let me = &self.me;

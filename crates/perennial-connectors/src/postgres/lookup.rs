@@ -10,10 +10,10 @@ use perennial_formats::{FormatError, read_json};
 use serde::de::DeserializeOwned;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 
+use super::address::parse;
 use super::cache::Cache;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
-use super::sink::parse;
 
 /// Asks PostgreSQL for rows by a key, as a function for `ordered_wait` and `unordered_wait`. Flink's lookup join.
 ///

@@ -12,12 +12,10 @@ use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::address;
 use super::error::{Failure, PostgresError};
 use crate::pauses::{PAUSES, wait};
 use crate::tls::provider;
-
-/// Longest time that connecting may take, names, TLS and all hosts included.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Longest wait for one host, after which the next is tried. `connect_timeout` in the address says otherwise.
 const HOST_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -26,8 +24,13 @@ const HOST_WAIT_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(65);
 
 /// Begins a transaction whose commit survives a crash of the server, whatever is usual there. Only `remote_apply` promises more than `on`.
-const BEGIN: &str = "BEGIN; SET LOCAL statement_timeout = '60s'; SELECT set_config('synchronous_commit', 'on', true) \
-                     WHERE current_setting('synchronous_commit') <> 'remote_apply'";
+///
+/// The server also ends the transaction of a lost machine, whose locks would block the next attempt for hours: by the idle timeout between
+/// statements, and by the TCP settings within a message. Settings that a server does not have are skipped.
+const BEGIN: &str = "BEGIN; SET LOCAL statement_timeout = '60s'; SELECT set_config(name, value, true) \
+                     FROM (VALUES ('synchronous_commit', 'on'), ('idle_in_transaction_session_timeout', '20s'), \
+                     ('tcp_keepalives_idle', '10'), ('tcp_keepalives_interval', '5'), ('tcp_user_timeout', '30s')) AS settings (name, value) \
+                     WHERE current_setting(name, true) <> 'remote_apply'";
 
 /// How long a connection may be idle before the system asks whether it is still there. Clouds drop idle ones after some minutes without a
 /// word.
@@ -124,14 +127,7 @@ impl Session {
         let (client, done) = runtime.block_on(async {
             let client = match before {
                 Some(client) if !client.is_closed() => client,
-                _ => {
-                    let connecting = config.connect(tls.clone());
-                    let (client, connection) =
-                        timeout(CONNECT_TIME_MAX, connecting).await.map_err(|_| Failure::Silent)??;
-                    // It ends with the client. Its errors are those of the requests.
-                    runtime.spawn(async { drop(connection.await) });
-                    client
-                }
+                _ => address::connect(config, tls).await?,
             };
             let transaction = Transaction(&client);
             if end.is_some() {
@@ -149,7 +145,7 @@ impl Session {
 
     /// Host, port and database: never the password.
     pub(super) fn server(&self) -> String {
-        server(&self.config)
+        address::describe(&self.config)
     }
 }
 
@@ -207,14 +203,4 @@ fn tls(server: &Config) -> Result<MakeRustlsConnect, rustls::Error> {
         None => config()?.with_root_certificates(RootCertStore::empty()),
     };
     Ok(MakeRustlsConnect::new(config.with_no_client_auth()))
-}
-
-fn server(config: &Config) -> String {
-    let host = match config.get_hosts().first() {
-        Some(Host::Tcp(host)) => host.clone(),
-        Some(Host::Unix(directory)) => directory.display().to_string(),
-        None => "localhost".to_owned(),
-    };
-    let port = config.get_ports().first().copied().unwrap_or(5432);
-    format!("{host}:{port}/{}", config.get_dbname().or(config.get_user()).unwrap_or_default())
 }

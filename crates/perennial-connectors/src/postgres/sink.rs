@@ -1,6 +1,5 @@
 //! What a PostgreSQL sink of the user's is made of.
 
-use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use serde::Serialize;
 use tokio_postgres::Config;
 use tokio_postgres::types::Type;
 
+use super::address::parse;
 use super::batch::{Batch, row};
 use super::error::{Failure, PostgresError};
 use super::session::{Session, Transaction};
@@ -17,20 +17,6 @@ use crate::DeliveryGuarantee;
 
 /// Bytes of records after which a batch is written, however few they are.
 const BATCH_BYTES: usize = 4 << 20;
-
-/// What is wrong with an address that cannot be read.
-const ADDRESS_FORM: &str = "the address is not of the form postgresql://USER:PASSWORD@HOST:PORT/DATABASE, in which special \
-                                       characters are written as %XX";
-
-/// Reads the address of a server.
-pub(super) fn parse(address: &str) -> Result<Config, &'static str> {
-    let (place, options) = address.split_at(address.find('?').unwrap_or(address.len()));
-    // Every certificate is checked, with the name in it.
-    let options =
-        options.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
-    // The parser's own words may hold a part of a password.
-    Config::from_str(&format!("{place}{options}")).map_err(|_| ADDRESS_FORM)
-}
 
 /// Columns of a table that have JSON, also by a domain.
 const DOCUMENTS: &str = "SELECT attname::text FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
@@ -136,7 +122,7 @@ impl<T> PostgresSink<T> {
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
         let Self { address, target, deletes, batch_size, batch_interval, guarantee } = self;
-        let config = parse(&address)?;
+        let config = parse(&address).map_err(|error| error.to_string())?;
         if batch_size == 0 {
             return Err("a batch needs a record".to_owned());
         }

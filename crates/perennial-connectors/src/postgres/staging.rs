@@ -36,13 +36,24 @@ pub(super) struct Writer {
     pub(super) attempt: i64,
 }
 
-/// What became of a transaction.
+/// What a commit has not found in the database.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Loss {
+    /// Rows of the writer's earlier transactions, which the database had committed.
+    pub(super) committed_rows: i64,
+    /// Whether the transaction itself is lost.
+    pub(super) has_prepared: bool,
+}
+
+/// What a commit does about rows that the writer has committed before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Commit {
-    /// It is in the tables, now or since an earlier commit.
-    Done,
-    /// The database does not have its rows.
-    Lost,
+pub(super) enum EarlierRows {
+    /// Nothing: release a763c9d numbered transactions, not rows.
+    Uncounted,
+    /// It writes nothing if some are lost.
+    Required,
+    /// It proceeds without the lost ones.
+    Optional,
 }
 
 /// Makes the tables if they are not there.
@@ -57,11 +68,18 @@ pub(super) async fn make_tables(transaction: &Transaction<'_>) -> Result<(), Fai
     Ok(())
 }
 
-/// Registers a writer under an id that nobody else has.
-pub(super) async fn register(transaction: &Transaction<'_>, writer: &Writer) -> Result<String, Failure> {
-    let insert = "INSERT INTO perennial_commits (writer, job, task, attempt) VALUES (gen_random_uuid(), $1, $2, $3) RETURNING writer::text";
+/// Registers a writer under a new id, or under its old one if the database has lost it. Returns the id.
+pub(super) async fn register(
+    transaction: &Transaction<'_>,
+    writer: &Writer,
+    id: Option<&str>,
+) -> Result<String, Failure> {
+    let insert = "INSERT INTO perennial_commits (writer, job, task, attempt) VALUES (coalesce($4::uuid, gen_random_uuid()), $1, $2, $3) \
+                  ON CONFLICT (writer) DO UPDATE SET attempt = $3 RETURNING writer::text";
     let Writer { job, task, attempt } = writer;
-    let id = transaction.query_one(insert, &[(job, Type::TEXT), (task, Type::TEXT), (attempt, Type::INT8)]).await?;
+    let id = transaction
+        .query_one(insert, &[(job, Type::TEXT), (task, Type::TEXT), (attempt, Type::INT8), (&id, Type::TEXT)])
+        .await?;
     Ok(id.unwrap_or_default())
 }
 
@@ -106,39 +124,83 @@ pub(super) async fn stage(
 }
 
 /// Writes the rows of a prepared transaction to where they belong, unless it was done before.
-pub(super) async fn commit(transaction: &Transaction<'_>, prepared: &PostgresTransaction) -> Result<Commit, Failure> {
+///
+/// A database can go back in time, by a failover to an asynchronous replica or a restore. The writer's row numbers then have a gap. What is
+/// still staged of that gap is written first, and the rest is reported.
+pub(super) async fn commit(
+    transaction: &Transaction<'_>,
+    prepared: &PostgresTransaction,
+    earlier: EarlierRows,
+) -> Result<Loss, Failure> {
     let PostgresTransaction { writer, number, parts, checkpoint, rows, .. } = prepared;
     let of = [(writer as _, Type::TEXT), (number as _, Type::INT8)];
+    let gap_after = |newest: i64| if earlier == EarlierRows::Uncounted { 0 } else { (number - 1 - newest).max(0) };
     // Another process may be at it: its end is waited for, and seen by the next statement.
     let known = "SELECT transaction FROM perennial_commits WHERE writer = $1::uuid FOR UPDATE";
-    let Some(newest) = transaction.query_one::<i64>(known, &of[..1]).await? else { return Ok(Commit::Lost) };
-    let count = "SELECT count(*) FROM perennial_staged WHERE writer = $1::uuid AND transaction = $2";
-    match transaction.query_one::<i64>(count, &of).await? {
-        Some(staged) if staged == *parts => {}
-        Some(0) if newest >= *number => return Ok(Commit::Done),
-        _ => return Ok(Commit::Lost),
+    let Some(newest) = transaction.query_one::<i64>(known, &of[..1]).await? else {
+        return Ok(Loss { committed_rows: gap_after(0), has_prepared: *parts > 0 });
+    };
+    let mut loss = Loss { committed_rows: gap_after(newest), has_prepared: false };
+    let mut batches = Vec::new();
+    if loss.committed_rows > 0 {
+        for [number, part, rows] in staged_between(transaction, writer, newest, *number).await? {
+            loss.committed_rows -= rows;
+            batches.push((number, part));
+        }
+    } else if *parts == 0 {
+        return Ok(loss);
+    }
+    let mut last = number - 1;
+    if *parts > 0 {
+        let count = "SELECT count(*) FROM perennial_staged WHERE writer = $1::uuid AND transaction = $2";
+        match transaction.query_one::<i64>(count, &of).await? {
+            Some(staged) if staged == *parts => {
+                batches.extend((0..staged).map(|part| (*number, part)));
+                last += rows.max(&1);
+            }
+            Some(0) if newest >= *number => return Ok(loss),
+            _ => loss.has_prepared = true,
+        }
+    }
+    let is_accepted = earlier == EarlierRows::Optional && gap_after(newest) > 0;
+    if loss != Loss::default() && !is_accepted {
+        return Ok(loss);
     }
     let output = Output { statements: prepared.statements.clone(), key: Vec::new() };
-    for part in 0..*parts {
-        if let Some(json) = take(transaction, prepared, part).await? {
+    for (number, part) in batches {
+        if let Some(json) = take(transaction, writer, number, part).await? {
             output.write(transaction, &json).await?;
         }
     }
     let update = "UPDATE perennial_commits SET transaction = greatest(transaction, $2), checkpoint = greatest(checkpoint, $3) WHERE writer = $1::uuid";
-    let (newest, [writer, _]) = (number + (rows - 1).max(0), of);
-    transaction.execute(update, &[writer, (&newest, Type::INT8), (checkpoint, Type::INT8)]).await?;
-    Ok(Commit::Done)
+    transaction.execute(update, &[(writer, Type::TEXT), (&last, Type::INT8), (checkpoint, Type::INT8)]).await?;
+    Ok(loss)
+}
+
+/// Transaction, part and row count of a writer's staged batches between two row numbers, in order.
+async fn staged_between(
+    transaction: &Transaction<'_>,
+    writer: &str,
+    after: i64,
+    before: i64,
+) -> Result<Vec<[i64; 3]>, Failure> {
+    let select = "SELECT ARRAY[transaction, part, json_array_length(records::json)] FROM perennial_staged \
+                  WHERE writer = $1::uuid AND transaction > $2 AND transaction < $3 ORDER BY transaction, part";
+    let batches: Vec<Vec<i64>> =
+        transaction.query(select, &[(&writer, Type::TEXT), (&after, Type::INT8), (&before, Type::INT8)]).await?;
+    Ok(batches.into_iter().filter_map(|batch| batch.try_into().ok()).collect())
 }
 
 /// Takes one batch out of the staged ones.
 pub(super) async fn take(
     transaction: &Transaction<'_>,
-    PostgresTransaction { writer, number, .. }: &PostgresTransaction,
+    writer: &str,
+    number: i64,
     part: i64,
 ) -> Result<Option<String>, Failure> {
     let delete =
         "DELETE FROM perennial_staged WHERE writer = $1::uuid AND transaction = $2 AND part = $3 RETURNING records";
-    transaction.query_one(delete, &[(writer, Type::TEXT), (number, Type::INT8), (&part, Type::INT8)]).await
+    transaction.query_one(delete, &[(&writer, Type::TEXT), (&number, Type::INT8), (&part, Type::INT8)]).await
 }
 
 /// Removes what is staged for a transaction that nobody will commit.

@@ -51,16 +51,49 @@ fn records_become_rows_and_bad_ones_are_named() {
     commits_safely(&server);
     sums_by_a_statement(&server);
     looks_up(&server);
+    skips_a_host_that_hangs(&server);
+    names_the_tables_that_it_cannot_create(&server);
+}
+
+fn skips_a_host_that_hangs(server: &Server) {
+    server.sql("CREATE TABLE second (n int)");
+    // The kernel accepts connections, and nobody answers.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let both = server.address().replace('@', &format!("@{},", frozen.local_addr().unwrap()));
+    write(
+        vec![1],
+        PostgresSink::table(&format!("{both}?connect_timeout=1&target_session_attrs=primary"), "second", ["n"]),
+    )
+    .unwrap();
+    assert_eq!(server.sql("SELECT n FROM second"), "1");
+}
+
+fn names_the_tables_that_it_cannot_create(server: &Server) {
+    server.sql(
+        "DROP TABLE perennial_staged, perennial_commits; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
+         CREATE USER etl; CREATE TABLE granted (n int); GRANT INSERT ON granted TO etl",
+    );
+    let write_as = |user| {
+        let address = server.address().replace("postgres:secret", user);
+        write(vec![1], PostgresSink::table(&address, "granted", ["n"]).with_delivery_guarantee(ExactlyOnce))
+    };
+    let error = write_as("etl").unwrap_err();
+    assert!(error.contains("refuses to create perennial_staged and perennial_commits"), "{error}");
+    write_as("postgres").unwrap();
+    server.sql("GRANT SELECT, INSERT, UPDATE, DELETE ON perennial_staged, perennial_commits TO etl");
+    write_as("etl").unwrap();
 }
 
 /// A commit survives a crash of the server, and what is safer still is left as it is.
 fn commits_safely(server: &Server) {
     server.sql("CREATE TABLE commits (n int, mode text DEFAULT current_setting('synchronous_commit'))");
+    server.sql("ALTER TABLE commits ADD idle text DEFAULT current_setting('idle_in_transaction_session_timeout')");
     for (n, mode, expect) in [(1, "off", "on"), (2, "local", "on"), (3, "remote_apply", "remote_apply")] {
         server.sql(&format!("ALTER DATABASE postgres SET synchronous_commit = {mode}"));
         write(vec![n], PostgresSink::table(&server.address(), "commits", ["n"])).unwrap();
         assert_eq!(server.sql(&format!("SELECT mode FROM commits WHERE n = {n}")), expect);
     }
+    assert_eq!(server.sql("SELECT DISTINCT idle FROM commits"), "20s", "locks of a lost machine are released");
     server.sql("DROP TABLE commits; ALTER DATABASE postgres RESET synchronous_commit");
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use perennial::testing::TestJob;
 use perennial::{
-    CheckpointId, JobOrigin, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment, TaskContext, TwoPhaseSink,
+    CheckpointId, JobOrigin, PreparedOutput, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment,
+    SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
 };
 use perennial_types::JobId;
 
@@ -193,6 +194,73 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     server.sql("TRUNCATE perennial_commits");
     let error = sink.commit(&transactions[0]).unwrap_err().to_string();
     assert!(error.contains("does not have the rows that checkpoint 1 has prepared: 5 for numbers"), "{error}");
+}
+
+/// Copies all tables, and returns what puts the copies back: a failover to a replica that stopped following here.
+fn replica(server: &Server) -> impl FnOnce() + '_ {
+    let for_tables =
+        |sql: &str| ["numbers", "perennial_staged", "perennial_commits"].map(|table| sql.replace('#', table)).concat();
+    server.sql(&for_tables("CREATE TABLE #_copy AS TABLE #;"));
+    move || drop(server.sql(&for_tables("TRUNCATE #; INSERT INTO # TABLE #_copy; DROP TABLE #_copy;")))
+}
+
+#[test]
+fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
+    let server = Server::start();
+    server.sql("CREATE TABLE numbers (number bigint)");
+    let rows = || server.sql("SELECT count(*), count(DISTINCT number) FROM numbers");
+    let committed = |job: &mut Job, count| {
+        job.write(count);
+        job.checkpoint();
+        job.commit();
+    };
+    let mut job = Job::start(settings(&server));
+    job.write(150);
+    job.checkpoint();
+    let fail_over = replica(&server);
+    job.commit();
+    fail_over();
+    committed(&mut job, 10);
+    assert_eq!(rows(), "160|160", "only a commit was lost");
+
+    let fail_over = replica(&server);
+    committed(&mut job, 7);
+    fail_over();
+    let assert_counted = |result: Result<(), UserError>| {
+        let error = result.unwrap_err();
+        assert!(error.is::<SuppressRestarts>() && error.to_string().starts_with("7 rows of "), "{error}");
+    };
+    let settings = Arc::clone(&job.settings);
+    let restore = |context: &RuntimeContext, job: &Job, transactions: &[PostgresTransaction]| {
+        let mut sink = attempt(&settings, 1);
+        let reopened = Reopened { checkpoint: CheckpointId(job.newest), job_went_on: false, transactions };
+        sink.initialize(SinkInit::new(context, Some(reopened), vec![job.sink.note().unwrap()]))?;
+        transactions.iter().try_for_each(|transaction| sink.commit(transaction))
+    };
+    let stopped = JobOrigin { output: PreparedOutput::Committed, ..JobOrigin::default() };
+    assert_counted(restore(&RuntimeContext::for_tests().starting_from(Some(stopped)), &job, &[]));
+    // Idle, and with new rows.
+    for count in [0, 3] {
+        job.prepared.clear();
+        job.write(count);
+        job.checkpoint();
+        assert_counted(job.sink.commit(&job.prepared[0]));
+        assert_counted(restore(&RuntimeContext::for_tests(), &job, &job.prepared));
+    }
+    assert_eq!(rows(), "160|160");
+    let accepts = RuntimeContext::for_tests().with_option("execution.state-recovery.accept-inexact-output", "true");
+    restore(&accepts, &job, &job.prepared).unwrap();
+    restore(&RuntimeContext::for_tests(), &job, &job.prepared).unwrap();
+    assert_eq!(rows(), "163|163");
+
+    // A job that accepts losses keeps writing to a database that has never heard of it.
+    let fail_over = replica(&server);
+    job.sink = attempt(&settings, 2);
+    job.sink.initialize(SinkInit::new(&accepts, None, Vec::new())).unwrap();
+    committed(&mut job, 5);
+    fail_over();
+    committed(&mut job, 2);
+    assert_eq!(rows(), "165|165");
 }
 
 /// The server is killed whenever some thousand rows have come, and tasks fail between checkpoints.
