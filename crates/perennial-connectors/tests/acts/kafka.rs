@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use perennial::prelude::*;
+use perennial::testing::stepped::Moment;
 use perennial_connectors::prelude::*;
 use perennial_kafka::Cluster;
 use perennial_kafka::connection::Dial;
@@ -18,7 +19,9 @@ use perennial_kafka::producer::{complete_markers, fence, open_transactions};
 use perennial_types::OperatorId;
 
 use self::broker::{Broker, EXPIRATION_MS, TOPIC};
+use crate::act::Act;
 use crate::target::Target;
+use crate::user::User;
 
 /// A broker of this process.
 pub(crate) struct FakeKafka {
@@ -70,6 +73,31 @@ impl Target for FakeKafka {
         self.wait();
         self.broker.pass(EXPIRATION_MS + 1);
     }
+}
+
+#[test]
+fn a_crash_blocks_no_reader_of_a_broker_that_lists_no_transactions() {
+    let mut kafka = FakeKafka { broker: Broker::before_3_0(), life: Cell::new(0) };
+    let mut user = User::new(&mut kafka);
+    user.act(Act::Start { back: 0, parallelism: 2, changed: false }).unwrap();
+    for moment in [Moment::Taken, Moment::Complete] {
+        for act in [Act::Write(10), Act::Checkpoint, Act::Write(10), Act::DieInCheckpoint(moment), Act::ComeBack] {
+            user.act(act).unwrap();
+        }
+    }
+    user.act(Act::Stop { drain: false }).unwrap();
+    drop(user);
+    let mut visible = kafka.committed();
+    visible.sort_unstable();
+    assert_eq!(visible, Vec::from_iter(0..40));
+}
+
+#[test]
+fn notes_have_no_offset_that_could_lag() {
+    let mut kafka = FakeKafka::new();
+    crate::play(&[Act::Start { back: 0, parallelism: 2, changed: false }, Act::Write(10), Act::Checkpoint], &mut kafka)
+        .unwrap();
+    assert_eq!(kafka.broker.group_offsets(), [-1].into());
 }
 
 /// Longest wait for the real broker.
