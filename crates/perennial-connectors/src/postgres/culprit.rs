@@ -1,6 +1,8 @@
 //! Which record of a batch the server refuses. It does not say so itself.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
 
 use super::error::PostgresError;
 use super::session::Session;
@@ -21,7 +23,7 @@ pub(super) fn with_record(session: &mut Session, output: &Output, json: &str, re
 }
 
 fn find(session: &mut Session, output: &Output, json: &str) -> Option<String> {
-    let records: Vec<Value> = serde_json::from_str(json).ok()?;
+    let records: Vec<&RawValue> = serde_json::from_str(json).ok()?;
     // The first so many records are accepted, and so many are not.
     let (mut accepted, mut refused) = (0, records.len());
     while refused - accepted > 1 {
@@ -37,9 +39,10 @@ fn find(session: &mut Session, output: &Output, json: &str) -> Option<String> {
 }
 
 /// A record by its key, if it has one.
-fn describe(record: &Value, key: &[String]) -> String {
+fn describe(record: &RawValue, key: &[String]) -> String {
+    let values: BTreeMap<String, &RawValue> = serde_json::from_str(record.get()).unwrap_or_default();
     let fields: Vec<String> =
-        key.iter().filter_map(|column| Some(format!("{column} = {}", record.get(column)?))).collect();
+        key.iter().filter_map(|column| Some(format!("{column} = {}", values.get(column)?))).collect();
     let text = if fields.is_empty() { record.to_string() } else { fields.join(", ") };
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("the record {}…", text.get(..end).unwrap_or_default()),
@@ -55,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_record_is_named_by_its_key() {
-        let record = json!({ "id": 7, "page": "é".repeat(300) });
+        let record = serde_json::value::to_raw_value(&json!({ "id": 7, "page": "é".repeat(300) })).unwrap();
         assert_eq!(describe(&record, &["id".to_owned()]), "the record id = 7");
         assert_eq!(describe(&record, &[]), format!("the record {{\"id\":7,\"page\":\"{}…", "é".repeat(184)));
     }

@@ -3,14 +3,16 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use perennial::UserError;
+use perennial::{SuppressRestarts, UserError};
 use serde::Serialize;
 use tokio_postgres::Config;
 use tokio_postgres::types::Type;
 
 use super::address::parse;
-use super::batch::{Batch, row};
+use super::batch::Batch;
 use super::error::{Failure, PostgresError};
+use super::floats::AllFloats;
+use super::row::ColumnTypes;
 use super::session::{Session, Transaction};
 use super::statement::Table;
 use crate::DeliveryGuarantee;
@@ -18,17 +20,16 @@ use crate::DeliveryGuarantee;
 /// Bytes of records after which a batch is written, however few they are.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Columns of a table that have JSON, also by a domain.
-const DOCUMENTS: &str = "SELECT attname::text FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
-                         WHERE attrelid = $1::regclass AND ('json'::regtype IN (atttypid, typbasetype) \
-                         OR 'jsonb'::regtype IN (atttypid, typbasetype))";
+/// Name and type of each column of a table.
+const COLUMN_TYPES: &str = "SELECT ARRAY[attname::text, coalesce(nullif(typbasetype, 0), atttypid)::regtype::text] \
+                            FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid WHERE attrelid = $1::regclass";
 
 /// Says of a record whether it removes its row.
 type Deletes<T> = Arc<dyn Fn(&T) -> bool + Send + Sync>;
 
 /// Writes records to PostgreSQL, in batches. Flink's `JdbcSink`.
 ///
-/// A record is anything that serde can write. Fields of a struct go to the columns of their names, those of a tuple to the columns in their
+/// A record is anything that serde can write. Fields of a struct go to the columns of their [names](perennial_formats::names), those of a tuple to the columns in their
 /// order. The server makes values of the columns' types of them, as it does with text: numbers, dates, `jsonb`, arrays and so on. Text that is an object or
 /// a list of JSON is this document in a column of `json` or `jsonb`, and any other text is a text there.
 ///
@@ -145,8 +146,8 @@ impl<T> PostgresSink<T> {
             Target::Statement(_) => ("the tables of its statement".to_owned(), Vec::new(), None),
         };
         let check = Output { statements: check, key: Vec::new() };
-        let documents = OnceLock::new();
-        Ok(Settings { config, name, output, check, table, documents, deletes, batch_size, batch_interval, guarantee })
+        let types = OnceLock::new();
+        Ok(Settings { config, name, output, check, table, types, deletes, batch_size, batch_interval, guarantee })
     }
 }
 
@@ -160,8 +161,8 @@ pub(super) struct Settings<T> {
     pub(super) check: Output,
     /// None if records are written as they are.
     pub(super) table: Option<Table>,
-    /// Those whose values are JSON, once the server has said so.
-    documents: OnceLock<Vec<String>>,
+    /// Known once a subtask is open.
+    types: OnceLock<ColumnTypes>,
     deletes: Option<Deletes<T>>,
     batch_size: usize,
     pub(super) batch_interval: Duration,
@@ -172,12 +173,14 @@ impl<T> Settings<T> {
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
     pub(super) fn open(&self, session: &mut Session) -> Result<(), PostgresError> {
         self.output.rehearse(session, "[]")?;
-        if self.table.is_some() && self.documents.get().is_none() {
-            let documents = session.request(async |request: &Transaction<'_>| {
-                request.query::<String>(DOCUMENTS, &[(&self.name, Type::TEXT)]).await
+        if self.table.is_some() && self.types.get().is_none() {
+            let columns = session.request(async |request: &Transaction<'_>| {
+                request.query::<Vec<String>>(COLUMN_TYPES, &[(&self.name, Type::TEXT)]).await
             })?;
             // Another subtask may have asked at the same time.
-            let _ = self.documents.set(documents);
+            let _ = self.types.set(
+                columns.into_iter().filter_map(|pair| <[String; 2]>::try_from(pair).ok()).map(Into::into).collect(),
+            );
         }
         Ok(())
     }
@@ -186,14 +189,13 @@ impl<T> Settings<T> {
 impl<T: Serialize> Settings<T> {
     /// Adds a record to a batch. True when the batch is to be written.
     pub(super) fn add(&self, record: &T, batch: &mut Batch) -> Result<bool, UserError> {
-        match &self.table {
-            Some(Table { columns, .. }) => {
-                let deleted = self.deletes.as_ref().is_some_and(|deletes| deletes(record));
-                let documents = self.documents.get().map(Vec::as_slice).unwrap_or_default();
-                batch.push(&row(record, columns, documents, deleted)?)?;
-            }
-            None => batch.push(record)?,
+        let mut json = serde_json::to_string(&AllFloats(record))?;
+        if let Some(Table { columns, .. }) = &self.table {
+            let deleted = self.deletes.as_ref().is_some_and(|deletes| deletes(record));
+            let types = self.types.get().ok_or("the sink is not open")?;
+            json = batch.mapping.row(&json, columns, types, deleted).map_err(SuppressRestarts::new)?;
         }
+        batch.push(&json);
         Ok(batch.records >= self.batch_size || batch.bytes() >= BATCH_BYTES)
     }
 }

@@ -13,9 +13,22 @@ pub(super) struct Table {
 /// The field that marks a row as deleted. No column can have this name.
 pub(super) const DELETED: &str = "";
 
+/// The server truncates a longer name in a statement but not in JSON, so the column would be NULL.
+const NAME_BYTES_MAX: usize = 63;
+
 impl Table {
     /// What is wrong with it, as far as the program can tell.
     pub(super) fn check(&self) -> Result<(), String> {
+        if !is_table_name(&self.name) {
+            return Err(format!(
+                "`{}` is not a table name such as visits, shop.visits or shop.\"Page views\"",
+                self.name
+            ));
+        }
+        let is_invalid = |column: &&String| !(1..=NAME_BYTES_MAX).contains(&column.len()) || column.contains('\0');
+        if let Some(column) = self.columns.iter().find(is_invalid) {
+            return Err(format!("`{column}` is not a column name: it needs 1 to {NAME_BYTES_MAX} bytes, and no NUL"));
+        }
         if self.columns.is_empty() {
             return Err(format!("no columns of {} are named", self.name));
         }
@@ -83,6 +96,31 @@ impl Table {
     }
 }
 
+/// Whether a text is up to three identifiers separated by dots, and can therefore be put into a statement as it is.
+fn is_table_name(name: &str) -> bool {
+    let mut rest = name;
+    for _ in 0..3 {
+        let Some(after) = skip_identifier(rest.trim_ascii_start()).map(str::trim_ascii_start) else { return false };
+        let Some(next) = after.strip_prefix('.') else { return after.is_empty() && !name.contains('\0') };
+        rest = next;
+    }
+    false
+}
+
+/// What follows the plain or quoted identifier that a text begins with.
+fn skip_identifier(text: &str) -> Option<&str> {
+    let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+    if text.starts_with(is_letter) {
+        return Some(text.trim_start_matches(|c: char| is_letter(c) || c.is_ascii_digit() || c == '$'));
+    }
+    let mut rest = text;
+    // A doubled quote reads as two quoted pieces in a row.
+    while let Some(inside) = rest.strip_prefix('"') {
+        rest = inside.split_once('"')?.1;
+    }
+    (text.len() - rest.len() > 2).then_some(rest)
+}
+
 fn list<S: Into<String>>(columns: &[String], write: impl Fn(String) -> S) -> String {
     let all: Vec<String> = columns.iter().map(|column| write(quoted(column)).into()).collect();
     all.join(", ")
@@ -115,5 +153,33 @@ mod tests {
             "(\"a\") DO UPDATE SET \"b\" = excluded.\"b\", \"c\" = excluded.\"c\""
         );
         assert_eq!(conflict(table(&["a", "b"], &["a", "b"])), "(\"a\", \"b\") DO NOTHING");
+    }
+
+    #[test]
+    fn names_are_validated() {
+        let is_valid = |name: &str| Table { name: name.to_owned(), ..table(&["a"], &[]) }.check().is_ok();
+        for name in ["t", "Shop.größe_1$", "db . shop.t", r#""a.b"."say ""hi""; --""#] {
+            assert!(is_valid(name), "{name}");
+        }
+        for name in [
+            "",
+            "page views",
+            "page-views",
+            "1t",
+            "t;",
+            "t --",
+            "t (a)",
+            "t.",
+            "a.b.c.d",
+            "\"t",
+            "\"\"",
+            "\"a\"b",
+            "\"\0\"",
+        ] {
+            assert!(!is_valid(name), "{name}");
+        }
+        for column in ["", "a\0", &"é".repeat(32)] {
+            assert!(table(&[column], &[]).check().is_err(), "{column}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod kills;
 mod server;
+mod values;
 
 use std::error::Error;
 use std::time::Duration;

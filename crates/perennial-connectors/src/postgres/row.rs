@@ -1,0 +1,170 @@
+//! Turns the JSON of a record into an object whose fields are columns. Values stay text, so numbers keep all their digits.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use perennial_formats::names::{AmbiguousName, match_columns};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::statement::DELETED;
+
+/// Why a record is no row.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RowError {
+    #[error("the record has no field for the column `{0}`")]
+    Missing(String),
+    #[error("the record has {0} values for {1} columns")]
+    Count(usize, usize),
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousName),
+    #[error("the value for the column `{0}` does not fit its type")]
+    Value(String, #[source] serde_json::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+/// The names of the PostgreSQL types, by column. A domain has the name of its base type.
+pub(super) type ColumnTypes = BTreeMap<String, String>;
+
+/// Which field each column takes. Matched again only when a record has other fields than the one before.
+#[derive(Debug, Default)]
+pub(super) struct FieldMapping {
+    fields: Vec<String>,
+    /// For each field, the index of its column.
+    columns: Vec<Option<usize>>,
+}
+
+impl FieldMapping {
+    /// Fields of a struct are found by name, those of a tuple by position.
+    pub(super) fn row(
+        &mut self,
+        record: &str,
+        columns: &[String],
+        types: &ColumnTypes,
+        deleted: bool,
+    ) -> Result<String, RowError> {
+        let values = match record.as_bytes().first() {
+            Some(b'{') => self.select(&serde_json::from_str(record)?, columns)?,
+            Some(b'[') => serde_json::from_str(record)?,
+            _ => vec![serde_json::from_str(record)?],
+        };
+        if values.len() != columns.len() {
+            return Err(RowError::Count(values.len(), columns.len()));
+        }
+        let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));
+        for (column, value) in columns.iter().zip(values) {
+            let converted = convert(value.get(), types.get(column).map_or("", String::as_str));
+            let converted = converted.map_err(|error| RowError::Value(column.clone(), error))?;
+            row.insert(column, converted.map_or(Cow::Borrowed(value), Cow::Owned));
+        }
+        Ok(serde_json::to_string(&row)?)
+    }
+
+    fn select<'a>(
+        &mut self,
+        record: &BTreeMap<String, &'a RawValue>,
+        columns: &[String],
+    ) -> Result<Vec<&'a RawValue>, RowError> {
+        if !record.keys().eq(&self.fields) {
+            let fields: Vec<String> = record.keys().cloned().collect();
+            *self = Self { columns: match_columns(&fields, columns)?, fields };
+        }
+        let mut values = vec![None; columns.len()];
+        for (value, column) in record.values().zip(&self.columns) {
+            if let Some(slot) = column.and_then(|column| values.get_mut(column)) {
+                *slot = Some(*value);
+            }
+        }
+        values
+            .into_iter()
+            .zip(columns)
+            .map(|(value, column)| value.ok_or_else(|| RowError::Missing(column.clone())))
+            .collect()
+    }
+}
+
+/// Another spelling of a value that the server would misread in a column of this type.
+fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawValue>>> {
+    match (column_type, value.as_bytes().first()) {
+        ("json" | "jsonb", Some(b'"')) => Ok(document(&serde_json::from_str::<String>(value)?)),
+        // The server would store the characters of `[1,2]`.
+        ("bytea", Some(b'[')) => to_raw_value(&hex(&serde_json::from_str::<Vec<u8>>(value)?)).map(Some),
+        ("bytea[]", Some(b'[')) if !value.contains('"') => {
+            let items: Vec<Option<Vec<u8>>> = serde_json::from_str(value)?;
+            to_raw_value(&Vec::from_iter(items.iter().map(|item| item.as_deref().map(hex)))).map(Some)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The object or list of JSON that a text is. Any other text is a text in JSON as well.
+fn document(text: &str) -> Option<Box<RawValue>> {
+    let document: Box<RawValue> = serde_json::from_str(text).ok()?;
+    document.get().starts_with(['{', '[']).then_some(document)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits =
+        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16));
+    "\\x".chars().chain(digits).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Serialize;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Serialize)]
+    struct Visit {
+        count: u64,
+        page: &'static str,
+        other: Option<u8>,
+    }
+
+    fn row(record: &impl Serialize, columns: &[&str], deleted: bool) -> Result<String, RowError> {
+        let columns: Vec<_> = columns.iter().map(|&column| column.to_owned()).collect();
+        let types = [("body".to_owned(), "jsonb".to_owned())].into();
+        FieldMapping::default().row(&serde_json::to_string(record)?, &columns, &types, deleted)
+    }
+
+    fn written(record: &impl Serialize, columns: &[&str], deleted: bool) -> Result<Value, String> {
+        Ok(row(record, columns, deleted).map_err(|error| error.to_string())?.parse().unwrap())
+    }
+
+    #[test]
+    fn fields_become_columns_by_name_or_by_place() {
+        let visit = Visit { count: 1, page: "/", other: None };
+        assert_eq!(written(&visit, &["page", "count"], false).unwrap(), json!({ "count": 1, "page": "/" }));
+        assert_eq!(written(&("/", 1), &["page", "count"], true).unwrap(), json!({ "": true, "count": 1, "page": "/" }));
+        assert_eq!(written(&7, &["n"], false).unwrap(), json!({ "n": 7 }));
+        assert_eq!(written(&visit, &["pages"], false).unwrap_err(), "the record has no field for the column `pages`");
+        assert_eq!(written(&(1, 2, 3), &["a", "b"], false).unwrap_err(), "the record has 3 values for 2 columns");
+    }
+
+    #[test]
+    fn text_that_is_a_document_is_one_where_the_column_is() {
+        let text = r#"{"a": 12345678901234567890.10, "a": [1]}"#;
+        let written = row(&(text, text), &["body", "note"], false).unwrap();
+        assert_eq!(written, format!("{{\"body\":{text},\"note\":{}}}", json!(text)));
+        for text in ["7", "null", "late", "{late}", "", "\"a\""] {
+            assert_eq!(written_alone(text), json!({ "body": text }));
+        }
+    }
+
+    fn written_alone(text: &str) -> Value {
+        written(&text, &["body"], false).unwrap()
+    }
+
+    #[test]
+    fn fields_match_columns_by_the_rule_of_all_formats() {
+        let mut mapping = FieldMapping::default();
+        let mut row = |record| mapping.row(record, &["Unit price".to_owned()], &ColumnTypes::new(), false);
+        for record in [r#"{"unit_price":1}"#, r#"{"a":2,"unitPrice":1}"#, r#"{"Unit price":1,"unit_price":2}"#] {
+            assert_eq!(row(record).unwrap(), r#"{"Unit price":1}"#);
+        }
+        let error = row(r#"{"unitPrice":1,"unit_price":2}"#).unwrap_err().to_string();
+        assert_eq!(error, "the fields `unitPrice` and `unit_price` both match the column `Unit price`");
+    }
+}
