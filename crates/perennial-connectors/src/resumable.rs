@@ -3,7 +3,9 @@
 //! Version 1 of the state has no header, and fixtures freeze its layouts. It is still written, so a job can be rolled back to a
 //! release. A changed layout must begin with [`HEADER`] and its version as a little-endian `u32`, and keep the old type for reading.
 
-use perennial::{CheckpointId, Prepared, Record, Reopened, RuntimeContext, SinkInit, TwoPhaseSink, UserError};
+use perennial::{
+    CheckpointId, Prepared, Record, Reopened, RuntimeContext, SinkInit, SuppressRestarts, TwoPhaseSink, UserError,
+};
 use perennial_types::DecodeError;
 use perennial_types::layout::{decoded, encoded};
 
@@ -96,6 +98,7 @@ impl<T, S: ResumableSink<T>> TwoPhaseSink<T> for Resumable<S> {
         for note in &notes {
             match decode(note) {
                 Ok(state) => states.push(state),
+                Err(newer @ StateError::Newer(_)) => return Err(SuppressRestarts::new(newer).into()),
                 Err(error) => {
                     context.on_inexact_output(&format!("{error}. Without it, records may be duplicated or lost"))?
                 }

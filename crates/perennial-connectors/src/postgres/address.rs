@@ -87,6 +87,7 @@ pub(super) async fn connect(config: &Config, tls: &MakeRustlsConnect) -> Result<
         match ended {
             Some(Ok(Ok(Ok((client, connection))))) => {
                 // It ends with the client. Its errors are those of the requests.
+                #[expect(clippy::disallowed_methods, reason = "jobs do not link perennial-base")]
                 tokio::spawn(async { drop(connection.await) });
                 return Ok(client);
             }

@@ -62,6 +62,8 @@ pub(super) struct ExactlyOnceSink<T> {
     writer: String,
     /// Rows that the restored checkpoint has of each writer.
     known: BTreeMap<String, i64>,
+    /// Empty transactions that check the rows of restored writers. Once this attempt has committed rows, those would be lost first.
+    inherited: Vec<PostgresTransaction>,
     /// The transaction at hand, with its batches and rows so far.
     number: i64,
     parts: i64,
@@ -85,6 +87,7 @@ impl<T> ExactlyOnceSink<T> {
             me,
             writer: String::new(),
             known: BTreeMap::new(),
+            inherited: Vec::new(),
             number: 1,
             parts: 0,
             rows: 0,
@@ -124,12 +127,7 @@ impl<T> ExactlyOnceSink<T> {
         let written = async |transaction: &Transaction<'_>| staging::written(transaction, line, table).await;
         let written = if self.start.is_of_job() { self.session.transaction(written)? } else { Vec::new() };
         if self.start.output() == PreparedOutput::Committed {
-            // A stopped job leaves no transactions whose commits would notice this.
-            let missing = |share: &staging::Share| Some((self.known.get(&share.writer)? - share.rows?).max(0));
-            match written.iter().filter_map(missing).sum() {
-                0 => {}
-                rows => self.start.refuse(&self.went_back(rows, "the stopped job"))?,
-            }
+            self.check_stopped_job(!written.is_empty())?;
         }
         let checkpoint = restored.map(|restored| restored.checkpoint.0);
         let turns: Vec<turn::Written> = written.iter().map(|share| share.written.clone()).collect();
@@ -150,7 +148,35 @@ impl<T> ExactlyOnceSink<T> {
         let rows: Option<i64> = later.map(|share| Some((share.rows? - known(&share.writer)).max(0))).sum();
         let rows = rows.map_or_else(|| " does not say how many".to_owned(), |rows| format!(" has {rows} of them"));
         let (server, way_out) = (self.session.server(), self.start.where_to_start());
+        let table = &self.settings.name;
         self.start.refuse(&format!("{problem}: {table} in {server}{rows}. Write rows with a key, or {way_out}"))
+    }
+
+    /// Looks for the rows of a stopped job, which leaves no transactions whose commits would do so.
+    fn check_stopped_job(&mut self, has_lineage: bool) -> Result<(), UserError> {
+        let writers = Vec::from_iter(self.known.keys());
+        let found =
+            self.session.request(async |request: &Transaction<'_>| staging::committed_rows(request, &writers).await)?;
+        let missing = self.known.values().sum::<i64>() - found.iter().sum::<i64>();
+        if missing > 0 {
+            let problem = self.went_back(missing, "the stopped job");
+            if has_lineage || !found.is_empty() {
+                return self.start.refuse(&problem);
+            }
+            // Stopping is how a job is moved to another database.
+            tracing::warn!("{problem}");
+        }
+        Ok(())
+    }
+
+    /// Fails the task if the database has lost batches of the open transaction. Until a checkpoint has them, a restart replays them.
+    fn check_staged(&mut self) -> Result<(), UserError> {
+        let count = async |request: &Transaction<'_>| staging::staged_parts(request, &self.writer, self.number).await;
+        if self.parts > 0 && self.session.request(count)? != self.parts {
+            let source = "it has lost staged rows, which a restart writes again".into();
+            return Err(PostgresError::Unavailable { server: self.session.server(), source }.into());
+        }
+        Ok(())
     }
 
     fn make_tables(&mut self) -> Result<(), PostgresError> {
@@ -170,49 +196,85 @@ impl<T> ExactlyOnceSink<T> {
         Ok(())
     }
 
-    /// Commits a transaction, and checks that the database still has the earlier rows of its writer.
-    fn commit_rows(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
-        let is_own = prepared.writer == self.writer;
-        let is_counted = is_own || prepared.rows > 0 || self.known.contains_key(&prepared.writer);
+    /// Whether the database has fewer rows of a writer than came before this transaction. An outage does not fail a job that has
+    /// nothing to write.
+    fn finds_gap(&mut self, empty: &PostgresTransaction) -> bool {
+        let read = async |transaction: &Transaction<'_>| staging::committed_rows(transaction, &[&empty.writer]).await;
+        // After a failover, the first attempt only finds the old connection closed.
+        match self.session.try_once(&read).or_else(|_| self.session.try_once(&read)) {
+            Ok(rows) => rows.iter().sum::<i64>() < empty.number - 1,
+            Err(error) => {
+                tracing::warn!(
+                    "cannot check the rows in PostgreSQL at {}: {}",
+                    self.session.server(),
+                    error_chain(&error)
+                );
+                false
+            }
+        }
+    }
+
+    fn commit_restored(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
+        let is_counted = prepared.rows > 0 || self.known.contains_key(&prepared.writer);
         let earlier = if is_counted { EarlierRows::Required } else { EarlierRows::Uncounted };
+        let number = prepared.number + prepared.rows;
+        if self.commit_rows(prepared, earlier)? && is_counted && number > 1 {
+            self.inherited.push(PostgresTransaction { number, rows: 0, parts: 0, ..prepared.clone() });
+        }
+        Ok(())
+    }
+
+    fn commit_own(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
+        let has_rows = prepared.parts > 0;
+        let sweeps = !self.swept && prepared.checkpoint > 0;
+        for check in std::mem::take(&mut self.inherited) {
+            // The sweep would delete rows that are staged again because their commit was lost.
+            let is_due = has_rows || sweeps || self.finds_gap(&check);
+            let is_intact = !is_due || self.commit_rows(&check, EarlierRows::Required)?;
+            if is_intact && !has_rows {
+                self.inherited.push(check);
+            }
+        }
+        if has_rows || (prepared.number > 1 && self.finds_gap(prepared)) {
+            self.commit_rows(prepared, EarlierRows::Required)?;
+        }
+        if sweeps {
+            let me = &self.me;
+            self.session.transaction(async |transaction: &Transaction<'_>| staging::sweep(transaction, me).await)?;
+            self.swept = true;
+        }
+        Ok(())
+    }
+
+    /// Commits a transaction, and checks the earlier rows of its writer. False if the job has accepted a loss.
+    fn commit_rows(&mut self, prepared: &PostgresTransaction, earlier: EarlierRows) -> Result<bool, UserError> {
         let mut loss = self.try_commit(prepared, earlier)?;
         if loss != Loss::default() {
             self.refuse_lost(prepared, loss)?;
             // The job accepts the loss, so it writes what is left.
-            if is_own {
+            if prepared.writer == self.writer {
                 self.register()?;
             }
-            if is_counted {
+            if earlier == EarlierRows::Required {
                 loss = self.try_commit(prepared, EarlierRows::Optional)?;
             }
         }
         if prepared.parts > 0 && !loss.has_prepared {
             self.start.write(prepared.checkpoint.try_into()?, true);
         }
-        Ok(())
+        Ok(loss == Loss::default())
     }
 
     fn try_commit(&mut self, prepared: &PostgresTransaction, earlier: EarlierRows) -> Result<Loss, UserError> {
         let commit = async |transaction: &Transaction<'_>| staging::commit(transaction, prepared, earlier).await;
-        if prepared.parts == 0 && prepared.writer == self.writer && prepared.checkpoint > 0 {
-            // An outage does not restart an idle job: the next checkpoint checks again.
-            return Ok(self.session.try_once(commit).unwrap_or_else(|error| {
-                tracing::warn!(
-                    "cannot check the committed rows in PostgreSQL at {}: {}",
-                    self.session.server(),
-                    error_chain(&error)
-                );
-                Loss::default()
-            }));
-        }
         self.session.transaction(commit).map_err(|refused| self.blame(prepared, refused).for_task())
     }
 
     fn went_back(&self, rows: i64, writer: &str) -> String {
         format!(
             "{rows} rows of {writer} are missing in {}: PostgreSQL at {} does not have the rows that it had committed. It has failed over \
-             to a replica that was behind, was restored from a backup, or is another database. Restore the job from a savepoint that \
-             is older than these rows",
+             to a replica that was behind, was restored from a backup, or is another database. A restore from an older savepoint \
+             rewrites them, but without a key it also duplicates the rows in between",
             self.settings.name,
             self.session.server(),
         )
@@ -301,9 +363,11 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         end_of_input: bool,
     ) -> Result<Option<Prepared<PostgresTransaction>>, UserError> {
         self.stage()?;
+        self.check_staged()?;
         self.start.take_part();
         // An empty transaction has two uses. Its commit checks the earlier rows, and the first one removes what earlier attempts left.
-        let checks = self.number > 1 && (!end_of_input || checkpoint == CheckpointId(0));
+        let has_earlier_rows = self.number > 1 || !self.inherited.is_empty();
+        let checks = has_earlier_rows && (!end_of_input || checkpoint == CheckpointId(0));
         if self.parts == 0 && !checks && (end_of_input || self.swept) {
             return Ok(None);
         }
@@ -322,15 +386,7 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
     }
 
     fn commit(&mut self, prepared: &PostgresTransaction) -> Result<(), UserError> {
-        if prepared.parts > 0 || prepared.number > 1 {
-            self.commit_rows(prepared)?;
-        }
-        if !self.swept && prepared.writer == self.writer && prepared.checkpoint > 0 {
-            let me = &self.me;
-            self.session.transaction(async |transaction: &Transaction<'_>| staging::sweep(transaction, me).await)?;
-            self.swept = true;
-        }
-        Ok(())
+        if prepared.writer == self.writer { self.commit_own(prepared) } else { self.commit_restored(prepared) }
     }
 
     fn abort(&mut self, prepared: &PostgresTransaction) {

@@ -8,6 +8,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::statement::DELETED;
 
+/// Levels of nesting whose keys are sorted.
+const DEPTH_MAX: u8 = 128;
+
 /// Why a record is no row.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RowError {
@@ -93,7 +96,26 @@ fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawV
             let items: Vec<Option<Vec<u8>>> = serde_json::from_str(value)?;
             to_raw_value(&Vec::from_iter(items.iter().map(|item| item.as_deref().map(hex)))).map(Some)
         }
+        (_, Some(b'{' | b'[')) if column_type != "jsonb" && value.contains('{') => sorted(value, DEPTH_MAX).map(Some),
         _ => Ok(None),
+    }
+}
+
+/// Sorts the keys of nested objects. A column may keep them as text, and equal hash maps have to be equal there.
+fn sorted(json: &str, depth: u8) -> serde_json::Result<Box<RawValue>> {
+    let inner = |value: &RawValue| sorted(value.get(), depth - 1);
+    match json.as_bytes().first().filter(|_| depth > 0) {
+        Some(b'{') => {
+            let fields = serde_json::from_str::<BTreeMap<String, &RawValue>>(json)?.into_iter();
+            to_raw_value(
+                &fields.map(|(key, value)| Ok((key, inner(value)?))).collect::<serde_json::Result<BTreeMap<_, _>>>()?,
+            )
+        }
+        Some(b'[') => {
+            let items = serde_json::from_str::<Vec<&RawValue>>(json)?.into_iter();
+            to_raw_value(&items.map(inner).collect::<serde_json::Result<Vec<_>>>()?)
+        }
+        _ => serde_json::from_str(json),
     }
 }
 
@@ -166,5 +188,11 @@ mod tests {
         }
         let error = row(r#"{"unitPrice":1,"unit_price":2}"#).unwrap_err().to_string();
         assert_eq!(error, "the fields `unitPrice` and `unit_price` both match the column `Unit price`");
+    }
+
+    #[test]
+    fn nested_keys_are_sorted() {
+        let converted = convert(r#"[{"b":1.10,"a":{"d":1,"c":2}}]"#, "text").unwrap().unwrap();
+        assert_eq!(converted.get(), r#"[{"a":{"c":2,"d":1},"b":1.10}]"#);
     }
 }

@@ -133,11 +133,10 @@ pub(super) async fn commit(
     earlier: EarlierRows,
 ) -> Result<Loss, Failure> {
     let PostgresTransaction { writer, number, parts, checkpoint, rows, .. } = prepared;
-    let of = [(writer as _, Type::TEXT), (number as _, Type::INT8)];
     let gap_after = |newest: i64| if earlier == EarlierRows::Uncounted { 0 } else { (number - 1 - newest).max(0) };
     // Another process may be at it: its end is waited for, and seen by the next statement.
     let known = "SELECT transaction FROM perennial_commits WHERE writer = $1::uuid FOR UPDATE";
-    let Some(newest) = transaction.query_one::<i64>(known, &of[..1]).await? else {
+    let Some(newest) = transaction.query_one::<i64>(known, &[(writer, Type::TEXT)]).await? else {
         return Ok(Loss { committed_rows: gap_after(0), has_prepared: *parts > 0 });
     };
     let mut loss = Loss { committed_rows: gap_after(newest), has_prepared: false };
@@ -152,13 +151,12 @@ pub(super) async fn commit(
     }
     let mut last = number - 1;
     if *parts > 0 {
-        let count = "SELECT count(*) FROM perennial_staged WHERE writer = $1::uuid AND transaction = $2";
-        match transaction.query_one::<i64>(count, &of).await? {
-            Some(staged) if staged == *parts => {
+        match staged_parts(transaction, writer, *number).await? {
+            staged if staged == *parts => {
                 batches.extend((0..staged).map(|part| (*number, part)));
                 last += rows.max(&1);
             }
-            Some(0) if newest >= *number => return Ok(loss),
+            0 if newest >= *number => return Ok(loss),
             _ => loss.has_prepared = true,
         }
     }
@@ -175,6 +173,18 @@ pub(super) async fn commit(
     let update = "UPDATE perennial_commits SET transaction = greatest(transaction, $2), checkpoint = greatest(checkpoint, $3) WHERE writer = $1::uuid";
     transaction.execute(update, &[(writer, Type::TEXT), (&last, Type::INT8), (checkpoint, Type::INT8)]).await?;
     Ok(loss)
+}
+
+/// How many batches of a transaction are staged.
+pub(super) async fn staged_parts(transaction: &Transaction<'_>, writer: &str, number: i64) -> Result<i64, Failure> {
+    let count = "SELECT count(*) FROM perennial_staged WHERE writer = $1::uuid AND transaction = $2";
+    Ok(transaction.query_one(count, &[(&writer, Type::TEXT), (&number, Type::INT8)]).await?.unwrap_or_default())
+}
+
+/// The numbers of committed rows, of those writers that the database knows. Takes no lock, so it waits for no replica.
+pub(super) async fn committed_rows(transaction: &Transaction<'_>, writers: &[&String]) -> Result<Vec<i64>, Failure> {
+    let select = "SELECT transaction FROM perennial_commits WHERE writer = ANY ($1::uuid[])";
+    transaction.query(select, &[(&writers, Type::TEXT_ARRAY)]).await
 }
 
 /// Transaction, part and row count of a writer's staged batches between two row numbers, in order.

@@ -100,7 +100,8 @@ impl Job {
         let at = self.executions.get(attempt).and_then(|execution| execution.assignment());
         let at = at.map_or_else(String::new, |at| format!(" on TaskManager {}", at.taskmanager));
         let failure = failure.unwrap_or_else(|| "no cause was given".to_owned());
-        let unrecoverable = unrecoverable || failure.contains(NEWER_STATE);
+        let unrecoverable =
+            unrecoverable || (failure.starts_with("the state of operator ") && failure.contains(NEWER_STATE));
         let cause = format!("{}{at} failed: {failure}", self.executions.describe(attempt));
         // Those connected to a dead process often tell first.
         let what = if peer_lost { ExceptionKind::ConnectionLost } else { ExceptionKind::TaskFailed };

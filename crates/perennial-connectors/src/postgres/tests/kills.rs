@@ -238,7 +238,8 @@ fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
         transactions.iter().try_for_each(|transaction| sink.commit(transaction))
     };
     let stopped = JobOrigin { output: PreparedOutput::Committed, ..JobOrigin::default() };
-    assert_counted(restore(&RuntimeContext::for_tests().starting_from(Some(stopped)), &job, &[]));
+    let stopped = RuntimeContext::for_tests().starting_from(Some(stopped));
+    assert_counted(restore(&stopped, &job, &[]));
     // Idle, and with new rows.
     for count in [0, 3] {
         job.prepared.clear();
@@ -261,6 +262,28 @@ fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
     fail_over();
     committed(&mut job, 2);
     assert_eq!(rows(), "165|165");
+
+    // The commit of a restored transaction is lost, and its new attempt is idle.
+    job = Job::start(self::settings(&server));
+    job.next = 1000;
+    job.write(4);
+    job.checkpoint();
+    job.sink = attempt(&settings, 1);
+    let reopened = Reopened { checkpoint: CheckpointId(1), job_went_on: false, transactions: &job.prepared };
+    job.sink.initialize(SinkInit::new(&RuntimeContext::for_tests(), Some(reopened), Vec::new())).unwrap();
+    let fail_over = replica(&server);
+    job.commit();
+    fail_over();
+    committed(&mut job, 0);
+    assert_eq!(rows(), "169|169");
+
+    // A writer loses all its rows. A lost batch that no checkpoint has yet only causes a restart.
+    let fail_over = replica(&server);
+    committed(&mut job, 7);
+    job.write(100);
+    fail_over();
+    assert_counted(restore(&stopped, &job, &[]));
+    assert!(!job.sink.prepare(CheckpointId(4), false).err().unwrap().is::<SuppressRestarts>());
 }
 
 /// The server is killed whenever some thousand rows have come, and tasks fail between checkpoints.
