@@ -233,4 +233,10 @@ mod tests {
         let second = History::of(Turn { number: 1, job: "b".to_owned() }).going_back_to(&first, 5);
         assert_eq!(crate::resumable::read_fixture::<History>(HISTORY_V1), second);
     }
+
+    #[test]
+    fn the_state_that_f8346b3_wrote_is_read() {
+        let state: History = crate::resumable::read_fixture(include_bytes!("../fixtures/f8346b3-files.note"));
+        assert_eq!(state.turn.job(), "f9d20f1ef65d616d02bc1665f4b2de7e");
+    }
 }

@@ -395,4 +395,10 @@ mod tests {
         };
         assert_eq!(decoded::<Memo>(&bytes).unwrap(), expected);
     }
+
+    #[test]
+    fn the_state_that_f8346b3_wrote_is_read() {
+        let state: Memo = crate::resumable::read_fixture(include_bytes!("../../fixtures/f8346b3-kafka.note"));
+        assert_eq!((state.board.topic.as_str(), state.written[&0], state.prepared.len()), ("out", 104, 1));
+    }
 }

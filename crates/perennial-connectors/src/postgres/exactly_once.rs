@@ -419,4 +419,10 @@ mod tests {
         let expected = Memo { line: "l".to_owned(), history, writer: "w".to_owned(), rows: 9 };
         assert_eq!(decoded::<Memo>(&bytes).unwrap(), expected);
     }
+
+    #[test]
+    fn the_state_that_f8346b3_wrote_is_read() {
+        let state: Memo = crate::resumable::read_fixture(include_bytes!("../../fixtures/f8346b3-postgres.note"));
+        assert_eq!((state.writer.as_str(), state.rows), ("a43cae55-5d15-4e37-900f-0195e7fd9cfc", 101));
+    }
 }
