@@ -201,7 +201,7 @@ impl<T> ExactlyOnceSink<T> {
     fn finds_gap(&mut self, empty: &PostgresTransaction) -> bool {
         let read = async |transaction: &Transaction<'_>| staging::committed_rows(transaction, &[&empty.writer]).await;
         // After a failover, the first attempt only finds the old connection closed.
-        match self.session.try_once(&read).or_else(|_| self.session.try_once(&read)) {
+        match self.session.try_once(read).or_else(|_| self.session.try_once(read)) {
             Ok(rows) => rows.iter().sum::<i64>() < empty.number - 1,
             Err(error) => {
                 tracing::warn!(
