@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use perennial_formats::{CsvFile, DeserializationSchema, FormatError, Framing, SerializationSchema};
+use perennial_formats::{CsvFile, DeserializationSchema, FormatError, Framing, Partition, SerializationSchema};
 
 /// Appends the records of a message. Rows of comma-separated values come with what their file says of them.
-pub(crate) type Decode<T> = Box<dyn FnMut(&[u8], Option<&CsvFile>, &mut Vec<T>) -> Result<(), FormatError> + Send>;
+pub(crate) type Decode<T> =
+    Box<dyn FnMut(&[u8], Option<&CsvFile>, &Partition, &mut Vec<T>) -> Result<(), FormatError> + Send>;
 
 /// Appends the message of a record, with what stands between it and the next. The flag says that it is the first of its file or request.
 pub(crate) type Encode<T> = Box<dyn FnMut(&T, bool, &mut Vec<u8>) -> Result<(), FormatError> + Send>;
@@ -24,14 +25,15 @@ pub(crate) fn unavailable(error: FormatError) -> FormatError {
 pub(crate) fn decode<T: 'static>(format: impl DeserializationSchema<T>) -> ForEach<Decode<T>> {
     Arc::new(move || {
         let (mut format, mut is_open) = (format.clone(), false);
-        Box::new(move |message, file, out| {
+        Box::new(move |message, file, partition, out| {
             if !is_open {
                 format.open().map_err(unavailable)?;
                 is_open = true;
             }
             match file {
                 Some(file) => format.deserialize_row(message, file, out),
-                None => format.deserialize(message, out),
+                None if partition.is_empty() => format.deserialize(message, out),
+                None => format.deserialize_partitioned(message, partition, out),
             }
         })
     })
@@ -45,10 +47,13 @@ pub(crate) fn encode<T: 'static>(format: impl SerializationSchema<T>) -> Encoder
                 format.open().map_err(unavailable)?;
                 is_open = true;
             }
-            if is_first && framing == Framing::Rows {
+            if framing != Framing::Rows {
+                return framing.write(out, |out| format.serialize(record, out));
+            }
+            if is_first {
                 format.serialize_header(record, out)?;
             }
-            framing.write(out, |out| format.serialize(record, out))
+            framing.write(out, |out| format.serialize_row(record, out))
         })
     })
 }

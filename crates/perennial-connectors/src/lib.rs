@@ -84,7 +84,7 @@ pub mod prelude {
     pub use crate::{PostgresLookup, PostgresSink, PostgresSinks};
     #[cfg(feature = "json")]
     pub use perennial_formats::Json;
-    pub use perennial_formats::{Bytes, FormatError, Framing, Text};
+    pub use perennial_formats::{Bytes, DateOrder, FormatError, Framing, Text};
 }
 
 /// The examples of the manual compile.

@@ -12,7 +12,7 @@ use perennial::{
     UserError,
 };
 use perennial_formats::{
-    CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Text,
+    CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Partition, Text,
 };
 
 use self::connection::{CONNECT_ATTEMPTS, Connection, Heard, listen};
@@ -245,7 +245,7 @@ impl<S: Sort<Bad = BadRow>> SocketReader<S> {
             if !csv.as_mut().map_or(Ok(true), |csv| csv.has_record(message)).map_err(refused)? {
                 continue;
             }
-            let problem = match sort.read(out.records(), |records| decode(message, csv.as_ref(), records)) {
+            let problem = match sort.read(out.records(), |records| decode(message, csv.as_ref(), Partition::NONE, records)) {
                 Ok(()) => continue,
                 Err(FormatError::Unavailable(error)) => return Err(error),
                 Err(FormatError::BadRecord(problem)) => problem,

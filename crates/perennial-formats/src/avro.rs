@@ -1,11 +1,15 @@
 //! Messages in Avro.
 
 mod aliases;
+mod compound;
 #[cfg(feature = "schema-registry")]
 mod confluent;
 mod datum;
+mod encoder;
 mod file;
+mod naming;
 mod resolved;
+mod scalar;
 mod types;
 mod value;
 
@@ -16,7 +20,8 @@ use serde::de::DeserializeOwned;
 
 use self::datum::Written;
 use self::types::Types;
-use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
+use crate::field_names::fields;
+use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
 
 #[cfg(feature = "schema-registry")]
 pub use confluent::AvroConfluent;
@@ -26,7 +31,8 @@ pub use file::AvroFile;
 ///
 /// serde finds the fields by their names. When reading, the schema may have others, and a field that is an `Option` or has `#[serde(default)]` may be
 /// missing in it. Amounts of money are read into text, numbers and types such as `rust_decimal::Decimal`, times into text, `i64` and types of `chrono`
-/// and `jiff`. When writing, the record has all fields of the schema, with `i32` for `int` and `i64` for `long`.
+/// and `jiff`. A type that reads a field also writes it, and a value that does not fit is an error. When writing, the record needs all fields of the
+/// schema that have no default.
 #[derive(Debug, Clone)]
 pub struct Avro<T> {
     written: Written,
@@ -46,8 +52,21 @@ impl<T> Avro<T> {
 }
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Avro<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
-        out.push(self.written.read(message)?);
+        self.deserialize_partitioned(message, Partition::NONE, out)
+    }
+
+    fn deserialize_partitioned(
+        &mut self,
+        message: &[u8],
+        partition: &Partition,
+        out: &mut Vec<T>,
+    ) -> Result<(), FormatError> {
+        out.push(self.written.read(message, partition)?);
         Ok(())
     }
 

@@ -18,7 +18,7 @@ pub use head::CsvFile;
 #[cfg(feature = "csv")]
 pub use message::{Csv, CsvError};
 pub use reader::CsvReader;
-pub use writer::{CsvWriter, write_row};
+pub use writer::{CsvWriter, write_row, write_row_as};
 
 use format::Columns;
 use perennial_types::CsvField;

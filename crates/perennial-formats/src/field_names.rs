@@ -1,19 +1,62 @@
 //! What the fields of a record are called.
 
-use serde::de::value::Error;
-use serde::de::{DeserializeOwned, Error as _, Visitor};
-use serde::{Deserializer, forward_to_deserialize_any};
+use std::mem::discriminant;
+
+use serde::de::value::{Error, StrDeserializer};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
+
+use crate::FieldNames;
 
 /// The names that serde knows the fields of a struct by. None for other types, and with `#[serde(flatten)]`.
+#[cfg(any(feature = "csv", feature = "json"))]
 pub(crate) fn field_names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &[&str] = &[];
     // Whatever it is, nothing can be read of it.
-    let _ = T::deserialize(Names(&mut names));
+    let _ = T::deserialize(Names(&mut names, None));
     names
 }
 
-/// Learns the names of a struct's fields. serde tells them to whoever is asked for such a struct.
-struct Names<'a>(&'a mut &'static [&'static str]);
+/// The same, grouped by field.
+pub(crate) fn fields<T: DeserializeOwned>() -> FieldNames {
+    let mut names: &[&str] = &[];
+    let mut fields = Vec::new();
+    let _ = T::deserialize(Names(&mut names, Some(&mut fields)));
+    if fields.is_empty() { names.chunks(1).collect() } else { fields }
+}
+
+/// Groups names by the struct's key type `K`, which serde derives as an enum with one variant for each field.
+pub(crate) fn group<'de, K: Deserialize<'de>>(names: &'static [&'static str]) -> FieldNames {
+    let variant = |name: &str| K::deserialize(StrDeserializer::<Error>::new(name)).ok().map(|key| discriminant(&key));
+    // A key type that is not such an enum gives the same for an unknown name.
+    names.chunk_by(|left, right| variant(left) == variant(right) && variant(left) != variant("\0")).collect()
+}
+
+/// Learns the names of a struct's fields, and on request their groups. serde tells them to whoever is asked for such a struct.
+struct Names<'a>(&'a mut &'static [&'static str], Option<&'a mut FieldNames>);
+
+impl<'de> MapAccess<'de> for Names<'_> {
+    type Error = Error;
+
+    fn next_key<K: Deserialize<'de>>(&mut self) -> Result<Option<K>, Error> {
+        if let Some(fields) = self.1.take() {
+            *fields = group::<K>(self.0);
+        }
+        Err(stop())
+    }
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, _: K) -> Result<Option<K::Value>, Error> {
+        Err(stop())
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Error> {
+        Err(stop())
+    }
+}
+
+fn stop() -> Error {
+    Error::custom("only the names were asked for")
+}
 
 impl<'de> Deserializer<'de> for Names<'_> {
     type Error = Error;
@@ -22,10 +65,10 @@ impl<'de> Deserializer<'de> for Names<'_> {
         self,
         _: &'static str,
         fields: &'static [&'static str],
-        _: V,
+        visitor: V,
     ) -> Result<V::Value, Error> {
         *self.0 = fields;
-        Err(Error::custom("only the names were asked for"))
+        visitor.visit_map(self)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {

@@ -3,7 +3,8 @@
 use std::io::{Read, Seek};
 use std::sync::Arc;
 
-use crate::FormatError;
+use crate::names::AmbiguousName;
+use crate::{FormatError, Partition};
 
 /// A file that is read in any order.
 pub trait SeekRead: Read + Seek + Send {}
@@ -14,4 +15,27 @@ impl<R: Read + Seek + Send> SeekRead for R {}
 pub type FileRecords<T> = Box<dyn Iterator<Item = Result<T, FormatError>> + Send>;
 
 /// Begins to read a file.
-pub type OpenFile<T> = Arc<dyn Fn(Box<dyn SeekRead>) -> Result<FileRecords<T>, FormatError> + Send + Sync>;
+pub type OpenFile<T> = Arc<dyn Fn(Box<dyn SeekRead>, &Partition) -> Result<FileRecords<T>, FormatError> + Send + Sync>;
+
+/// The columns of a file do not fit the record. This fails a job even if it skips bad rows, because it would skip them all.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ColumnError {
+    /// A required field has no column.
+    #[error("missing field `{0}`")]
+    Missing(&'static str),
+    /// Every record would be empty.
+    #[error("no column matches any of the fields `{0}`")]
+    NoMatch(String),
+    /// Two names match equally well.
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousName),
+}
+
+#[cfg(any(feature = "avro", feature = "csv", feature = "parquet"))]
+impl ColumnError {
+    /// The error for a field without a column, if that is why a row was rejected. serde reveals in no other way that a field is required.
+    pub(crate) fn if_missing<E: serde::de::Error>(field: &'static str, error: &E) -> Option<Self> {
+        (error.to_string() == E::missing_field(field).to_string()).then_some(Self::Missing(field))
+    }
+}

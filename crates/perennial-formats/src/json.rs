@@ -1,6 +1,8 @@
 //! Messages in JSON.
 
+mod checked;
 mod envelope;
+mod partitioned;
 mod respelled;
 
 use std::marker::PhantomData;
@@ -10,9 +12,12 @@ use serde::de::{DeserializeOwned, Error};
 use serde_json::Deserializer;
 use serde_json::de::Read;
 
+use self::checked::Checked;
+use crate::field_names::fields;
+use crate::partition::Partition;
 use crate::text::text;
 use crate::value::Misfit;
-use crate::{DeserializationSchema, FormatError, SerializationSchema, header};
+use crate::{DeserializationSchema, FieldNames, FormatError, SerializationSchema, header};
 
 /// A record is a value in JSON, read and written by serde.
 ///
@@ -43,10 +48,37 @@ impl<T: DeserializeOwned> Json<T> {
     /// Appends the records of all values, as far as serde reads them by itself.
     fn read<'a>(&self, values: Deserializer<impl Read<'a>>, out: &mut Vec<T>) -> serde_json::Result<()> {
         if self.has_lists {
-            values.into_iter::<Vec<T>>().try_for_each(|list| list.map(|list| out.extend(list)))
+            values.into_iter::<Checked<Vec<T>>>().try_for_each(|list| list.map(|list| out.extend(list.0)))
         } else {
-            values.into_iter::<T>().try_for_each(|value| value.map(|value| out.push(value)))
+            values.into_iter::<Checked<T>>().try_for_each(|value| value.map(|value| out.push(value.0)))
         }
+    }
+
+    /// The same with partition columns.
+    fn read_partitioned(&self, message: &str, partition: &Partition, out: &mut Vec<T>) -> serde_json::Result<()> {
+        let values = Deserializer::from_str(message);
+        let mut push = |json| partitioned::read(json, partition).map(|record| out.push(record));
+        if self.has_lists {
+            values.into_iter::<Vec<_>>().try_for_each(|list| list?.into_iter().try_for_each(&mut push))
+        } else {
+            values.into_iter().try_for_each(|json| push(json?))
+        }
+    }
+
+    /// Appends the records of a message that serde_json has rejected.
+    fn read_respelled(
+        &self,
+        message: &str,
+        partition: &Partition,
+        error: serde_json::Error,
+        out: &mut Vec<T>,
+    ) -> Result<(), FormatError> {
+        if self.has_lists {
+            out.extend(respelled::read::<Vec<T>>(message, partition, error)?.into_iter().flatten());
+        } else {
+            out.extend(respelled::read(message, partition, error)?);
+        }
+        Ok(())
     }
 }
 
@@ -70,6 +102,10 @@ fn content(message: &[u8]) -> &[u8] {
 }
 
 impl<T: DeserializeOwned + 'static> DeserializationSchema<T> for Json<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
         #[cfg(feature = "debezium")]
         crate::debezium::look_for_unavailable::<T>(message);
@@ -82,20 +118,27 @@ impl<T: DeserializeOwned + 'static> DeserializationSchema<T> for Json<T> {
         let Err(error) = read else { return Ok(()) };
         out.truncate(before);
         // The parser does not say that the encoding is the cause.
-        let message = text(message)?;
-        if self.has_lists {
-            out.extend(respelled::read::<Vec<T>>(message, error)?.into_iter().flatten());
-        } else {
-            out.extend(respelled::read(message, error)?);
-        }
-        Ok(())
+        self.read_respelled(text(message)?, Partition::NONE, error, out)
+    }
+
+    fn deserialize_partitioned(
+        &mut self,
+        message: &[u8],
+        partition: &Partition,
+        out: &mut Vec<T>,
+    ) -> Result<(), FormatError> {
+        let message = text(envelope::open::<T>(content(message)))?;
+        let before = out.len();
+        let Err(error) = self.read_partitioned(message, partition, out) else { return Ok(()) };
+        out.truncate(before);
+        self.read_respelled(message, partition, error, out)
     }
 }
 
 /// Reads a single value, such as a line of a file or a row of a database.
 pub fn read_json<T: DeserializeOwned>(json: &str) -> Result<T, FormatError> {
-    serde_json::from_str(json).or_else(|error| {
-        let mut records = respelled::read(json, error)?;
+    serde_json::from_str(json).map(|Checked(record)| record).or_else(|error| {
+        let mut records = respelled::read(json, Partition::NONE, error)?;
         let record = records.pop().filter(|_| records.is_empty());
         record.ok_or_else(|| Misfit::custom("is no single value").into())
     })

@@ -3,14 +3,16 @@
 //! Connectors move messages and know no format. A format knows no connector: files, sockets, HTTP and Kafka use the same ones. Each is
 //! a value that implements [`DeserializationSchema`], [`SerializationSchema`] or both.
 
+mod aliases;
 #[cfg(feature = "avro")]
 mod avro;
 mod bytes;
 mod csv;
+mod dates;
 #[cfg(feature = "debezium")]
 mod debezium;
 mod error;
-#[cfg(any(feature = "csv", feature = "json", feature = "parquet"))]
+#[cfg(any(feature = "avro", feature = "csv", feature = "json", feature = "parquet"))]
 mod field_names;
 mod file;
 mod framing;
@@ -21,15 +23,19 @@ mod json;
 pub mod names;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod partition;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 #[cfg(all(feature = "schema-registry", any(feature = "avro", feature = "protobuf")))]
 mod registry;
 mod schema;
+mod target;
 mod text;
 #[cfg(any(feature = "avro", feature = "json", feature = "parquet"))]
 mod value;
 
+#[doc(hidden)] // for the connectors of Perennial
+pub use aliases::FieldNames;
 #[cfg(all(feature = "avro", feature = "schema-registry"))]
 pub use avro::AvroConfluent;
 #[cfg(feature = "avro")]
@@ -38,12 +44,13 @@ pub use bytes::Bytes;
 #[cfg(feature = "csv")]
 pub use csv::{Csv, CsvError};
 #[doc(hidden)] // for the connectors of Perennial, which show some of them
-pub use csv::{CsvFile, CsvFormat, CsvReader, CsvRow, CsvRowError, CsvWriter, Quotes, RowEnd, write_row};
+pub use csv::{CsvFile, CsvFormat, CsvReader, CsvRow, CsvRowError, CsvWriter, Quotes, RowEnd, write_row, write_row_as};
+pub use dates::DateOrder;
 #[cfg(feature = "debezium")]
 pub use debezium::{Debezium, DebeziumOp, DebeziumSource, RowKind};
 pub use error::FormatError;
 #[doc(hidden)] // for the connectors of Perennial
-pub use file::{FileRecords, OpenFile, SeekRead};
+pub use file::{ColumnError, FileRecords, OpenFile, SeekRead};
 pub use framing::{Framing, FramingError, MESSAGE_BYTES_MAX};
 #[cfg(feature = "json")]
 pub use json::Json;
@@ -52,6 +59,8 @@ pub use json::Json;
 pub use json::read_json;
 #[cfg(feature = "parquet")]
 pub use parquet::Parquet;
+#[doc(hidden)] // for the connectors of Perennial
+pub use partition::Partition;
 pub use perennial_types::TextRecord;
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;

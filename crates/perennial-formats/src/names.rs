@@ -3,8 +3,6 @@
 //! A field takes the column with exactly its name. The remaining fields and columns match if they have the same letters and digits,
 //! ignoring letter case: `Unit price`, `unitPrice` and `UNIT-PRICE` all match `unit_price`. Two candidates are an error.
 
-use std::collections::HashMap;
-
 /// Two names match equally well.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -29,7 +27,7 @@ pub enum AmbiguousName {
 
 /// For each field, the index of its column, if it has one. No column is used twice.
 ///
-/// Takes linear time, but allocates: call it once for a file or table rather than for each record.
+/// Compares each field with each column: call it once for a file or table rather than for each record.
 ///
 /// ```
 /// use perennial_formats::names::match_columns;
@@ -41,41 +39,84 @@ pub fn match_columns(
     columns: &[impl AsRef<str>],
 ) -> Result<Vec<Option<usize>>, AmbiguousName> {
     let fields: Vec<&str> = fields.iter().map(AsRef::as_ref).collect();
-    let columns: Vec<&str> = columns.iter().map(AsRef::as_ref).collect();
-    match_names(&fields, &columns)
-}
-
-fn match_names(fields: &[&str], columns: &[&str]) -> Result<Vec<Option<usize>>, AmbiguousName> {
-    let exact: fn(&str) -> Option<String> = |name| Some(name.to_owned());
-    // `%` and `#` have no letters, and are not the same name.
-    let loose: fn(&str) -> Option<String> = |name| Some(letters(name).collect()).filter(|key: &String| !key.is_empty());
-    let mut matches = vec![None; fields.len()];
-    let mut taken_by: HashMap<usize, &str> = HashMap::new();
-    for key in [exact, loose] {
-        let mut candidates: HashMap<String, Vec<(usize, &str)>> = HashMap::new();
-        for (index, column) in columns.iter().enumerate().filter(|(index, _)| !taken_by.contains_key(index)) {
-            if let Some(key) = key(column) {
-                candidates.entry(key).or_default().push((index, column));
-            }
+    let mut matches = Vec::with_capacity(fields.len());
+    for &field in &fields {
+        let mut exact = columns.iter().enumerate().filter(|(_, column)| column.as_ref() == field);
+        let index = exact.next().map(|(index, _)| index);
+        let twice = || [field, field].map(str::to_owned);
+        if exact.next().is_some() {
+            return Err(AmbiguousName::Columns { field: field.to_owned(), columns: twice() });
         }
-        for (&field, found) in fields.iter().zip(&mut matches).filter(|(_, found)| found.is_none()) {
-            match key(field).and_then(|key| candidates.get(&key)).map(Vec::as_slice) {
-                Some(&[(index, column)]) => {
-                    if let Some(other) = taken_by.insert(index, field) {
-                        let fields = [other, field].map(str::to_owned);
-                        return Err(AmbiguousName::Fields { column: column.to_owned(), fields });
-                    }
-                    *found = Some(index);
-                }
-                Some(&[(_, first), (_, second), ..]) => {
-                    let columns = [first, second].map(str::to_owned);
-                    return Err(AmbiguousName::Columns { field: field.to_owned(), columns });
-                }
-                _ => {}
-            }
+        if index.is_some() && matches.contains(&index) {
+            return Err(AmbiguousName::Fields { column: field.to_owned(), fields: twice() });
+        }
+        matches.push(index);
+    }
+    for found in loose_matches(&fields, columns, AsRef::as_ref)? {
+        if let Some((_, index)) = fields.iter().zip(&mut matches).find(|(field, _)| **field == found.field) {
+            *index = Some(found.column);
         }
     }
     Ok(matches)
+}
+
+/// A field, and the index of a column that spells its name differently.
+pub(crate) struct LooseMatch<'f> {
+    pub(crate) field: &'f str,
+    pub(crate) column: usize,
+}
+
+/// The matches that are not exact. Cheap enough for each record: usually there are none, and nothing is allocated.
+pub(crate) fn loose_matches<'f, C>(
+    fields: &[&'f str],
+    columns: &[C],
+    name: impl Fn(&C) -> &str,
+) -> Result<Vec<LooseMatch<'f>>, AmbiguousName> {
+    let mut matches: Vec<LooseMatch<'f>> = Vec::new();
+    let mut rest = columns.iter();
+    for &field in fields {
+        // Most columns are in the order of the fields, so the search resumes after the last match.
+        if rest.any(|column| name(column) == field) {
+            continue;
+        }
+        rest = columns.iter();
+        if rest.any(|column| name(column) == field) {
+            continue;
+        }
+        let names = columns.iter().map(&name).enumerate();
+        let mut candidates = names.filter(|(_, column)| are_similar(column, field) && !fields.contains(column));
+        let Some((index, column)) = candidates.next() else { continue };
+        if let Some((_, second)) = candidates.next() {
+            let columns = [column, second].map(str::to_owned);
+            return Err(AmbiguousName::Columns { field: field.to_owned(), columns });
+        }
+        if let Some(other) = matches.iter().find(|other| other.column == index) {
+            let fields = [other.field, field].map(str::to_owned);
+            return Err(AmbiguousName::Fields { column: column.to_owned(), fields });
+        }
+        matches.push(LooseMatch { field, column: index });
+    }
+    Ok(matches)
+}
+
+/// Whether two names have the same letters and digits. `%` and `#` have none, and are not similar.
+#[inline]
+pub(crate) fn are_similar(left: &str, right: &str) -> bool {
+    // The first difference decides most pairs, without decoding them.
+    match left.bytes().zip(right.bytes()).find(|(left, right)| !left.eq_ignore_ascii_case(right)) {
+        Some((left, right)) if left.is_ascii_alphanumeric() && right.is_ascii_alphanumeric() => false,
+        _ => have_same_letters(left, right),
+    }
+}
+
+/// Whether a key is like MongoDB's `_id` or Logstash's `@version`. In a message it matches only exactly: otherwise it would fill `id` or
+/// `version` in just the records that omit these.
+pub(crate) fn is_metadata(key: &str) -> bool {
+    key.starts_with(['_', '@', '$'])
+}
+
+fn have_same_letters(left: &str, right: &str) -> bool {
+    letters(left).eq(letters(right)) && letters(left).next().is_some()
 }
 
 /// The letters and digits of a name, in lower case.

@@ -16,8 +16,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::write::Table;
+use crate::field_names::fields;
 use crate::file::OpenFile;
-use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
+use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
 
 /// A message is a Parquet file, as pandas, Spark, DuckDB and Flink write them.
 ///
@@ -64,8 +65,13 @@ impl<T> Default for Parquet<T> {
 }
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Parquet<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
-        let records: Result<Vec<T>, _> = read::records(Box::new(Cursor::new(message.to_vec())))?.collect();
+        let records: Result<Vec<T>, _> =
+            read::records(Box::new(Cursor::new(message.to_vec())), Partition::NONE)?.collect();
         out.extend(records?);
         Ok(())
     }

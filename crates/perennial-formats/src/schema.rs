@@ -2,7 +2,7 @@
 
 use crate::csv::{CsvFile, CsvFormat};
 use crate::file::OpenFile;
-use crate::{FormatError, Framing};
+use crate::{FieldNames, FormatError, Framing, Partition};
 
 /// Makes records of the bytes of a message. Flink's `DeserializationSchema`.
 ///
@@ -21,6 +21,18 @@ pub trait DeserializationSchema<T>: Clone + Send + Sync + 'static {
     /// How its messages stand in a file or on a connection, unless the job says otherwise.
     fn framing(&self) -> Framing {
         Framing::Lines
+    }
+
+    /// The fields that partition columns can fill.
+    #[doc(hidden)]
+    fn partition_fields(&self) -> FieldNames {
+        Vec::new()
+    }
+
+    /// Reads a message of a file that has partition columns.
+    #[doc(hidden)]
+    fn deserialize_partitioned(&mut self, message: &[u8], _: &Partition, out: &mut Vec<T>) -> Result<(), FormatError> {
+        self.deserialize(message, out)
     }
 
     /// How rows of comma-separated values are found, of which a file has one header for all.
@@ -67,6 +79,12 @@ pub trait SerializationSchema<T>: Clone + Send + Sync + 'static {
     fn serialize_header(&mut self, first: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         let _ = (first, out);
         Ok(())
+    }
+
+    /// Appends a row below that line.
+    #[doc(hidden)]
+    fn serialize_row(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        self.serialize(record, out)
     }
 
     /// Appends a single message of all records, where each message is a file.

@@ -5,10 +5,15 @@
 
 mod misfit;
 #[cfg(any(feature = "avro", feature = "parquet"))]
+mod scalar;
+#[cfg(any(feature = "avro", feature = "parquet"))]
+mod table;
+#[cfg(any(feature = "avro", feature = "parquet"))]
 mod time;
 
 use std::borrow::Cow;
 use std::iter::Enumerate;
+use std::marker::PhantomData;
 use std::str::FromStr;
 use std::vec;
 
@@ -17,7 +22,15 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Error, Expected, IntoDeserializer, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 
+use crate::aliases::{FieldNames, best_names};
+use crate::names::{is_metadata, loose_matches};
+use crate::{Partition, dates, field_names, target};
+
 pub(crate) use misfit::Misfit;
+#[cfg(any(feature = "avro", feature = "parquet"))]
+pub(crate) use scalar::{Scalar, text_of};
+#[cfg(any(feature = "avro", feature = "parquet"))]
+pub(crate) use table::ColumnMapping;
 #[cfg(any(feature = "avro", feature = "parquet"))]
 pub(crate) use time::{Time, date, date_and_time, of_day};
 
@@ -52,6 +65,23 @@ pub(crate) trait Logical {
 }
 
 impl Value<'_> {
+    /// Adds the partition columns that a record, or each record of a list, does not have itself.
+    #[inline]
+    pub(crate) fn add_partition(&mut self, partition: &Partition) {
+        if partition.is_empty() {
+            return;
+        }
+        if let Self::List(records) = self {
+            records.iter_mut().for_each(|record| record.add_partition(partition));
+        }
+        let Self::Fields(columns) = self else { return };
+        for column in partition.present() {
+            if !columns.iter().any(|(own, _)| column.is_hidden_by(own)) {
+                columns.push((column.field.into(), Self::Text(column.value.clone())));
+            }
+        }
+    }
+
     fn integer<T: FromStr + TryFrom<i64>>(&self) -> Option<T> {
         match self {
             Self::Integer(number) => T::try_from(*number).ok(),
@@ -67,10 +97,10 @@ impl Value<'_> {
         }
     }
 
-    fn float<T: FromStr>(&self, of_integer: fn(i64) -> T, of_float: fn(f64) -> T) -> Option<T> {
+    fn float<T: FromStr>(&self, of_integer: fn(i64) -> T, of_float: fn(f64) -> Option<T>) -> Option<T> {
         match self {
             Self::Integer(number) => Some(of_integer(*number)),
-            Self::Float(number) => Some(of_float(*number)),
+            Self::Float(number) => of_float(*number),
             Self::Number(text) => text.parse().ok(),
             Self::Text(text) => spelling::float(text),
             Self::Logical(value) => match value.plain() {
@@ -138,6 +168,12 @@ impl Value<'_> {
     }
 }
 
+/// Rounds to 32 bits, unless a finite number would become infinite.
+#[inline]
+fn narrow(number: f64) -> Option<f32> {
+    Some(number as f32).filter(|narrow| narrow.is_finite() == number.is_finite())
+}
+
 macro_rules! numbers {
     ($($ask:ident $visit:ident |$value:ident| $number:expr;)*) => { $(
         fn $ask<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
@@ -165,8 +201,8 @@ impl<'de> Deserializer<'de> for Value<'_> {
         deserialize_u32 visit_u32 |value| value.integer();
         deserialize_u64 visit_u64 |value| value.integer();
         deserialize_u128 visit_u128 |value| value.integer();
-        deserialize_f32 visit_f32 |value| value.float(|number| number as f32, |number| number as f32);
-        deserialize_f64 visit_f64 |value| value.float(|number| number as f64, |number| number);
+        deserialize_f32 visit_f32 |value| value.float(|number| number as f32, narrow);
+        deserialize_f64 visit_f64 |value| value.float(|number| number as f64, Some);
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
@@ -175,6 +211,7 @@ impl<'de> Deserializer<'de> for Value<'_> {
             Self::Flag(flag) => visitor.visit_bool(flag),
             Self::Integer(number) => visitor.visit_i64(number),
             Self::Float(number) => visitor.visit_f64(number),
+            Self::Number(text) if target::is_decimal::<V>() => visitor.visit_string(text),
             Self::Number(text) => match (text.parse(), text.parse(), text.parse()) {
                 (Ok(number), ..) => visitor.visit_u64(number),
                 (_, Ok(number), _) => visitor.visit_i64(number),
@@ -196,6 +233,9 @@ impl<'de> Deserializer<'de> for Value<'_> {
     /// For types that make something of a text, such as dates. One that is text itself asks for a string.
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
         match self {
+            Self::Text(text) if target::is_date::<V>() => {
+                visitor.visit_str(&dates::to_iso(&text, None).map_err(Misfit::custom)?)
+            }
             Self::Text(text) => visitor.visit_string(text),
             Self::Bytes(bytes) => match String::from_utf8(bytes) {
                 Ok(text) => visitor.visit_string(text),
@@ -300,15 +340,17 @@ impl<'de> Deserializer<'de> for Value<'_> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
-        _: &'static [&'static str],
+        name: &'static str,
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Misfit> {
         match self {
+            Self::Fields(columns) => visitor.visit_map(Entries::of_struct(columns, fields)),
             Self::List(items) => Items::visit(items, visitor),
             // A record that may be null has no fields then.
             Self::Branch { value, .. } if matches!(*value, Self::Null) => visitor.visit_map(Entries::new(Vec::new())),
-            other => other.deserialize_map(visitor),
+            Self::Branch { value, .. } => value.deserialize_struct(name, fields, visitor),
+            other => Err(other.unfit(&visitor)),
         }
     }
 
@@ -380,16 +422,48 @@ struct Entries<'a> {
     fields: vec::IntoIter<(Cow<'a, str>, Value<'a>)>,
     /// The one whose name was asked for.
     named: Option<(Cow<'a, str>, Value<'a>)>,
+    /// The names of a struct that are matched at its first key, whose type tells aliases from fields.
+    unmatched: Option<&'static [&'static str]>,
 }
 
 impl<'a> Entries<'a> {
+    #[inline]
     fn new(fields: Vec<(Cow<'a, str>, Value<'a>)>) -> Self {
-        Self { fields: fields.into_iter(), named: None }
+        Self { fields: fields.into_iter(), named: None, unmatched: None }
+    }
+
+    #[inline]
+    fn of_struct(columns: Vec<(Cow<'a, str>, Value<'a>)>, fields: &'static [&'static str]) -> Self {
+        let is_exact = columns.iter().map(|(name, _)| name).eq(fields)
+            || loose_matches(fields, &columns, |(name, _)| name).is_ok_and(|matches| matches.is_empty());
+        Self { unmatched: (!is_exact).then_some(fields), ..Self::new(columns) }
+    }
+
+    /// Renames columns to the fields that they match.
+    fn rename(&mut self, fields: &FieldNames) -> Result<(), Misfit> {
+        let may_match = |name: &&str| !is_metadata(name) || fields.iter().any(|names| names.contains(name));
+        let names = self.fields.as_slice().iter().map(|(name, _)| Some(&**name).filter(may_match).unwrap_or_default());
+        let names: Vec<&str> = names.collect();
+        let matches = loose_matches(&best_names(fields, &names), &names, |name| name).map_err(Misfit::custom)?;
+        for found in matches {
+            if let Some((name, _)) = self.fields.as_mut_slice().get_mut(found.column) {
+                *name = found.field.into();
+            }
+        }
+        Ok(())
     }
 }
 
 impl<'de> MapAccess<'de> for Entries<'_> {
     type Error = Misfit;
+
+    #[inline]
+    fn next_key<K: serde::Deserialize<'de>>(&mut self) -> Result<Option<K>, Misfit> {
+        if let Some(names) = self.unmatched.take() {
+            self.rename(&field_names::group::<K>(names))?;
+        }
+        self.next_key_seed(PhantomData)
+    }
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Misfit> {
         self.named = self.fields.next();

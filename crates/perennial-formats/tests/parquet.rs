@@ -128,6 +128,16 @@ fn what_is_written_comes_back() {
     }
 }
 
+/// pyarrow wrote the file with `write_page_checksum=True`.
+#[test]
+fn a_page_with_a_wrong_checksum_is_refused() {
+    let mut file = include_bytes!("data/checksum.parquet").to_vec();
+    assert_eq!(read::<BTreeMap<String, String>>(&file).unwrap()[0]["product"], "pear");
+    let at = file.windows(4).position(|bytes| bytes == b"pear").unwrap();
+    file[at] = b'b';
+    assert!(read::<BTreeMap<String, String>>(&file).unwrap_err().contains("checksum"));
+}
+
 #[test]
 fn fields_find_their_columns_in_any_order() {
     let schema = "message m { optional int32 c; optional int32 x; optional int32 a; optional int32 b; }";
@@ -158,6 +168,10 @@ fn a_record_that_does_not_fit_says_why() {
         ("int64 n (INTEGER(64,false))", "-1"),
         ("int32 n (INTEGER(8,true))", "128"),
         ("int32 n (DECIMAL(4,2))", "100"),
+        ("int32 n (DECIMAL(4,2))", ""),
+        ("int32 n (DATE)", "01-02-03"),
+        ("float n", "1e300"),
+        ("fixed_len_byte_array(16) n (UUID)", "7"),
         ("fixed_len_byte_array(2) n (DECIMAL(4,2))", "-100.5"),
     ] {
         let mut format = Parquet::new().with_schema(&format!("message m {{ required {column}; }}")).unwrap();

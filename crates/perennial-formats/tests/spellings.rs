@@ -164,6 +164,28 @@ fn amounts_of_money() {
 }
 
 #[test]
+fn a_decimal_keeps_all_its_digits() {
+    let decimal = |text: &str| text.parse::<BigDecimal>().unwrap();
+    same(decimal("1200.50"), &[Text("1200.50"), Field("1200.50"), Field(" 1200.50"), Field("\"1,200.50\"")]);
+    same(decimal("12345678901234567.89"), &[Text("12345678901234567.89"), Field("12345678901234567.89")]);
+    same((1_u8, decimal("12345678901234567.89")), &[Text("[1.0, 12345678901234567.89]")]);
+    same("0.1".parse::<BigDecimal>().unwrap(), &[Text("0.1"), Field("0.1")]);
+}
+
+#[test]
+fn an_ambiguous_date_is_refused() {
+    let dates = [
+        (Text("\"01-02-03\""), "ambiguous"),
+        (Field("01-02-03"), "ambiguous"),
+        (Field("01/02/2026"), "with_date_order"),
+        (Binary("\"string\"", b"\x1001-02-03"), "ambiguous"),
+        (Column("binary", "(UTF8)", "\"01-02-03\""), "ambiguous"),
+    ];
+    refused::<NaiveDate>(&dates);
+    same("01-02-03".to_owned(), &[Text("\"01-02-03\""), Field("01-02-03")]);
+}
+
+#[test]
 fn flags() {
     // PostgreSQL, spreadsheets, MySQL, pandas.
     same(true, &[Text("true"), Text("\"t\""), Text("1"), Field("t"), Field("TRUE"), Field("1"), Field("1.0")]);

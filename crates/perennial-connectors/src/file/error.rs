@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use perennial::{SuppressRestarts, UserError};
-use perennial_formats::FormatError;
+use perennial_formats::{ColumnError, FormatError};
 
 use super::BadRow;
 use super::store::is_in_s3;
@@ -110,11 +110,18 @@ impl FileError {
         move |source| Self::Io { action, path, source }
     }
 
+    pub(super) fn columns(path: &Path, error: &ColumnError) -> Self {
+        Self::Content { path: path.to_owned(), problem: format!("has columns that do not fit the record: {error}") }
+    }
+
     /// Why the text of a file cannot be read on: the system refused, or what it gave cannot be unpacked.
     pub(super) fn reading(path: &Path, source: io::Error) -> Self {
         #[cfg(feature = "s3")]
         if is_of_s3(&source) {
             return Self::S3(source);
+        }
+        if let Some(error) = source.get_ref().and_then(|inner| inner.downcast_ref()) {
+            return Self::columns(path, error);
         }
         let path = path.to_owned();
         if is_of_system(&source) { Self::Io { action: "read", path, source } } else { Self::Damaged { path, source } }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_8};
 use memchr::memchr;
-use perennial_formats::SeekRead;
+use perennial_formats::{Partition, SeekRead};
 
 use super::FileError;
 use super::charset::{self, Transcoded};
@@ -117,8 +117,13 @@ impl Input {
     }
 
     /// Opens a file that is a message as a whole.
-    pub(super) fn of_records(store: &Store, path: &Path, open: &Open) -> Result<Self, FileError> {
-        let records = open(store.open(path)?).map_err(|error| FileError::reading(path, error))?;
+    pub(super) fn of_records(
+        store: &Store,
+        path: &Path,
+        open: &Open,
+        partition: &Partition,
+    ) -> Result<Self, FileError> {
+        let records = open(store.open(path)?, partition).map_err(|error| FileError::reading(path, error))?;
         let text = BufReader::with_capacity(BUFFER_BYTES, records);
         Ok(Self { text, newline: b'\n', is_text: false, transcoded: None, is_plain: false, has_records: true })
     }

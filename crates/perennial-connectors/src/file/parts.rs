@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use memchr::memchr;
 use perennial::UserError;
-use perennial_formats::{CsvFile, CsvFormat, Framing, NotUtf8};
+use perennial_formats::{CsvFile, CsvFormat, FieldNames, Framing, NotUtf8, Partition};
 
 use super::bad_row::explain;
 use super::charset::MALFORMED;
@@ -43,6 +43,8 @@ pub(super) struct Form {
     pub(super) framing: Framing,
     /// How rows are written, where the framing is [`Framing::Rows`].
     pub(super) csv: Option<CsvFormat>,
+    /// The fields that partition columns can fill.
+    pub(super) fields: FieldNames,
     /// Reads the records of a file that is a message as a whole.
     pub(super) open: Option<Open>,
     /// Whether files are read while others write them.
@@ -55,6 +57,7 @@ pub(super) enum Found<'a> {
     Row {
         row: &'a [u8],
         csv: Option<&'a CsvFile>,
+        partition: &'a Partition,
     },
     /// A row with bytes that are not text of the file's encoding.
     Malformed,
@@ -107,8 +110,16 @@ impl Parts {
         } else if open.rows.input.transcoded.is_some() && memchr(MALFORMED, &self.row).is_some() {
             Found::Malformed
         } else {
-            Found::Row { row: &self.row, csv: open.rows.csv.as_ref() }
+            Found::Row { row: &self.row, csv: open.rows.csv.as_ref(), partition: &open.partition }
         })
+    }
+
+    /// Fails if the last row was rejected for a reason that holds for its whole file.
+    pub(super) fn check_columns(&self, problem: &(dyn Error + Send + Sync + 'static)) -> Result<(), UserError> {
+        match (problem.downcast_ref(), &self.open) {
+            (Some(error), Some(open)) => Err(FileError::columns(open.split.path(), error).for_task()),
+            _ => Ok(()),
+        }
     }
 
     /// Bytes that the last row takes.
@@ -215,6 +226,7 @@ enum Role {
 struct OpenPart {
     split: Split,
     rows: Rows,
+    partition: Partition,
     /// Lines in front of the first that was read, once they are counted.
     lines_before: Option<u64>,
     /// Where reading began.
@@ -230,20 +242,35 @@ impl OpenPart {
         if is_single && is_rest {
             return Ok(None);
         }
+        let partition = Partition::of_file(split.path(), &form.path, &form.fields);
+        let partition = partition.map_err(|error| FileError::columns(split.path(), &error.into()))?;
         let (input, framing) = match &form.open {
-            Some(open) => (Input::of_records(&form.store, split.path(), open)?, Framing::LengthPrefixed),
+            Some(open) => (Input::of_records(&form.store, split.path(), open, &partition)?, Framing::LengthPrefixed),
             None => (Input::open(&form.store, split.path(), form.content, at)?, form.framing),
         };
-        let csv = form.csv.clone().filter(|_| form.framing == Framing::Rows).map(CsvFile::new);
+        let csv = form.csv.clone().filter(|_| form.framing == Framing::Rows);
+        let csv = csv.map(|format| CsvFile::in_partition(format, &partition));
         if input.is_plain && !is_single {
             let lines_before = (at == 0).then_some(0);
-            return Ok(Some(Self { split, rows: Rows::new(input, framing, csv, at), lines_before, opened_at: at }));
+            return Ok(Some(Self {
+                split,
+                rows: Rows::new(input, framing, csv, at),
+                partition,
+                lines_before,
+                opened_at: at,
+            }));
         }
         if is_rest {
             return Ok(None);
         }
         let split = Split { end: WHOLE, ..split };
-        Ok(Some(Self { split, rows: Rows::new(input, framing, csv, 0), lines_before: Some(0), opened_at: 0 }))
+        Ok(Some(Self {
+            split,
+            rows: Rows::new(input, framing, csv, 0),
+            partition,
+            lines_before: Some(0),
+            opened_at: 0,
+        }))
     }
 
     /// Whether another part is best read by going on: finding its rows from the beginning would read all of this again.

@@ -34,11 +34,16 @@ impl<S: Sort<Bad = BadRow>> FileReader<S> {
         let (mut rows, mut bytes) = (0, 0);
         while rows < max && bytes < POLL_BYTES {
             let problem = match parts.next()? {
-                Found::Row { row, csv } => match sort.read(out, |records| decode(row, csv, records)) {
-                    Ok(()) => None,
-                    Err(FormatError::BadRecord(problem)) => Some(Some(problem)),
-                    Err(FormatError::Unavailable(error)) => return Err(error),
-                },
+                Found::Row { row, csv, partition } => {
+                    match sort.read(out, |records| decode(row, csv, partition, records)) {
+                        Ok(()) => None,
+                        Err(FormatError::BadRecord(problem)) => {
+                            parts.check_columns(&*problem)?;
+                            Some(Some(problem))
+                        }
+                        Err(FormatError::Unavailable(error)) => return Err(error),
+                    }
+                }
                 Found::Malformed => Some(None),
                 Found::Nothing { bytes: skipped } => {
                     bytes += skipped;
@@ -111,12 +116,21 @@ mod tests {
     fn form(csv: bool) -> Form {
         let (store, path, content) = (Store::Disk, PathBuf::new(), Content::Text(UTF_8));
         let framing = if csv { Framing::Rows } else { Framing::Lines };
-        Form { store, path, content, framing, csv: Some(CsvFormat::RFC_4180), open: None, is_watched: true }
+        Form {
+            store,
+            path,
+            content,
+            framing,
+            csv: Some(CsvFormat::RFC_4180),
+            fields: Vec::new(),
+            open: None,
+            is_watched: true,
+        }
     }
 
     /// Reads rows as they are written.
     fn reader(csv: bool, splits: Vec<Split>) -> FileReader<Records<String, BadRow>> {
-        let decode: Decode<String> = Box::new(|row, _, out| {
+        let decode: Decode<String> = Box::new(|row, _, _, out| {
             out.push(String::from_utf8_lossy(row).into_owned());
             Ok(())
         });
@@ -200,7 +214,7 @@ mod tests {
     fn bad_rows_are_counted() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "a\n\nb\nc\n").unwrap();
-        let decode: Decode<()> = Box::new(|row, _, out| {
+        let decode: Decode<()> = Box::new(|row, _, _, out| {
             let is_b = row == b"b";
             out.extend(is_b.then_some(()));
             if is_b { Ok(()) } else { Err(FormatError::BadRecord("is no b".into())) }

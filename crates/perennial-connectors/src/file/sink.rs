@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use perennial::Record;
-use perennial_formats::{CsvRow, Framing, SerializationSchema, TextRecord, write_row};
+use perennial_formats::{CsvFormat, CsvRow, Framing, SerializationSchema, TextRecord, write_row, write_row_as};
 #[cfg(feature = "s3")]
 use perennial_state::s3::S3Settings;
 
@@ -108,6 +108,15 @@ impl<T: 'static> FileSink<T> {
         T: CsvRow,
     {
         Self::for_row_format(directory, write_row)
+    }
+
+    /// Like [`csv`](Self::csv), with `'` before each field that a spreadsheet would run as a formula.
+    pub fn csv_with_formula_escaping(directory: impl AsRef<Path>) -> Self
+    where
+        T: CsvRow,
+    {
+        let format = CsvFormat { escapes_formulas: true, ..CsvFormat::RFC_4180 };
+        Self::for_row_format(directory, move |record, line| write_row_as(&format, record, line))
     }
 
     /// One value of JSON per record.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use encoding_rs::{Encoding, UTF_8};
 use perennial::Record;
 use perennial_formats::{
-    Bytes, CsvFile, CsvFormat, CsvRow, DeserializationSchema, FormatError, Framing, NotUtf8, Text,
+    Bytes, CsvFile, CsvFormat, CsvRow, DateOrder, DeserializationSchema, FieldNames, FormatError, Framing, NotUtf8,
+    Partition, Text,
 };
 #[cfg(feature = "s3")]
 use perennial_state::s3::S3Settings;
@@ -60,20 +61,28 @@ impl<T: 'static> FileSource<T> {
         T: Record,
     {
         let file = format.file();
-        let mut source = Self::of(path.as_ref(), format.framing(), format.rows(), decode(format));
+        let mut source =
+            Self::of(path.as_ref(), format.framing(), format.rows(), format.partition_fields(), decode(format));
         if let Some(file) = file {
             (source.form.open, source.decode) = (Some(whole::open(file)), whole::decode());
         }
         source
     }
 
-    fn of(path: &Path, framing: Framing, csv: Option<CsvFormat>, decode: ForEach<Decode<T>>) -> Self {
+    fn of(
+        path: &Path,
+        framing: Framing,
+        csv: Option<CsvFormat>,
+        fields: FieldNames,
+        decode: ForEach<Decode<T>>,
+    ) -> Self {
         let form = Form {
             store: Store::Disk,
             path: path.to_owned(),
             content: Content::Text(UTF_8),
             framing: Framing::Lines,
             csv,
+            fields,
             open: None,
             is_watched: false,
         };
@@ -101,8 +110,8 @@ impl FileSource<Vec<u8>> {
 impl<T: serde::de::DeserializeOwned + 'static> FileSource<T> {
     /// The lines of files that have a value of JSON on each. Lines without any text are no records.
     pub fn json(path: impl AsRef<Path>) -> Self {
-        let format = perennial_formats::Json::new();
-        Self::of(path.as_ref(), Framing::Lines, None, decode(format))
+        let format = perennial_formats::Json::<T>::new();
+        Self::of(path.as_ref(), Framing::Lines, None, format.partition_fields(), decode(format))
     }
 }
 
@@ -113,7 +122,7 @@ impl<T: CsvRow + 'static> FileSource<T> {
     pub fn csv(path: impl AsRef<Path>) -> Self {
         let fits = |row: &str, format: &CsvFormat| CsvFile::new(format.clone()).read::<T>(row).is_ok();
         let format = CsvFormat { names: T::COLUMNS, fits, ..CsvFormat::RFC_4180 };
-        let read = |row: &[u8], file: Option<&CsvFile>, out: &mut Vec<T>| -> Result<(), FormatError> {
+        let read = |row: &[u8], file: Option<&CsvFile>, _: &Partition, out: &mut Vec<T>| -> Result<(), FormatError> {
             let row = str::from_utf8(row).map_err(|_| NotUtf8 { offset: 0, byte: 0 })?;
             out.push(match file {
                 Some(file) => file.read(row)?,
@@ -121,7 +130,13 @@ impl<T: CsvRow + 'static> FileSource<T> {
             });
             Ok(())
         };
-        Self::of(path.as_ref(), Framing::Rows, Some(format), Arc::new(move || Box::new(read)))
+        Self::of(
+            path.as_ref(),
+            Framing::Rows,
+            Some(format),
+            T::COLUMNS.chunks(1).collect(),
+            Arc::new(move || Box::new(read)),
+        )
     }
 
     /// The first row of each file names its columns. A record that knows the names of its fields, as with `#[derive(CsvRow)]`, finds them by these names,
@@ -169,6 +184,11 @@ impl<T: CsvRow + 'static> FileSource<T> {
     /// Numbers have a comma in front of their fraction, as in `1,5`.
     pub fn with_decimal_comma(self) -> Self {
         self.with_format(|format| format.decimal_comma = true)
+    }
+
+    /// Reads dates such as `01/02/2026` and `1.2.2026 9:30` into the types of `chrono` and `jiff`. Without an order they are rejected.
+    pub fn with_date_order(self, order: DateOrder) -> Self {
+        self.with_format(|format| format.date_order = Some(order))
     }
 
     fn with_ascii(mut self, character: char, change: impl FnOnce(&mut CsvFormat, u8)) -> Self {

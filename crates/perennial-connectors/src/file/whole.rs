@@ -4,12 +4,14 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 
 use perennial::Record;
-use perennial_formats::{FileRecords, FormatError, Framing, OpenFile, SeekRead, SerializationSchema};
+use perennial_formats::{
+    ColumnError, FileRecords, FormatError, Framing, OpenFile, Partition, SeekRead, SerializationSchema,
+};
 
 use crate::format::{Decode, ForEach};
 
 /// Makes a stream of a file's records: each behind its length, and behind a one. What is no record has a zero, and the cause.
-pub(super) type Open = Arc<dyn Fn(Box<dyn SeekRead>) -> io::Result<Box<dyn Read + Send>> + Send + Sync>;
+pub(super) type Open = Arc<dyn Fn(Box<dyn SeekRead>, &Partition) -> io::Result<Box<dyn Read + Send>> + Send + Sync>;
 
 /// Makes a file of records.
 pub(super) type Pack = Arc<dyn Fn(&[u8], &mut Vec<u8>) -> io::Result<()> + Send + Sync>;
@@ -30,7 +32,9 @@ impl<T: Record> Read for Encoded<T> {
                 out.push(u8::from(record.is_ok()));
                 match record {
                     Ok(record) => record.encode(out),
-                    Err(FormatError::BadRecord(problem)) => out.extend_from_slice(problem.to_string().as_bytes()),
+                    Err(FormatError::BadRecord(problem)) if !problem.is::<ColumnError>() => {
+                        out.extend_from_slice(problem.to_string().as_bytes())
+                    }
                     Err(error) => return Err(error),
                 }
                 Ok(())
@@ -44,15 +48,15 @@ impl<T: Record> Read for Encoded<T> {
 }
 
 pub(super) fn open<T: Record>(open: OpenFile<T>) -> Open {
-    Arc::new(move |file| {
-        let records = open(file).map_err(io::Error::other)?;
+    Arc::new(move |file, partition| {
+        let records = open(file, partition).map_err(io::Error::other)?;
         Ok(Box::new(Encoded { records, record: Vec::new(), read: 0 }))
     })
 }
 
 pub(super) fn decode<T: Record>() -> ForEach<Decode<T>> {
     Arc::new(|| {
-        Box::new(|message, _, out| match message.split_first() {
+        Box::new(|message, _, _, out| match message.split_first() {
             Some((1, mut record)) => {
                 out.push(T::decode(&mut record)?);
                 Ok(())

@@ -11,8 +11,12 @@ use serde::de::DeserializeOwned;
 
 use super::datum::Written;
 use super::types::Types;
+use super::value::read_long;
+use crate::field_names::fields;
 use crate::value::Value;
-use crate::{DeserializationSchema, FormatError, Framing, SchemaRegistry, SerializationSchema, header};
+use crate::{
+    DeserializationSchema, FieldNames, FormatError, Framing, Partition, SchemaRegistry, SerializationSchema, header,
+};
 
 /// A record is a value in Avro, behind the id that its schema has in a registry. Flink's format `avro-confluent`.
 ///
@@ -64,7 +68,20 @@ impl<T> AvroConfluent<T> {
 struct NoSchemaId;
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroConfluent<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
+        self.deserialize_partitioned(message, Partition::NONE, out)
+    }
+
+    fn deserialize_partitioned(
+        &mut self,
+        message: &[u8],
+        partition: &Partition,
+        out: &mut Vec<T>,
+    ) -> Result<(), FormatError> {
         #[cfg(feature = "debezium")]
         crate::debezium::look_for_unavailable::<T>(message);
         let (id, datum) = header::split(message).ok_or(NoSchemaId)?;
@@ -77,7 +94,7 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroCon
         out.push(match written.types.schema {
             // Confluent's serializers leave out the length of bytes that are the whole value.
             Schema::Bytes => T::deserialize(Value::Bytes(datum.to_vec()))?,
-            _ => written.read(datum)?,
+            _ => written.read(datum, partition)?,
         });
         Ok(())
     }
@@ -97,7 +114,14 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroConfluent<T>
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         let Some(Subject { schema, id: Some(id), .. }) = &self.subject else { return Err(NotOpen.into()) };
         header::write(*id, out);
-        schema.write(record, out)
+        let start = out.len();
+        schema.write(record, out)?;
+        if matches!(schema.schema, Schema::Bytes) {
+            // Readers would take the length for a part of the value.
+            let length = read_long(&mut out.get(start..).unwrap_or_default())?;
+            out.drain(start..out.len() - length as usize);
+        }
+        Ok(())
     }
 
     fn framing(&self) -> Framing {

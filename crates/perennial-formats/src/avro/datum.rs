@@ -7,7 +7,7 @@ use apache_avro::GenericSingleObjectReader;
 use serde::de::DeserializeOwned;
 
 use super::types::Types;
-use crate::FormatError;
+use crate::{FormatError, Partition};
 
 /// Reads what was written with one schema.
 #[derive(Clone)]
@@ -30,11 +30,12 @@ impl Written {
         Ok(Self { types, wanted })
     }
 
-    pub(super) fn read<T: DeserializeOwned>(&self, mut datum: &[u8]) -> Result<T, FormatError> {
-        let value = match &self.wanted {
+    pub(super) fn read<T: DeserializeOwned>(&self, mut datum: &[u8], partition: &Partition) -> Result<T, FormatError> {
+        let mut value = match &self.wanted {
             None => self.types.read(&self.types.schema, &mut datum)?,
             Some((wanted, reader)) => wanted.resolve(reader.read_value(&mut datum)?)?,
         };
+        value.add_partition(partition);
         if datum.is_empty() { Ok(T::deserialize(value)?) } else { Err(LeftOver(datum.len()).into()) }
     }
 }

@@ -1,12 +1,12 @@
 //! Avro's object container files: a schema, and blocks of records behind it.
 //!
-//! The library writes them. They are read here, because the library unpacks Zstandard only with code in C.
+//! The library writes the header and compresses blocks. Files are read here, because the library unpacks Zstandard only with code in C.
 
 use std::io::{BufRead, BufReader, Cursor, Read};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use apache_avro::{Codec, DeflateSettings, Writer};
+use apache_avro::{Codec, DeflateSettings, Schema, Writer};
 use bzip2::read::BzDecoder;
 use flate2::Crc;
 use flate2::read::DeflateDecoder;
@@ -15,10 +15,14 @@ use ruzstd::decoding::StreamingDecoder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::naming;
+use super::scalar::{write_bytes, write_long};
 use super::types::Types;
 use super::value::read_long;
+use crate::field_names::fields;
 use crate::file::{FileRecords, OpenFile, SeekRead};
-use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
+use crate::value::{ColumnMapping, Value};
+use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
 
 /// What such a file begins with.
 const MAGIC: &[u8] = b"Obj\x01";
@@ -63,7 +67,9 @@ impl<T> AvroFile<T> {
 
     /// Writes files with this schema, which is in JSON as in a file `.avsc`.
     pub fn with_schema(self, schema: &str) -> Result<Self, FormatError> {
-        Ok(Self { schema: Some(Types::parse(schema)?), ..self })
+        let types = Types::parse(schema)?;
+        naming::validate(&types.schema)?;
+        Ok(Self { schema: Some(types), ..self })
     }
 }
 
@@ -74,8 +80,12 @@ impl<T> Default for AvroFile<T> {
 }
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroFile<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
-        let records: Result<Vec<T>, _> = records(Box::new(Cursor::new(message.to_vec())))?.collect();
+        let records: Result<Vec<T>, _> = records(Box::new(Cursor::new(message.to_vec())), Partition::NONE)?.collect();
         out.extend(records?);
         Ok(())
     }
@@ -99,11 +109,26 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
     }
 
     fn serialize_all(&mut self, records: &[T], out: &mut Vec<u8>) -> Result<(), FormatError> {
-        let schema = &self.schema.as_ref().ok_or(NoSchema)?.schema;
+        let types = self.schema.as_ref().ok_or(NoSchema)?;
         let codec = Codec::Deflate(DeflateSettings::new(CompressionLevel::BestSpeed));
-        let mut file = Writer::builder().schema(schema).writer(out).codec(codec).block_size(BLOCK_BYTES).build()?;
-        records.iter().try_for_each(|record| file.append_ser(record).map(drop))?;
-        file.into_inner()?;
+        let header = Writer::with_codec(&types.schema, Vec::new(), codec)?.into_inner()?;
+        let sync_marker = header.last_chunk::<16>().ok_or(Damage::NoHeader)?;
+        out.extend_from_slice(&header);
+        let mut records = records.iter();
+        while records.len() > 0 {
+            let mut block = Vec::new();
+            let mut count = 0;
+            while block.len() < BLOCK_BYTES
+                && let Some(record) = records.next()
+            {
+                types.write(record, &mut block)?;
+                count += 1;
+            }
+            codec.compress(&mut block)?;
+            write_long(count, out);
+            write_bytes(&block, out);
+            out.extend_from_slice(sync_marker);
+        }
         Ok(())
     }
 }
@@ -124,9 +149,21 @@ fn unavailable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Fo
     FormatError::Unavailable(error.into())
 }
 
-fn records<T: DeserializeOwned + 'static>(file: Box<dyn SeekRead>) -> Result<FileRecords<T>, FormatError> {
+fn records<T: DeserializeOwned + 'static>(
+    file: Box<dyn SeekRead>,
+    partition: &Partition,
+) -> Result<FileRecords<T>, FormatError> {
     let mut blocks = Blocks::open(BufReader::new(file))?;
-    Ok(Box::new(std::iter::from_fn(move || blocks.next().transpose())))
+    let mapping = match &blocks.types.schema {
+        Schema::Record(record) => {
+            let columns: Vec<&str> = record.fields.iter().map(|field| field.name.as_str()).collect();
+            ColumnMapping::new(&fields::<T>(), &columns, partition)?
+        }
+        _ => ColumnMapping::default(),
+    };
+    Ok(Box::new(std::iter::from_fn(move || {
+        Some(blocks.next().transpose()?.and_then(|row| mapping.read(mapping.rename(row))))
+    })))
 }
 
 struct Blocks {
@@ -171,7 +208,7 @@ impl Blocks {
         Ok(Self { input, types, codec, mark, block: Vec::new(), at: 0, left: 0 })
     }
 
-    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FormatError> {
+    fn next(&mut self) -> Result<Option<Value<'_>>, FormatError> {
         while self.left == 0 {
             if self.at < self.block.len() {
                 return Err(unavailable(Damage::Block));
@@ -193,7 +230,7 @@ impl Blocks {
         // After bytes that are no value, nobody knows where the next record begins.
         let value = self.types.read(&self.types.schema, &mut rest).map_err(unavailable)?;
         self.at = self.block.len() - rest.len();
-        Ok(Some(T::deserialize(value)?))
+        Ok(Some(value))
     }
 
     fn unpack(&self, packed: Vec<u8>) -> Result<Vec<u8>, FormatError> {

@@ -94,6 +94,16 @@ fn a_reader_schema_knows_older_names() {
 }
 
 #[test]
+fn invalid_names_are_read_but_not_written_to_files() {
+    let schema = r#"{"type": "record", "name": "1st", "namespace": "shop-db.public", "fields": [
+        {"name": "id", "type": "long"},
+        {"name": "größe", "type": {"type": "enum", "name": "a-b", "symbols": ["x-l"]}},
+        {"name": "note", "type": "shop-db.public.a-b"}]}"#;
+    assert_eq!(read(Avro::new(schema).unwrap(), b"\x02\0\0"), Ok(Pear { id: 1, note: Some("x-l".to_owned()) }));
+    assert!(AvroFile::<Pear>::new().with_schema(schema).unwrap_err().to_string().contains("not a valid Avro name"));
+}
+
+#[test]
 fn what_is_left_over_is_refused() {
     let mut message = write(Avro::new(SCHEMA).unwrap(), &pear());
     message.push(0);
@@ -156,6 +166,8 @@ mod with_a_registry {
     fn bytes_that_are_the_whole_value_stand_alone() {
         let (registry, _) = FakeRegistry::start(0);
         registry.id_of("blobs-value", "\"bytes\"", "AVRO").unwrap();
+        let writing = AvroConfluent::new(registry.clone()).with_subject("blobs-value", "\"bytes\"").unwrap();
+        assert_eq!(write(writing, &vec![6_u8, 255, 0])[5..], [6, 255, 0]);
         let read = read::<Vec<u8>>(AvroConfluent::new(registry), b"\0\0\0\0\x01\x06\xff\0");
         assert_eq!(read, Ok(vec![6, 255, 0]));
     }

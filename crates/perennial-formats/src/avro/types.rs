@@ -2,22 +2,25 @@
 
 use std::sync::Arc;
 
+use apache_avro::Schema;
 use apache_avro::schema::{Names, ResolvedSchema};
-use apache_avro::{Schema, write_avro_datum_ref};
 use serde::Serialize;
 
+use super::encoder::Encoder;
+use super::naming;
 use crate::FormatError;
 
 #[derive(Debug)]
 pub(super) struct Types {
     pub(super) schema: Schema,
-    /// Empty for a schema without references, because writing copies this table for each record.
+    /// Empty for a schema without references.
     pub(super) names: Names,
 }
 
 impl Types {
     /// Reads a schema in JSON.
     pub(super) fn parse(schema: &str) -> Result<Arc<Self>, FormatError> {
+        naming::accept_any();
         let schema = Schema::parse_str(schema)?;
         let mut names = Names::new();
         if has_references(&schema) {
@@ -27,11 +30,18 @@ impl Types {
         Ok(Self { schema, names }.into())
     }
 
+    /// The schema that a reference names, or else the schema itself.
+    #[inline]
+    pub(super) fn definition<'s>(&'s self, schema: &'s Schema) -> &'s Schema {
+        match schema {
+            Schema::Ref { name } => self.names.get(name).unwrap_or(schema),
+            _ => schema,
+        }
+    }
+
     /// Appends a record in Avro's binary encoding.
     pub(super) fn write(&self, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        let names = self.names.iter().map(|(name, schema)| (name.clone(), schema)).collect();
-        write_avro_datum_ref(&self.schema, &names, record, out)?;
-        Ok(())
+        Ok(record.serialize(Encoder::new(self, out))?)
     }
 }
 

@@ -12,7 +12,7 @@ use super::types::Types;
 use crate::value::{Logical, Time, Value, date, date_and_time, of_day};
 
 /// Most zeros that an amount is written with. A message may claim any number of them.
-const ZEROS_MAX: u64 = 1000;
+pub(super) const ZEROS_MAX: u64 = 1000;
 
 /// Most values of a record. Nulls take no bytes, so a short message could fill all memory with them.
 const VALUES_MAX: usize = 16 << 20;
@@ -21,7 +21,7 @@ const VALUES_MAX: usize = 16 << 20;
 const DEPTH_MAX: u8 = 128;
 
 /// Names of the schemas of types that only Rust has: they travel as their bytes, the lowest first.
-const RUST: &str = "org.apache.avro.rust";
+pub(super) const RUST: &str = "org.apache.avro.rust";
 
 /// Bytes that are no value of their schema.
 #[derive(Debug, thiserror::Error)]

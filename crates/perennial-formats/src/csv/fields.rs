@@ -10,11 +10,22 @@ pub(super) struct Fields<'a> {
     pub(super) row: CsvWriter<'a>,
     /// Takes the names of the fields of structs, where a header is made.
     pub(super) names: Option<Vec<&'static str>>,
+    /// The names that the row is written below. Empty if they are unknown, as when a restored sink appends to a file.
+    pub(super) header: Option<&'a [&'static str]>,
+    /// Skipped fields, which are written as empty ones if another field follows.
+    skipped: usize,
 }
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
+    pub(super) fn new(row: CsvWriter<'a>) -> Self {
+        Self { row, names: None, header: None, skipped: 0 }
+    }
+
     #[inline]
     fn text(&mut self, text: impl AsRef<[u8]>) -> Result<(), Error> {
+        for _ in 0..std::mem::take(&mut self.skipped) {
+            self.row.append(|_| {});
+        }
         self.row.append(|line| line.extend_from_slice(text.as_ref()));
         Ok(())
     }
@@ -123,12 +134,25 @@ impl ser::SerializeStruct for &mut Fields<'_> {
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
         self.names.iter_mut().for_each(|names| names.push(name));
-        value.serialize(&mut **self)
+        let column = self.row.count;
+        value.serialize(&mut **self)?;
+        match self.header {
+            Some(header) if self.row.count != column + 1 || !header.is_empty() && header.get(column) != Some(&name) => {
+                Err(Error::custom(format_args!(
+                    "the field `{name}` does not fill exactly its column of the header: convert lists and nested structs to text"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
-    /// Below a header, later fields have to stay in their columns.
+    /// Later fields have to stay in their columns.
     fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-        if self.row.format.header { self.serialize_field(name, &()) } else { Ok(()) }
+        if self.row.format.header {
+            return self.serialize_field(name, &());
+        }
+        self.skipped += 1;
+        Ok(())
     }
 
     fn end(self) -> Result<(), Error> {

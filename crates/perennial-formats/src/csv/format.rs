@@ -7,6 +7,7 @@ use memchr::memchr;
 
 use super::CsvRowError;
 use super::head::DELIMITERS;
+use crate::{DateOrder, FieldNames};
 
 /// What a CSV file is made of.
 #[derive(Debug, Clone)]
@@ -25,10 +26,16 @@ pub struct CsvFormat {
     pub trim: bool,
     /// Whether numbers have a comma in front of their fraction.
     pub decimal_comma: bool,
+    /// How dates with the year at the end are read. Without an order they are rejected.
+    pub date_order: Option<DateOrder>,
+    /// Whether text that a spreadsheet would run as a formula is written with a leading `'`.
+    pub escapes_formulas: bool,
     /// Whether the first row names the columns.
     pub header: bool,
     /// Names of the fields of a record, where it has some.
     pub names: &'static [&'static str],
+    /// Groups these names by field.
+    pub group_names: fn(&'static [&'static str]) -> FieldNames,
     /// Whether a file needs a column for each of them.
     pub needs_all: bool,
     /// Whether a row can be read as a record.
@@ -45,8 +52,11 @@ impl CsvFormat {
         null: None,
         trim: false,
         decimal_comma: false,
+        date_order: None,
+        escapes_formulas: false,
         header: false,
         names: &[],
+        group_names: |names| names.chunks(1).collect(),
         needs_all: true,
         fits: |_, _| true,
     };
@@ -147,8 +157,12 @@ pub(super) struct Columns {
     pub(super) of_fields: Vec<usize>,
     /// What the record calls these fields.
     pub(super) names: Vec<String>,
+    /// Names of the fields that have no column.
+    pub(super) absent: Vec<&'static str>,
     /// Number of columns of the file.
     pub(super) count: usize,
+    /// In the order of the record: the partition column's value, for a field that the row does not have.
+    pub(super) partition: Vec<Option<String>>,
 }
 
 /// Where a row ends of which some lines were read.

@@ -2,6 +2,9 @@
 
 use super::reader::texts;
 use super::{Columns, CsvFormat, CsvReader, CsvRow, CsvRowError};
+use crate::Partition;
+use crate::aliases::best_names;
+use crate::names::{AmbiguousName, are_similar, match_columns};
 
 /// Rows in which a header is looked for: spreadsheets have titles and notes above it.
 const HEADER_ROWS_MAX: u32 = 20;
@@ -14,6 +17,7 @@ pub struct CsvFile {
     /// As the job says, and the file itself.
     pub format: CsvFormat,
     pub(super) columns: Columns,
+    partition: Partition,
     expected: Expected,
     /// Rows in which the header was looked for, and what the first of them lacks.
     no_header: (u32, String),
@@ -31,7 +35,23 @@ enum Expected {
 impl CsvFile {
     /// A file whose first row is read next.
     pub fn new(format: CsvFormat) -> Self {
-        Self { format, columns: Columns::default(), expected: Expected::Delimiter, no_header: Default::default() }
+        Self {
+            format,
+            columns: Columns::default(),
+            partition: Partition::default(),
+            expected: Expected::Delimiter,
+            no_header: Default::default(),
+        }
+    }
+
+    /// The same with partition columns. Without a header they are the last fields of the record, as in Hive.
+    pub fn in_partition(format: CsvFormat, partition: &Partition) -> Self {
+        let mut file = Self { partition: partition.clone(), ..Self::new(format) };
+        let fields = (file.format.group_names)(file.format.names);
+        let value =
+            |names: &[&str]| partition.0.iter().find(|column| column.names == names).map(|column| column.value.clone());
+        file.columns.partition = fields.into_iter().map(value).collect();
+        file
     }
 
     /// A message, in which nothing is but records unless the job says so.
@@ -60,7 +80,9 @@ impl CsvFile {
             return Ok(!self.format.header);
         }
         let text = String::from_utf8_lossy(row);
-        let is_header = self.find_columns(&text) || self.format.header && self.take_columns(&text);
+        let ambiguous = |error| format!("has an ambiguous header: {error}");
+        let is_header = self.find_columns(&text).map_err(ambiguous)?
+            || self.format.header && self.take_columns(&text).map_err(ambiguous)?;
         if is_header || !self.format.header {
             self.expected = Expected::Records;
             // A row with the names of all fields is a header, also where nobody has said so.
@@ -92,50 +114,71 @@ impl CsvFile {
     }
 
     /// Looks where the fields are that the record names. `false` if one is missing.
-    fn find_columns(&mut self, header: &str) -> bool {
+    fn find_columns(&mut self, header: &str) -> Result<bool, AmbiguousName> {
         for delimiter in [self.format.delimiter].into_iter().chain(DELIMITERS) {
             let format = CsvFormat { delimiter, ..self.format.clone() };
             let found = texts(header, &format).unwrap_or_default();
-            let of_fields: Option<Vec<usize>> = format.names.iter().map(|name| column(&found, name)).collect();
-            if let Some(of_fields) = of_fields.filter(|columns| !columns.is_empty()) {
-                let names = format.names.iter().map(|&name| name.to_owned()).collect();
-                (self.format, self.columns) = (format, Columns { of_fields, names, count: found.len() });
-                return true;
+            // A title or a record may repeat a name. Only in a header is that an error.
+            let has_column = |name: &str| found.iter().any(|column| column == name || are_similar(column, name));
+            if !self.names(&found).iter().all(|name| has_column(name) || self.is_in_partition(name)) {
+                continue;
+            }
+            if let Some(columns) = self
+                .map_columns(&found)?
+                .filter(|columns| columns.absent.iter().all(|name| !format.needs_all && self.is_in_partition(name)))
+            {
+                self.format = format;
+                self.columns = columns;
+                return Ok(true);
             }
         }
-        false
+        Ok(false)
     }
 
     /// Takes a row for the header that has not all the names. `false` if it needs them.
-    fn take_columns(&mut self, header: &str) -> bool {
-        let (format, columns) = (&self.format, &mut self.columns);
-        let names = format.names;
-        if format.needs_all && !names.is_empty() {
-            return false;
+    fn take_columns(&mut self, header: &str) -> Result<bool, AmbiguousName> {
+        let found = texts(header, &self.format).unwrap_or_default();
+        if self.format.names.is_empty() {
+            self.columns = Columns { count: found.len(), names: found, ..Columns::default() };
+        } else if !self.format.needs_all
+            && let Some(columns) = self.map_columns(&found)?
+        {
+            self.columns = columns;
         }
-        let found = texts(header, format).unwrap_or_default();
-        columns.count = found.len();
-        let known = names.iter().filter_map(|name| Some(((*name).to_owned(), column(&found, name)?)));
-        (columns.names, columns.of_fields) = known.unzip();
-        if names.is_empty() {
-            columns.names = found;
-        }
-        !columns.names.is_empty()
+        Ok(!self.columns.names.is_empty())
     }
-}
 
-/// The column of this name: exactly, or the only one with the same letters and digits. `Unit price` is `unit_price`.
-fn column(found: &[String], name: &str) -> Option<usize> {
-    let plain = |name: &str| -> String {
-        name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
-    };
-    found.iter().position(|column| column == name).or_else(|| {
-        let mut alike = found.iter().zip(0..).filter(|(column, _)| plain(column) == plain(name));
-        match (alike.next(), alike.next()) {
-            (Some((_, column)), None) => Some(column),
-            _ => None,
+    /// The fields that have a column or a partition column. `None` if the row names no field.
+    fn map_columns(&self, header: &[String]) -> Result<Option<Columns>, AmbiguousName> {
+        let names = self.names(header);
+        let matches = match_columns(&names, header)?;
+        let mut columns = Columns { count: header.len(), ..Columns::default() };
+        for (&name, column) in names.iter().zip(&matches) {
+            let partition = self.partition.0.iter().find(|partition| partition.field == name && column.is_none());
+            let partition = partition.filter(|partition| !header.iter().any(|own| partition.is_hidden_by(own)));
+            // serde gives an absent field its default.
+            let value = partition
+                .map(|partition| partition.value.clone())
+                .filter(|value| self.format.needs_all || !value.is_empty());
+            if column.is_none() && value.is_none() {
+                columns.absent.push(name);
+                continue;
+            }
+            // Partition columns are numbered after those of the file.
+            columns.of_fields.push(column.unwrap_or_else(|| header.len() + columns.partition.iter().flatten().count()));
+            columns.names.push(name.to_owned());
+            columns.partition.push(value);
         }
-    })
+        Ok(matches.iter().any(Option::is_some).then_some(columns))
+    }
+
+    fn names(&self, header: &[String]) -> Vec<&'static str> {
+        best_names(&(self.format.group_names)(self.format.names), header)
+    }
+
+    fn is_in_partition(&self, name: &str) -> bool {
+        self.partition.0.iter().any(|column| column.names.contains(&name))
+    }
 }
 
 #[cfg(test)]
@@ -173,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_file_without_a_column_is_refused() {
-        for header in ["id,price", "id,UnitPrice,Unit price"] {
+        for header in ["id,price", "id,unit_prices"] {
             let problem = Err(format!("has no header with `unit_price`: it begins with {header:?}"));
             let mut file = file(true, &["unit_price"]);
             assert_eq!(file.has_record(header.as_bytes()), Ok(false));
@@ -181,6 +224,12 @@ mod tests {
             let rest: Result<Vec<bool>, String> = (1..HEADER_ROWS_MAX).map(|_| file.has_record(b"7,1.5")).collect();
             assert_eq!(rest.map(drop), problem, "or goes on");
         }
+    }
+
+    #[test]
+    fn an_ambiguous_header_is_refused_with_both_names() {
+        let error = file(true, &["unit_price"]).has_record(b"id,UnitPrice,Unit price").unwrap_err();
+        assert!(error.contains("the columns `UnitPrice` and `Unit price` both match"), "{error}");
     }
 
     #[test]

@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 
 use super::fields::Fields;
 use super::{CsvFile, CsvFormat, CsvWriter, record};
-use crate::field_names::field_names;
+use crate::field_names::{field_names, fields};
 use crate::text::text;
-use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
+use crate::{DateOrder, DeserializationSchema, FieldNames, FormatError, Framing, SerializationSchema};
 
 /// A record is a row of comma-separated values, as RFC 4180 has them, read and written by serde.
 ///
@@ -19,6 +19,8 @@ use crate::{DeserializationSchema, FormatError, Framing, SerializationSchema};
 #[derive(Debug, Clone)]
 pub struct Csv<T> {
     format: CsvFormat,
+    /// The names in the header that was written last.
+    header: Vec<&'static str>,
     record: PhantomData<fn() -> T>,
 }
 
@@ -44,7 +46,7 @@ struct NoNames;
 impl<T> Csv<T> {
     /// Rows with commas between fields and `"` around text that has commas, quotes or line breaks.
     pub fn new() -> Self {
-        Self { format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 }, record: PhantomData }
+        Self { format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 }, header: Vec::new(), record: PhantomData }
     }
 
     /// The first row of each file, or of each message, names its columns. A header is written into each part of a file sink and each
@@ -99,6 +101,19 @@ impl<T> Csv<T> {
         self.with(|format| format.decimal_comma = true)
     }
 
+    /// Reads dates such as `01/02/2026` and `1.2.2026 9:30` into the types of `chrono` and `jiff`. Without an order they are rejected.
+    #[must_use]
+    pub fn with_date_order(self, order: DateOrder) -> Self {
+        self.with(|format| format.date_order = Some(order))
+    }
+
+    /// Writes `'` before a field that starts with `=`, `+`, `-`, `@`, a tab or a carriage return, so that spreadsheets do not run it as a
+    /// formula. Negative numbers are unchanged. Reading does not remove the `'`.
+    #[must_use]
+    pub fn with_formula_escaping(self) -> Self {
+        self.with(|format| format.escapes_formulas = true)
+    }
+
     fn with(mut self, change: impl FnOnce(&mut CsvFormat)) -> Self {
         change(&mut self.format);
         self
@@ -112,11 +127,19 @@ impl<T> Default for Csv<T> {
 }
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> {
+    fn partition_fields(&self) -> FieldNames {
+        fields::<T>()
+    }
+
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
+        // If lines end with `\r` alone, the whole message would pass for its header.
+        if self.format.header && !message.contains(&b'\n') && message.contains(&b'\r') {
+            return self.deserialize(text(message)?.replace('\r', "\n").as_bytes(), out);
+        }
         let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
         let (whole, mut rest, before) = (text(message)?, message, out.len());
         let names = if self.format.header { field_names::<T>() } else { &[] };
-        let mut file = CsvFile::of_message(CsvFormat { names, ..self.format.clone() });
+        let mut file = CsvFile::of_message(CsvFormat { names, group_names: |_| fields::<T>(), ..self.format.clone() });
         let mut read = || -> Result<(), String> {
             while !rest.is_empty() {
                 let row = file.format.next_row(&mut rest, true).unwrap_or_default();
@@ -147,7 +170,7 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
 
     fn rows(&self) -> Option<CsvFormat> {
         let fits = |row: &str, format: &CsvFormat| record::read::<T>(row, &CsvFile::new(format.clone())).is_ok();
-        Some(CsvFormat { names: field_names::<T>(), fits, ..self.format.clone() })
+        Some(CsvFormat { names: field_names::<T>(), group_names: |_| fields::<T>(), fits, ..self.format.clone() })
     }
 
     fn deserialize_row(&mut self, row: &[u8], file: &CsvFile, out: &mut Vec<T>) -> Result<(), FormatError> {
@@ -158,16 +181,21 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
 
 impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Csv<T> {
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        write(&self.format, record, out)
+        write(&self.format, None, record, out)
+    }
+
+    fn serialize_row(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        write(&self.format, self.format.header.then_some(&self.header), record, out)
     }
 
     fn serialize_header(&mut self, first: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         if self.format.header {
             let mut row = Vec::new();
-            let mut fields = Fields { row: CsvWriter::of(&self.format, &mut row), names: Some(Vec::new()) };
+            let mut fields = Fields::new(CsvWriter::of(&self.format, &mut row));
+            fields.names = Some(Vec::new());
             first.serialize(&mut fields)?;
-            let names = fields.names.filter(|names| names.len() == fields.row.count).ok_or(NoNames)?;
-            Framing::Rows.write(out, |out| write(&self.format, &names, out))?;
+            self.header = fields.names.filter(|names| names.len() == fields.row.count).ok_or(NoNames)?;
+            Framing::Rows.write(out, |out| write(&self.format, None, &self.header, out))?;
         }
         Ok(())
     }
@@ -178,8 +206,14 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Csv<T> {
 }
 
 /// Appends a row without a line break.
-fn write(format: &CsvFormat, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
-    let mut fields = Fields { row: CsvWriter::of(format, out), names: None };
+fn write(
+    format: &CsvFormat,
+    header: Option<&[&'static str]>,
+    record: &impl Serialize,
+    out: &mut Vec<u8>,
+) -> Result<(), FormatError> {
+    let mut fields = Fields::new(CsvWriter::of(format, out));
+    fields.header = header;
     record.serialize(&mut fields)?;
     if fields.row.end() { Ok(()) } else { Err(NeedsQuotes.into()) }
 }

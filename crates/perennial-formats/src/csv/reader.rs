@@ -5,14 +5,16 @@ use std::borrow::Cow;
 use perennial_types::CsvField;
 
 use super::{Columns, CsvFormat, CsvRowError};
+use crate::{dates, target};
 
 /// Most fields are no longer, and a loop finds their end sooner than vector instructions.
 const SHORT_BYTES: usize = 24;
 
 /// Reads the fields of a row.
 pub struct CsvReader<'a> {
-    format: &'a CsvFormat,
+    pub(super) format: &'a CsvFormat,
     fields: Fields<'a>,
+    partition: &'a [Option<String>],
     /// Fields read.
     pub(super) count: usize,
 }
@@ -50,7 +52,7 @@ impl NoField {
 impl<'a> CsvReader<'a> {
     /// Reads the row in `line`, which has no line break at its end.
     pub fn new(line: &'a str) -> Self {
-        Self { format: &CsvFormat::RFC_4180, fields: Fields::InOrder(Some(line)), count: 0 }
+        Self { format: &CsvFormat::RFC_4180, fields: Fields::InOrder(Some(line)), partition: &[], count: 0 }
     }
 
     /// Reads the next field.
@@ -75,13 +77,19 @@ impl<'a> CsvReader<'a> {
                 column.cloned().ok_or(NoField::Missing)
             }
         };
-        let field = field.map_err(|problem| problem.at(self.column()))?;
+        let field = match (field, self.partition.get(self.count - 1)) {
+            (Err(NoField::Missing), Some(Some(value))) => return Ok(value.into()),
+            (field, _) => field.map_err(|problem| problem.at(self.column()))?,
+        };
         let is_null = self.format.null.as_ref().is_some_and(|null| !field.is_quoted && *null == *field.text);
         Ok(if is_null { "".into() } else { field.text })
     }
 
     /// Makes a value of the text of a field.
     pub(super) fn value<T: CsvField>(&self, text: &str) -> Result<T, String> {
+        if target::is_date::<T>() {
+            return T::read_field(&dates::to_iso(text, self.format.date_order).map_err(|error| error.to_string())?);
+        }
         if !self.format.decimal_comma || !T::HAS_FRACTION {
             return T::read_field(text);
         }
@@ -105,10 +113,11 @@ impl<'a> CsvReader<'a> {
     /// Whether the row has no next field.
     #[cfg(feature = "csv")]
     pub(super) fn is_at_end(&self) -> bool {
-        match &self.fields {
+        let is_past_row = match &self.fields {
             Fields::InOrder(rest) => rest.is_none(),
             Fields::ByName { fields, columns } => columns.get(self.count).is_none_or(|column| *column >= fields.len()),
-        }
+        };
+        is_past_row && self.partition.get(self.count).is_none_or(Option::is_none)
     }
 
     /// The error of the field that was read last.
@@ -126,13 +135,14 @@ impl<'a> CsvReader<'a> {
         let fields = if columns.of_fields.is_empty() {
             Fields::InOrder(Some(row))
         } else {
-            let fields = all_fields(row, format)?;
+            let mut fields = all_fields(row, format)?;
             if fields.iter().skip(columns.count).any(|field| !field.text.trim().is_empty()) {
                 return Err(CsvRowError::TooMany { count: columns.count }.into());
             }
+            fields.truncate(columns.count);
             Fields::ByName { fields, columns: &columns.of_fields }
         };
-        let mut reader = Self { format, fields, count: 0 };
+        let mut reader = Self { format, fields, partition: &columns.partition, count: 0 };
         let record = read(&mut reader)?;
         match reader.fields {
             // Spreadsheets save as many delimiters as the widest row has.
@@ -293,7 +303,7 @@ mod tests {
         let expect = (r"a\b".to_owned(), None, r" c;'d'\e\".to_owned());
         assert_eq!(read_as::<(String, Option<u8>, String)>(row, &format, &Columns::default()), Ok(expect));
         let expect = (r" c;'d'\e\".to_owned(), None);
-        let swapped = Columns { of_fields: vec![2, 1], count: 3, names: Vec::new() };
+        let swapped = Columns { of_fields: vec![2, 1], count: 3, ..Columns::default() };
         assert_eq!(read_as::<(String, Option<u8>)>(row, &format, &swapped), Ok(expect));
         let error = read_as::<(String, Option<u8>)>("a;b", &format, &swapped).unwrap_err();
         assert_eq!(error, CsvRowError::Missing { index: 3 });

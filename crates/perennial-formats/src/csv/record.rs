@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 use std::error::Error;
+use std::num::ParseFloatError;
+use std::str::FromStr;
 
 use perennial_types::{CsvField, spelling};
 use serde::de::value::{Error as Misfit, StrDeserializer};
@@ -9,14 +11,21 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer,
 use serde::{Deserializer, forward_to_deserialize_any};
 
 use super::{CsvFile, CsvReader, CsvRowError};
+use crate::{ColumnError, dates, target};
 
 /// Reads a row by the names of its columns, or in their order.
 pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, Box<dyn Error + Send + Sync>> {
     let mut respelled: Vec<(usize, String)> = Vec::new();
     loop {
         let record = CsvReader::row(row, &file.format, &file.columns, |reader| {
-            let mut fields =
-                Fields { reader, names: &file.columns.names, next: None, respelled: &respelled, error: None };
+            let mut fields = Fields {
+                reader,
+                names: &file.columns.names,
+                next: None,
+                end: usize::MAX,
+                respelled: &respelled,
+                error: None,
+            };
             T::deserialize(&mut fields).map_err(|misfit| match fields.error {
                 Some(error) => Refused::Row(error),
                 None => Refused::Record(misfit),
@@ -24,7 +33,10 @@ pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, 
         });
         let error = match record {
             Ok(record) => return Ok(record),
-            Err(Refused::Record(misfit)) => return Err(misfit.into()),
+            Err(Refused::Record(misfit)) => {
+                let error = file.columns.absent.iter().find_map(|field| ColumnError::if_missing(field, &misfit));
+                return Err(error.map_or_else(|| misfit.into(), Box::from));
+            }
             Err(Refused::Row(error)) => error,
         };
         // A type of dates refuses what other programs write for them, and what is not there may be a space.
@@ -60,6 +72,8 @@ struct Fields<'r, 'a> {
     names: &'r [String],
     /// A field that was looked at.
     next: Option<Cow<'a, str>>,
+    /// Number of the last field that the current value may take: a list must not take the columns of other names.
+    end: usize,
     /// Texts that were refused, as the record may read them.
     respelled: &'r [(usize, String)],
     /// What is wrong with a field.
@@ -102,6 +116,43 @@ impl<'a> Fields<'_, 'a> {
     }
 }
 
+/// A number in the form that decimal types parse, with all its digits.
+struct Digits(String);
+
+impl FromStr for Digits {
+    type Err = ParseFloatError;
+
+    fn from_str(text: &str) -> Result<Self, ParseFloatError> {
+        text.parse::<f64>().map(|_| Self(text.to_owned()))
+    }
+}
+
+impl CsvField for Digits {
+    const HAS_FRACTION: bool = true;
+
+    fn write_field(&self, out: &mut Vec<u8>) {
+        self.0.write_field(out);
+    }
+
+    fn read_field(text: &str) -> Result<Self, String> {
+        spelling::float(text).ok_or_else(|| "invalid or ambiguous number".to_owned())
+    }
+}
+
+/// A type that takes several forms gets a number where the text is one and loses nothing by it.
+fn visit_inferred<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Misfit> {
+    match (text.parse(), text.parse(), text.parse::<f64>()) {
+        (Ok(number), ..) => visitor.visit_u64(number),
+        (_, Ok(number), _) => visitor.visit_i64(number),
+        (.., Ok(number)) if text.len() <= 16 || number.to_string() == text => visitor.visit_f64(number),
+        _ => match text {
+            "true" => visitor.visit_bool(true),
+            "false" => visitor.visit_bool(false),
+            text => visitor.visit_str(text),
+        },
+    }
+}
+
 macro_rules! values {
     ($($ask:ident $visit:ident;)*) => { $(
         fn $ask<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
@@ -137,19 +188,34 @@ impl<'de> Deserializer<'de> for &mut Fields<'_, '_> {
         deserialize_f64 visit_f64;
     }
 
-    texts! { deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf deserialize_identifier }
+    texts! { deserialize_char deserialize_string deserialize_bytes deserialize_byte_buf deserialize_identifier deserialize_ignored_any }
 
-    /// A type that takes several forms gets a number where the text is one and loses nothing by it.
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
+        self.read(|Fields { reader, .. }, text| {
+            if target::is_decimal::<V>() {
+                visitor.visit_string(reader.value::<Digits>(text).map_err(Misfit::custom)?.0)
+            } else if target::is_date::<V>() {
+                visitor.visit_str(dates::to_iso(text, reader.format.date_order).map_err(Misfit::custom)?.trim())
+            } else {
+                visitor.visit_str(text)
+            }
+        })
+    }
+
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
-        self.read(|_, text| match (text.parse(), text.parse(), text.parse::<f64>()) {
-            (Ok(number), ..) => visitor.visit_u64(number),
-            (_, Ok(number), _) => visitor.visit_i64(number),
-            (.., Ok(number)) if text.len() <= 16 || number.to_string() == text => visitor.visit_f64(number),
-            _ => match text {
-                "true" => visitor.visit_bool(true),
-                "false" => visitor.visit_bool(false),
-                text => visitor.visit_str(text),
-            },
+        if target::is_decimal::<V>() {
+            return self.deserialize_str(visitor);
+        }
+        self.read(|Fields { reader, .. }, text| {
+            if reader.format.decimal_comma && text.contains([',', '.']) {
+                match reader.value(text) {
+                    Ok(Digits(number)) => return visit_inferred(&number, visitor),
+                    // Even as text, `1.200` could reach a decimal in a flattened struct.
+                    Err(problem) if text.parse::<f64>().is_ok() => return Err(Misfit::custom(problem)),
+                    Err(_) => {}
+                }
+            }
+            visit_inferred(text, visitor)
         })
     }
 
@@ -214,7 +280,7 @@ impl<'de> Deserializer<'de> for &mut Fields<'_, '_> {
         self.read(|_, text| visitor.visit_enum(text.into_deserializer()))
     }
 
-    forward_to_deserialize_any! { unit unit_struct ignored_any }
+    forward_to_deserialize_any! { unit unit_struct }
 }
 
 impl<'de> SeqAccess<'de> for &mut Fields<'_, '_> {
@@ -222,7 +288,8 @@ impl<'de> SeqAccess<'de> for &mut Fields<'_, '_> {
 
     #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Misfit> {
-        if self.reader.is_at_end() { Ok(None) } else { seed.deserialize(&mut **self).map(Some) }
+        let is_at_end = self.next.is_none() && (self.reader.is_at_end() || self.reader.count == self.end);
+        if is_at_end { Ok(None) } else { seed.deserialize(&mut **self).map(Some) }
     }
 }
 
@@ -239,6 +306,7 @@ impl<'de> MapAccess<'de> for &mut Fields<'_, '_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Misfit> {
+        self.end = self.reader.count + 1;
         seed.deserialize(&mut **self)
     }
 }

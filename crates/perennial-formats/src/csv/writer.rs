@@ -41,6 +41,9 @@ impl<'a> CsvWriter<'a> {
         self.count += 1;
         let start = self.line.len();
         write(self.line);
+        if self.format.escapes_formulas && is_formula(self.line.get(start..).unwrap_or_default()) {
+            self.line.insert(start, b'\'');
+        }
         if self.needs_quotes(self.line.get(start..).unwrap_or_default()) {
             self.quote(start);
         }
@@ -53,7 +56,14 @@ impl<'a> CsvWriter<'a> {
         // Without an early end, vector instructions look at many bytes at once.
         let has_special =
             field.iter().fold(false, |has, byte| special.iter().fold(has, |has, one| has | (one == byte)));
-        has_special || self.count == 1 && quote.is_some() && MARKS.iter().any(|mark| field.starts_with(mark))
+        let has_mark = || self.count == 1 && MARKS.iter().any(|mark| field.starts_with(mark));
+        has_special || quote.is_some() && (has_mark() || !self.format.is_plain() && self.is_changed_by_reader(field))
+    }
+
+    /// Whether a reader with this format would trim the field or take it for null, unless it is quoted.
+    fn is_changed_by_reader(&self, field: &[u8]) -> bool {
+        let is_null = self.format.null.as_ref().is_some_and(|null| !null.is_empty() && null.as_bytes() == field);
+        is_null || self.format.trim && str::from_utf8(field).is_ok_and(|text| text.trim() != text)
     }
 
     /// Puts the end of the line into quotes.
@@ -84,9 +94,24 @@ impl<'a> CsvWriter<'a> {
     }
 }
 
+/// Whether a spreadsheet would evaluate the field. A negative number is harmless, and has to stay a number.
+fn is_formula(field: &[u8]) -> bool {
+    match field.trim_ascii_start().first() {
+        Some(b'-') => !str::from_utf8(field).is_ok_and(|text| text.parse::<f64>().is_ok()),
+        Some(b'=' | b'+' | b'@') => true,
+        _ => matches!(field.first(), Some(b'\t' | b'\r')),
+    }
+}
+
 /// Appends a record's row without a line break at its end.
 pub fn write_row<T: CsvRow>(record: &T, line: &mut Vec<u8>) {
-    let mut row = CsvWriter::new(line);
+    write_row_as(&CsvFormat::RFC_4180, record, line);
+}
+
+/// The same in another format that has quotes.
+#[inline]
+pub fn write_row_as<T: CsvRow>(format: &CsvFormat, record: &T, line: &mut Vec<u8>) {
+    let mut row = CsvWriter::of(format, line);
     record.write_row(&mut row);
     row.end();
 }

@@ -6,20 +6,25 @@ use serde::de::{DeserializeOwned, Error};
 use serde_json::value::RawValue;
 
 use crate::FormatError;
+use crate::partition::Partition;
 use crate::value::{Misfit, Value};
 
 /// Most lists and objects within each other, as for serde_json.
 const DEPTH_MAX: u8 = 128;
 
 /// Reads the values of a message for which serde_json gave this error.
-pub(super) fn read<T: DeserializeOwned>(message: &str, error: serde_json::Error) -> Result<Vec<T>, FormatError> {
+pub(super) fn read<T: DeserializeOwned>(
+    message: &str,
+    partition: &Partition,
+    error: serde_json::Error,
+) -> Result<Vec<T>, FormatError> {
     let json = as_serde_reads(message);
     if !error.is_data() && json == message {
         return Err(error.into());
     }
     let mut records = Vec::new();
     for json in serde_json::Deserializer::from_str(&json).into_iter::<&RawValue>() {
-        let record = record(json?).map_err(|error| match records.len() {
+        let record = record(json?, partition).map_err(|error| match records.len() {
             0 => error,
             before => Misfit::custom(format_args!("value {}: {error}", before + 1)).into(),
         });
@@ -29,10 +34,11 @@ pub(super) fn read<T: DeserializeOwned>(message: &str, error: serde_json::Error)
 }
 
 /// Reads a value. A type of dates refuses what other programs write for them, so each is corrected once it was refused.
-fn record<T: DeserializeOwned>(json: &RawValue) -> Result<T, FormatError> {
+fn record<T: DeserializeOwned>(json: &RawValue, partition: &Partition) -> Result<T, FormatError> {
     let mut refused: Vec<Vec<String>> = Vec::new();
     loop {
         let mut value = value(json, DEPTH_MAX)?;
+        value.add_partition(partition);
         let are_times = refused.iter().all(|path| value.correct_time(path));
         match T::deserialize(value) {
             Err(misfit) if are_times && !refused.contains(&misfit.path) => refused.push(misfit.path),

@@ -7,20 +7,26 @@ use serde::de::DeserializeOwned;
 use super::column::{self, Column};
 use super::source::Source;
 use super::tree::{Items, Kind, Node};
-use crate::FormatError;
-use crate::field_names::field_names;
+use crate::field_names;
 use crate::file::{FileRecords, SeekRead};
-use crate::value::Value;
+use crate::value::{ColumnMapping, Value};
+use crate::{FormatError, Partition};
 
 /// The columns of a row group. One that nobody reads is `None`.
 type Columns = [Option<Box<dyn Column>>];
 
 /// Reads the columns that have the names of a record's fields, or all if it names none.
-pub(super) fn records<T: DeserializeOwned + 'static>(file: Box<dyn SeekRead>) -> Result<FileRecords<T>, FormatError> {
-    let mut rows = Rows::open(file, field_names::<T>()).map_err(unavailable)?;
+pub(super) fn records<T: DeserializeOwned + 'static>(
+    file: Box<dyn SeekRead>,
+    partition: &Partition,
+) -> Result<FileRecords<T>, FormatError> {
+    let mut rows = Rows::open(file).map_err(unavailable)?;
+    let columns: Vec<&str> = rows.fields.iter().map(|node| node.name.as_str()).collect();
+    let mapping = ColumnMapping::new(&field_names::fields::<T>(), &columns, partition)?;
+    rows.project(&mapping);
     Ok(Box::new(std::iter::from_fn(move || {
         let row = rows.next().map_err(unavailable).transpose()?;
-        Some(row.and_then(|row| Ok(T::deserialize(row)?)))
+        Some(row.and_then(|row| mapping.read(row)))
     })))
 }
 
@@ -40,13 +46,24 @@ struct Rows {
 }
 
 impl Rows {
-    fn open(file: Box<dyn SeekRead>, names: &[&str]) -> Result<Self> {
+    fn open(file: Box<dyn SeekRead>) -> Result<Self> {
         let source = Source::new(file)?;
         let metadata = ParquetMetaDataReader::new().parse_and_finish(&source)?;
         let record = Node::record(metadata.file_metadata().schema_descr().root_schema());
-        let mut fields = if let Kind::Record(fields) = record.kind { fields } else { Vec::new() };
-        fields.retain(|field| names.is_empty() || names.contains(&field.name.as_str()));
+        let fields = if let Kind::Record(fields) = record.kind { fields } else { Vec::new() };
         Ok(Self { source, metadata, fields, begun: 0, columns: Vec::new(), left: 0 })
+    }
+
+    /// Keeps the columns that a struct reads, with its names and in its order.
+    fn project(&mut self, mapping: &ColumnMapping) {
+        if mapping.fields.is_empty() {
+            return;
+        }
+        let mut nodes: Vec<_> = self.fields.drain(..).map(Some).collect();
+        let renamed = |&(field, column): &(&str, Option<usize>)| {
+            Some(Node { name: field.to_owned(), ..nodes.get_mut(column?)?.take()? })
+        };
+        self.fields = mapping.fields.iter().filter_map(renamed).collect();
     }
 
     fn next(&mut self) -> Result<Option<Value<'_>>> {

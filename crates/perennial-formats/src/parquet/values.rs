@@ -1,25 +1,16 @@
 //! The values of one column of a row group, before they are written.
 
 use bytes::{Bytes, BytesMut};
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
 
+use crate::value::Scalar;
+
 /// Memory that a column takes at a time for its texts and bytes.
 const MEMORY_BYTES: usize = 16 << 10;
-
-/// A value of a record.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Scalar<'a> {
-    Flag(bool),
-    Whole(i128),
-    Fraction(f64),
-    Text(&'a str),
-    Bytes(&'a [u8]),
-}
 
 enum Values {
     Bool(Vec<bool>),
@@ -66,16 +57,15 @@ impl Column {
     #[inline]
     pub(super) fn push(&mut self, value: Scalar<'_>, repetition: i16) -> Option<()> {
         let of = &self.of;
-        match (&mut self.values, value) {
-            (Values::Bool(values), Scalar::Flag(flag)) => values.push(flag),
+        match &mut self.values {
+            Values::Bool(values) => values.push(value.flag()?),
             // Numbers without a sign are stored in the bits of those with one.
-            (Values::Int32(values), value) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i32),
-            (Values::Int64(values), value) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i64),
-            (Values::Float(values), value) => values.push(fraction(value)? as f32),
-            (Values::Double(values), value) => values.push(fraction(value)?),
-            (Values::Bytes(values), value) => values.push(bytes(value, of, &mut self.memory)?.into()),
-            (Values::Fixed(values), value) => values.push(ByteArray::from(bytes(value, of, &mut self.memory)?).into()),
-            _ => return None,
+            Values::Int32(values) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i32),
+            Values::Int64(values) => values.push(whole(value, of).filter(|number| fits(*number, of))? as i64),
+            Values::Float(values) => values.push(value.float()?),
+            Values::Double(values) => values.push(value.double()?),
+            Values::Bytes(values) => values.push(bytes(value, of, &mut self.memory)?.into()),
+            Values::Fixed(values) => values.push(ByteArray::from(bytes(value, of, &mut self.memory)?).into()),
         }
         self.push_null(of.max_def_level(), repetition);
         Some(())
@@ -120,57 +110,35 @@ fn fits(number: i128, column: &ColumnDescPtr) -> bool {
     }
 }
 
-#[inline]
-fn fraction(value: Scalar<'_>) -> Option<f64> {
-    match value {
-        Scalar::Fraction(number) => Some(number),
-        Scalar::Whole(number) => Some(number as f64),
-        Scalar::Text(text) => text.parse().ok(),
-        Scalar::Flag(_) | Scalar::Bytes(_) => None,
-    }
-}
-
 /// The whole number that a column has for a value: of a day those since 1970, of a decimal all its digits.
 #[inline]
 fn whole(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
     match (value, column.logical_type_ref(), column.converted_type()) {
         (value, _, ConvertedType::DECIMAL) => digits(value, column),
         (Scalar::Whole(number), ..) => Some(number),
-        (Scalar::Text(day), _, ConvertedType::DATE) => {
-            let since = day.parse::<NaiveDate>().ok()?.signed_duration_since(NaiveDate::default());
-            Some(since.num_days().into())
-        }
-        (Scalar::Text(time), Some(LogicalType::Timestamp(of)), _) => {
-            let with_zone = DateTime::parse_from_rfc3339(time).map(|time| time.naive_utc());
-            let time = with_zone.or_else(|_| time.parse::<NaiveDateTime>()).ok()?.and_utc();
-            Some(parts(time.timestamp().into(), time.timestamp_subsec_nanos(), of.unit))
-        }
-        (Scalar::Text(time), Some(LogicalType::Time(of)), _) => {
-            let time = time.parse::<NaiveTime>().ok()?;
-            Some(parts(time.num_seconds_from_midnight().into(), time.nanosecond(), of.unit))
-        }
-        (Scalar::Text(text), ..) => text.parse().ok(),
-        _ => None,
+        (_, _, ConvertedType::DATE) => value.date(),
+        (_, Some(LogicalType::Timestamp(of)), _) => value.timestamp(fraction_digits(of.unit)),
+        (_, Some(LogicalType::Time(of)), _) => value.time_of_day(fraction_digits(of.unit)),
+        (_, _, ConvertedType::TIMESTAMP_MILLIS) => value.integer().or_else(|| value.timestamp(3)),
+        (_, _, ConvertedType::TIMESTAMP_MICROS) => value.integer().or_else(|| value.timestamp(6)),
+        (_, _, ConvertedType::TIME_MILLIS) => value.integer().or_else(|| value.time_of_day(3)),
+        (_, _, ConvertedType::TIME_MICROS) => value.integer().or_else(|| value.time_of_day(6)),
+        _ => value.integer(),
     }
 }
 
-fn parts(seconds: i128, nanos: u32, unit: TimeUnit) -> i128 {
-    let in_second = match unit {
-        TimeUnit::MILLIS => 1_000,
-        TimeUnit::MICROS => 1_000_000,
-        TimeUnit::NANOS => 1_000_000_000,
-    };
-    seconds * in_second + i128::from(nanos) * in_second / 1_000_000_000
+fn fraction_digits(unit: TimeUnit) -> u32 {
+    match unit {
+        TimeUnit::MILLIS => 3,
+        TimeUnit::MICROS => 6,
+        TimeUnit::NANOS => 9,
+    }
 }
 
 /// All digits of a number, unless it has more before or behind its point than the column.
 fn digits(value: Scalar<'_>, column: &ColumnDescPtr) -> Option<i128> {
-    let text = match value {
-        Scalar::Text(text) => text.to_owned(),
-        Scalar::Whole(number) => number.to_string(),
-        Scalar::Fraction(number) => number.to_string(),
-        Scalar::Flag(_) | Scalar::Bytes(_) => return None,
-    };
+    // Padded with zeros, an empty text would be a number.
+    let text = value.text().filter(|_| value.double().is_some())?;
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     let scale = usize::try_from(column.type_scale()).ok()?;
     let fraction = if fraction.len() > scale { fraction.trim_end_matches('0') } else { fraction };
@@ -198,10 +166,12 @@ fn bytes(value: Scalar<'_>, column: &ColumnDescPtr, memory: &mut BytesMut) -> Op
             keep(&bytes)
         }
         Scalar::Text(text) if matches!(column.logical_type_ref(), Some(LogicalType::Uuid)) => {
-            keep(&u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes())
+            let digits = Some(text.replace('-', "")).filter(|digits| digits.len() == 32)?;
+            keep(&u128::from_str_radix(&digits, 16).ok()?.to_be_bytes())
         }
         Scalar::Text(text) => keep(text.as_bytes()),
         Scalar::Bytes(bytes) => keep(bytes),
+        _ if column.converted_type() == ConvertedType::UTF8 => keep(value.text()?.as_bytes()),
         _ => None,
     }
 }

@@ -1,6 +1,6 @@
 //! Records in the columns of a file.
 
-use std::fmt::{self, Write};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use parquet::basic::{Compression, Type as PhysicalType};
@@ -12,9 +12,10 @@ use serde::ser::{Error, SerializeMap, SerializeSeq, SerializeStruct, SerializeTu
 use serde::ser::{Impossible, Serialize, Serializer};
 
 use super::tree::{Kind, Node};
-use super::values::{Column, Scalar};
-use crate::FormatError;
-use crate::value::Misfit;
+use super::values::Column;
+use crate::names::loose_matches;
+use crate::value::{Misfit, Scalar, text_of};
+use crate::{ColumnError, FormatError};
 
 /// What the files of a format are.
 pub(super) struct Table {
@@ -44,7 +45,7 @@ impl Table {
         let mut file = SerializedFileWriter::new(out, Arc::clone(&self.schema), Arc::clone(&self.properties))?;
         let mut columns: Vec<Column> = file.schema_descr().columns().iter().cloned().map(Column::new).collect();
         for record in records {
-            record.serialize(Field { of: &self.record, repetition: 0, columns: &mut columns })?;
+            write(record, &self.record, 0, &mut columns)?;
         }
         let mut group = file.next_row_group()?;
         for column in &mut columns {
@@ -58,11 +59,23 @@ impl Table {
     }
 }
 
+/// Writes a value to the columns of a node.
+///
+/// Exact names come first, and serde passes a struct's names one by one. So fields that match loosely are written in a second pass.
+#[inline]
+fn write<T: ?Sized + Serialize>(value: &T, of: &Node, repetition: i16, columns: &mut [Column]) -> Result<(), Misfit> {
+    let mut loose = Vec::new();
+    value.serialize(Field { of, repetition, columns, loose: &mut loose })?;
+    if loose.is_empty() { Ok(()) } else { value.serialize(Field { of, repetition, columns, loose: &mut loose }) }
+}
+
 /// Where the next value of a record goes.
 struct Field<'a> {
     of: &'a Node,
     repetition: i16,
     columns: &'a mut [Column],
+    /// The fields for the second pass, with their indexes in the node. Empty during the first.
+    loose: &'a mut Vec<(String, usize)>,
 }
 
 impl<'a> Field<'a> {
@@ -84,7 +97,7 @@ impl<'a> Field<'a> {
     }
 
     fn parts(self) -> Parts<'a> {
-        Parts { field: self, count: 0, bytes: Vec::new(), name: None, early: Vec::new() }
+        Parts { field: self, count: 0, bytes: Vec::new(), name: None, early: Vec::new(), unmatched: Vec::new() }
     }
 }
 
@@ -118,7 +131,8 @@ impl<'a> Serializer for Field<'a> {
         serialize_u16 u16, value => Scalar::Whole(value.into());
         serialize_u32 u32, value => Scalar::Whole(value.into());
         serialize_u64 u64, value => Scalar::Whole(value.into());
-        serialize_f32 f32, value => Scalar::Fraction(value.into());
+        serialize_u128 u128, value => Scalar::Text(&value.to_string());
+        serialize_f32 f32, value => Scalar::Single(value);
         serialize_f64 f64, value => Scalar::Fraction(value);
         serialize_char char, value => Scalar::Text(value.encode_utf8(&mut [0; 4]));
         serialize_str &str, value => Scalar::Text(value);
@@ -216,23 +230,25 @@ struct Parts<'a> {
     name: Option<String>,
     /// Other fields of a record that were written: they came in another order than the file has.
     early: Vec<usize>,
+    /// Fields of a record that have no column of exactly their name.
+    unmatched: Vec<Cow<'static, str>>,
 }
 
 impl Parts<'_> {
-    fn at<'b>(&'b mut self, of: &'b Node, is_repeated: bool) -> Field<'b> {
+    fn write<T: ?Sized + Serialize>(&mut self, value: &T, of: &Node, is_repeated: bool) -> Result<(), Misfit> {
         // Behind the first element a list goes on.
         let repetition = match &self.field.of.kind {
             Kind::List(items, _) | Kind::Map(items, _) if is_repeated => items.repetition,
             _ => self.field.repetition,
         };
-        Field { of, repetition, columns: &mut *self.field.columns }
+        write(value, of, repetition, self.field.columns)
     }
 
     fn element<T: ?Sized + Serialize>(&mut self, value: &T) -> Result<(), Misfit> {
         self.count += 1;
         let of = self.field.of;
         match &of.kind {
-            Kind::List(_, element) => value.serialize(self.at(element, self.count > 1)),
+            Kind::List(_, element) => self.write(value, element, self.count > 1),
             Kind::Value => {
                 let Some(byte) = text_of(value).and_then(|text| text.parse().ok()) else {
                     return self.field.unfit("a list");
@@ -244,19 +260,28 @@ impl Parts<'_> {
         }
     }
 
-    fn field<T: ?Sized + Serialize>(&mut self, name: &str, value: &T) -> Result<(), Misfit> {
+    fn field<T: ?Sized + Serialize>(&mut self, name: Cow<'static, str>, value: &T) -> Result<(), Misfit> {
         let of = self.field.of;
         let Kind::Record(fields) = &of.kind else { return self.field.unfit("a record") };
+        if !self.field.loose.is_empty() {
+            let found = self.field.loose.iter().find(|(loose, _)| *loose == name);
+            return found
+                .and_then(|(_, index)| fields.get(*index))
+                .map_or(Ok(()), |field| self.write(value, field, false));
+        }
         // What the file has no column for is not written. Neither is a second value for a column: it would move all later rows.
         let mut later = fields.iter().enumerate().skip(self.count);
         let found = later.find(|(index, field)| field.name == name && !self.early.contains(index));
-        let Some((index, field)) = found else { return Ok(()) };
+        let Some((index, field)) = found else {
+            self.unmatched.push(name);
+            return Ok(());
+        };
         if index == self.count {
             self.count += 1;
         } else {
             self.early.push(index);
         }
-        value.serialize(self.at(field, false))
+        self.write(value, field, false)
     }
 
     fn finish(mut self) -> Result<(), Misfit> {
@@ -268,13 +293,29 @@ impl Parts<'_> {
                 Ok(())
             }
             Kind::List(..) | Kind::Map(..) => Ok(()),
-            Kind::Record(fields) => {
-                let early = std::mem::take(&mut self.early);
-                let mut missing =
-                    fields.iter().enumerate().skip(self.count).filter(|(index, _)| !early.contains(index));
-                missing.try_for_each(|(_, field)| self.at(field, false).serialize_none())
+            Kind::Record(fields) if self.count == fields.len() || !self.field.loose.is_empty() => Ok(()),
+            Kind::Record(fields) => self.finish_record(fields),
+        }
+    }
+
+    /// Columns without a value get one in the second pass, or else null.
+    fn finish_record(&mut self, fields: &[Node]) -> Result<(), Misfit> {
+        let later = fields.iter().enumerate().skip(self.count);
+        let missing: Vec<_> = later.filter(|(index, _)| !self.early.contains(index)).collect();
+        let unmatched = std::mem::take(&mut self.unmatched);
+        let names: Vec<&str> = unmatched.iter().map(AsRef::as_ref).collect();
+        let matches = loose_matches(&names, &missing, |(_, node)| &node.name).map_err(Misfit::custom)?;
+        // A map may have any keys, but a struct would give nothing but nulls.
+        if missing.len() == fields.len() && matches.is_empty() && matches!(unmatched.first(), Some(Cow::Borrowed(_))) {
+            return Err(Misfit::custom(ColumnError::NoMatch(names.join("`, `"))));
+        }
+        for (position, (index, node)) in missing.into_iter().enumerate() {
+            match matches.iter().find(|found| found.column == position) {
+                Some(found) => self.field.loose.push((found.field.to_owned(), index)),
+                None => self.write(&(), node, false)?,
             }
         }
+        Ok(())
     }
 }
 
@@ -306,7 +347,12 @@ impl SerializeStruct for Parts<'_> {
     type Error = Misfit;
 
     fn serialize_field<T: ?Sized + Serialize>(&mut self, name: &'static str, value: &T) -> Result<(), Misfit> {
-        self.field(name, value)
+        self.field(name.into(), value)
+    }
+
+    /// The column is this field's even so, and not that of a similar name.
+    fn skip_field(&mut self, name: &'static str) -> Result<(), Misfit> {
+        self.field(name.into(), &())
     }
 
     fn end(self) -> Result<(), Misfit> {
@@ -323,7 +369,7 @@ impl SerializeMap for Parts<'_> {
         match &of.kind {
             Kind::Map(_, entry) => {
                 self.count += 1;
-                key.serialize(self.at(&entry.0, self.count > 1))
+                self.write(key, &entry.0, self.count > 1)
             }
             _ => {
                 self.name = text_of(key);
@@ -335,8 +381,8 @@ impl SerializeMap for Parts<'_> {
     fn serialize_value<T: ?Sized + Serialize>(&mut self, value: &T) -> Result<(), Misfit> {
         let of = self.field.of;
         match (&of.kind, self.name.take()) {
-            (Kind::Map(_, entry), _) => value.serialize(self.at(&entry.1, self.count > 1)),
-            (_, Some(name)) => self.field(&name, value),
+            (Kind::Map(_, entry), _) => self.write(value, &entry.1, self.count > 1),
+            (_, Some(name)) => self.field(name.into(), value),
             _ => self.field.unfit("a map"),
         }
     }
@@ -344,18 +390,4 @@ impl SerializeMap for Parts<'_> {
     fn end(self) -> Result<(), Misfit> {
         self.finish()
     }
-}
-
-/// A number, a word or a name as text.
-fn text_of<T: ?Sized + Serialize>(value: &T) -> Option<String> {
-    struct Shown<'a, T: ?Sized>(&'a T);
-
-    impl<T: ?Sized + Serialize> fmt::Display for Shown<'_, T> {
-        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            self.0.serialize(f)
-        }
-    }
-
-    let mut text = String::new();
-    write!(text, "{}", Shown(value)).is_ok().then_some(text)
 }

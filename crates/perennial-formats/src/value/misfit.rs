@@ -14,7 +14,7 @@ pub(crate) struct Misfit {
 
 impl Misfit {
     /// The same of a value that is in a field of this name.
-    pub(super) fn within(mut self, name: &str) -> Self {
+    pub(crate) fn within(mut self, name: &str) -> Self {
         self.path.push(name.to_owned());
         self
     }
@@ -38,7 +38,7 @@ impl Error for Misfit {
     }
 }
 
-#[cfg(feature = "parquet")]
+#[cfg(any(feature = "avro", feature = "parquet"))]
 impl serde::ser::Error for Misfit {
     fn custom<T: fmt::Display>(problem: T) -> Self {
         Error::custom(problem)

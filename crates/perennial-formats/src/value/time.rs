@@ -22,7 +22,11 @@ impl Logical for Time {
 
 pub(crate) fn date(days: i64) -> String {
     let (year, month, day) = civil(days);
-    format!("{year:04}-{month:02}-{day:02}")
+    match year {
+        0..=9999 => format!("{year:04}-{month:02}-{day:02}"),
+        // ISO 8601's expanded years, which both chrono and jiff read.
+        _ => format!("{year:+07}-{month:02}-{day:02}"),
+    }
 }
 
 /// A time of day in parts of a second: thousandths for three digits.

@@ -37,6 +37,7 @@ fn a_header_says_where_fields_are() {
     let message = b"Unit price,Note,ID,product\n1.5,new,1,pear\n,,2,apple,,\n";
     assert_eq!(read(Csv::new().with_header(), message), Ok(vec![order(1, "pear", Some(1.5)), order(2, "apple", None)]));
     assert_eq!(read(Csv::<Order>::new().with_header(), b"id,product,unit_price\n"), Ok(vec![]));
+    assert_eq!(read(Csv::new().with_header(), b"id,product\r1,pear\r"), Ok(vec![order(1, "pear", None)]));
     let error = read(Csv::<Order>::new().with_header(), b"id,name\n1,pear").unwrap_err();
     assert_eq!(error, "line 2: missing field `product`");
 }
@@ -106,6 +107,49 @@ fn text_that_means_something_to_readers_is_written_as_text() {
     for field in ["\u{feff}a", "a,\\", "\\\"\\\\", "a\\"] {
         assert_eq!(read(Csv::new().with_escape(b'\\'), text(field).as_bytes()), Ok(vec![(field.to_owned(),)]));
     }
+}
+
+#[cfg(feature = "avro")]
+#[test]
+fn number_and_date_options_apply_to_every_type() {
+    fn german<T: DeserializeOwned + Clone + ToString + 'static>(text: &str) -> Option<String> {
+        let format = Csv::new().with_delimiter(b';').with_decimal_comma().with_date_order(DateOrder::DayFirst);
+        read::<Option<T>>(format, text.as_bytes()).ok()?.remove(0).map(|value| value.to_string())
+    }
+    for read in [german::<f64>, german::<apache_avro::BigDecimal>] {
+        assert_eq!(
+            ["19,99", "1.200,5", "1.200"].map(read),
+            [Some("19.99".to_owned()), Some("1200.5".to_owned()), None]
+        );
+    }
+    assert_eq!(["1.2.2026", "01-02-26"].map(german::<chrono::NaiveDate>), [Some("2026-02-01".to_owned()), None]);
+    assert_eq!(german::<chrono::NaiveDateTime>("1.2.2026 9:30").unwrap(), "2026-02-01 09:30:00");
+    for text in ["1.200", "19,99", "1.2.2026"] {
+        assert_eq!(german::<String>(text).unwrap(), text);
+    }
+}
+
+#[test]
+fn values_stay_in_their_columns() {
+    #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+    struct Line {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        tags: Option<Vec<u8>>,
+        id: Option<u8>,
+    }
+    assert_eq!(written(Csv::new(), &[Line { tags: None, id: Some(2) }]).unwrap(), ",2\n");
+    assert_eq!(read(Csv::new().with_header(), b"tags,id\n1,2"), Ok(vec![Line { tags: Some(vec![1]), id: Some(2) }]));
+    assert_eq!(read(Csv::new().with_header(), b"tags\n1"), Ok(vec![Line { tags: Some(vec![1]), id: None }]));
+}
+
+#[test]
+fn formulas_are_escaped_on_request() {
+    let row = [["=SUM(1,2)", " +1", "-1+2", "@a", "\ta", "-19.90", "a=b"]];
+    assert_eq!(
+        written(Csv::new().with_formula_escaping(), &row).unwrap(),
+        "\"'=SUM(1,2)\",' +1,'-1+2,'@a,'\ta,-19.90,a=b\n"
+    );
+    assert!(!written(Csv::new(), &row).unwrap().contains('\''));
 }
 
 proptest! {
