@@ -4,6 +4,8 @@
 mod ahead;
 mod bad_row;
 mod bucket;
+mod bucket_path;
+mod buffer;
 mod charset;
 mod compression;
 mod error;
@@ -19,6 +21,7 @@ mod rolling;
 mod rows;
 #[cfg(feature = "s3")]
 mod s3;
+mod seen;
 mod sink;
 mod source;
 mod store;

@@ -24,6 +24,7 @@
 //! }
 //! ```
 
+mod abbreviate;
 mod delivery_guarantee;
 mod file;
 mod format;

@@ -12,11 +12,13 @@ use perennial::{
     UserError,
 };
 use perennial_formats::{
-    CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Partition, Text,
+    CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, FramingError, MESSAGE_BYTES_MAX, Partition,
+    Quotes, RowEnd, Text,
 };
 
 use self::connection::{CONNECT_ATTEMPTS, Connection, Heard, listen};
 use crate::BadRow;
+use crate::abbreviate::abbreviate;
 use crate::file::explain;
 use crate::format::{Decode, ForEach, decode};
 use crate::sort::{Records, RecordsAndBad, Sort};
@@ -159,6 +161,8 @@ struct Stream {
     csv: Option<CsvFile>,
     /// The beginning of a message.
     rest: Vec<u8>,
+    /// How far the quotes of an incomplete row were followed.
+    quotes: Quotes,
     /// Messages and bytes before it.
     messages: u64,
     offset: u64,
@@ -225,19 +229,29 @@ impl<S: Sort<Bad = BadRow>> SocketReader<S> {
     /// Reads the messages that are complete with these bytes. Without any bytes it is the end.
     fn take(&mut self, new: &[u8], out: &mut SourceOutput<S::Output>) -> Result<(), UserError> {
         let Self { address, framing, decode, sort, .. } = self;
-        let Stream { csv, rest, messages, offset, .. } = &mut self.stream;
-        let refused = |problem: String| SocketError::Line { address: address.clone(), problem };
+        let Stream { csv, rest, quotes, messages, offset, .. } = &mut self.stream;
+        let refused = |problem: String| SocketError::Line { address: address.clone(), problem: abbreviate(problem) };
         rest.extend_from_slice(new);
         // A long line comes in many pieces.
         let (is_end, has_lines) = (new.is_empty(), matches!(framing, Framing::Lines | Framing::Rows));
         if has_lines && !is_end && rest.len() <= MESSAGE_BYTES_MAX && !new.contains(&b'\n') {
             return Ok(());
         }
+        // So does a quoted field with many lines, which must not be searched from its beginning each time.
+        if let Some(CsvFile { format, .. }) = csv.as_ref().filter(|_| !is_end && rest.len() <= MESSAGE_BYTES_MAX) {
+            let mut lines =
+                memchr::memchr_iter(b'\n', new).map(|end| rest.split_at(rest.len() - new.len() + end + 1).0);
+            if !format.is_comment(rest) && lines.all(|row| quotes.follow(row, format) == RowEnd::Later) {
+                return Ok(());
+            }
+        }
+        *quotes = Quotes::default();
         let mut bytes = rest.as_slice();
+        let mut searched = 0;
         loop {
             let at = *offset + (rest.len() - bytes.len()) as u64;
             let message = match csv {
-                Some(csv) if !bytes.is_empty() => csv.format.next_row(&mut bytes, is_end),
+                Some(csv) if !bytes.is_empty() => csv.format.next_of_rows(&mut bytes, is_end, &mut searched),
                 _ => framing.next(&mut bytes, is_end).map_err(|error| refused(error.to_string()))?,
             };
             let Some(message) = message else { break };
@@ -245,11 +259,12 @@ impl<S: Sort<Bad = BadRow>> SocketReader<S> {
             if !csv.as_mut().map_or(Ok(true), |csv| csv.has_record(message)).map_err(refused)? {
                 continue;
             }
-            let problem = match sort.read(out.records(), |records| decode(message, csv.as_ref(), Partition::NONE, records)) {
-                Ok(()) => continue,
-                Err(FormatError::Unavailable(error)) => return Err(error),
-                Err(FormatError::BadRecord(problem)) => problem,
-            };
+            let problem =
+                match sort.read(out.records(), |records| decode(message, csv.as_ref(), Partition::NONE, records)) {
+                    Ok(()) => continue,
+                    Err(FormatError::Unavailable(error)) => return Err(error),
+                    Err(FormatError::BadRecord(problem)) => problem,
+                };
             let Some(problem) = explain(&*problem, message, csv.as_ref(), at == 0) else { continue };
             out.count_error();
             let (path, text) = (address.clone(), String::from_utf8_lossy(message).into_owned());

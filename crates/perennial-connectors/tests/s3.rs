@@ -157,3 +157,37 @@ fn output_is_there_when_the_input_ends() {
     let text = text_of(&write().unwrap_err());
     assert!(text.contains("s3://bucket/out/part-") && text.contains("is already there"), "{text}");
 }
+
+#[test]
+fn any_value_is_a_visible_bucket_on_disk_and_in_s3() {
+    let server = Server::start();
+    let long = ["商".repeat(90), "a/".repeat(3000), ("b".repeat(200) + "/").repeat(30)];
+    let odd = ["", ".", "..", "../up", "/", "a//b", ".uploads", "_b", "a\0\tb", "?#* %", "part-0-0000000000-0"];
+    let odd = odd.map(str::to_owned).to_vec();
+    let all = [&odd[..], &long].concat();
+    // The test server encodes a whole key in one file name, so it refuses long keys that S3 accepts.
+    for (directory, values) in [(server.path("disk"), all), ("s3://bucket/out".into(), odd)] {
+        let writing = env(1);
+        let sink = FileSink::text(&directory).with_bucket_assigner(BucketAssigner::by(String::clone));
+        writing.from_collection(values.clone()).sink_to_files(sink.with_s3(server.settings()));
+        writing.execute("write").unwrap();
+        let read = env(1).read_files(FileSource::text(&directory).with_s3(server.settings()));
+        assert_eq!(sorted(read.execute_and_collect().unwrap()), sorted(values));
+    }
+}
+
+/// The records exceed the sink's memory, so it spills.
+#[test]
+fn each_of_many_buckets_gets_one_object() {
+    let server = Server::start();
+    let line = |number| format!("{:02} {number} {}", number % 50, "x".repeat(100_000));
+    let sink = FileSink::text("s3://bucket/out")
+        .with_s3(server.settings())
+        .with_rolling_policy(RollingPolicy::on_checkpoint())
+        .with_bucket_assigner(BucketAssigner::by(|line: &String| format!("shop/{}", &line[..2])));
+    let writing = env(1);
+    writing.from_sequence(0..700).map(line).sink_to_files(sink);
+    writing.execute("write").unwrap();
+    assert_eq!(server.objects("out/shop").len(), 50);
+    assert!(server.lines("out") == sorted((0..700).map(line).collect()));
+}

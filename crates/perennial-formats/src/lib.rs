@@ -11,6 +11,8 @@ mod csv;
 mod dates;
 #[cfg(feature = "debezium")]
 mod debezium;
+#[cfg(any(feature = "avro", feature = "parquet"))]
+mod decompress;
 mod error;
 #[cfg(any(feature = "avro", feature = "csv", feature = "json", feature = "parquet"))]
 mod field_names;

@@ -1,6 +1,7 @@
 //! Parquet files.
 
 mod column;
+mod depth;
 mod page;
 mod read;
 mod source;

@@ -20,7 +20,7 @@ use std::vec;
 use perennial_types::spelling;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Error, Expected, IntoDeserializer, MapAccess, SeqAccess, Unexpected, Visitor};
-use serde::{Deserializer, forward_to_deserialize_any};
+use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
 use crate::aliases::{FieldNames, best_names};
 use crate::names::{is_metadata, loose_matches};
@@ -122,19 +122,25 @@ impl Value<'_> {
         }
     }
 
-    /// Writes a time as types of dates read it, which this path of a [`Misfit`] leads to. `false` if there is none that can be corrected.
-    #[cfg(feature = "json")]
-    pub(crate) fn correct_time(&mut self, path: &[String]) -> bool {
-        match (self, path) {
-            (Self::Text(text), []) => spelling::iso_time(text).map(|time| *text = time).is_some(),
-            (Self::Fields(fields), [path @ .., name]) => {
-                fields.iter_mut().any(|(field, value)| field == name && value.correct_time(path))
+    /// Deserializes the value. Date types refuse the times that SQL databases write, so such a time is retried in ISO 8601. A type that
+    /// accepts the text, such as `String`, gets it unchanged.
+    pub(crate) fn read_or_retry<'de, T: Deserialize<'de>>(self) -> Result<T, Misfit> {
+        let retry = self.as_iso_time();
+        T::deserialize(self).or_else(|misfit| retry.map_or(Err(misfit), T::deserialize))
+    }
+
+    fn as_iso_time(&self) -> Option<Self> {
+        match self {
+            Self::Text(text) if may_be_sql_time(text) => spelling::iso_time(text).map(Self::Text),
+            Self::Branch { index, branches, value } => {
+                Some(Self::Branch { index: *index, branches: *branches, value: value.as_iso_time()?.into() })
             }
-            (Self::List(items), [path @ .., index]) => {
-                let item = index.parse().ok().and_then(|index: usize| items.get_mut(index));
-                item.is_some_and(|item| item.correct_time(path))
-            }
-            _ => false,
+            // The variant of an enum, whose value serde reads through a seed that cannot be used twice.
+            Self::Fields(fields) => match fields.as_slice() {
+                [(name, value)] => value.as_iso_time().map(|time| Self::Fields(vec![(name.clone(), time)])),
+                _ => None,
+            },
+            _ => None,
         }
     }
 
@@ -389,6 +395,13 @@ impl<'de> Deserializer<'de> for Value<'_> {
     }
 }
 
+/// Whether a text looks like a time with a space, or with an offset in hours. All other texts are spared a copy.
+#[inline]
+fn may_be_sql_time(text: &str) -> bool {
+    let [_, _, _, _, b'-', _, _, b'-', _, _, time @ ..] = text.as_bytes().trim_ascii() else { return false };
+    text.len() <= 128 && matches!(time, [b' ', ..] | [.., b'+' | b'-', _, _])
+}
+
 /// The values of a list, one after the other.
 struct Items<'a>(Enumerate<vec::IntoIter<Value<'a>>>);
 
@@ -406,6 +419,11 @@ impl<'a> Items<'a> {
 
 impl<'de> SeqAccess<'de> for Items<'_> {
     type Error = Misfit;
+
+    fn next_element<T: Deserialize<'de>>(&mut self) -> Result<Option<T>, Misfit> {
+        let Some((index, value)) = self.0.next() else { return Ok(None) };
+        value.read_or_retry().map(Some).map_err(|misfit| misfit.within(&index.to_string()))
+    }
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Misfit> {
         let Some((index, value)) = self.0.next() else { return Ok(None) };
@@ -474,6 +492,15 @@ impl<'de> MapAccess<'de> for Entries<'_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Misfit> {
         let (name, value) = self.named.take().ok_or_else(|| Misfit::custom("a value is asked for before its name"))?;
         seed.deserialize(value).map_err(|misfit| misfit.within(&name))
+    }
+
+    fn next_value<V: Deserialize<'de>>(&mut self) -> Result<V, Misfit> {
+        let (name, value) = self.named.take().ok_or_else(|| Misfit::custom("a value is asked for before its name"))?;
+        value.read_or_retry().map_err(|misfit| misfit.within(&name))
+    }
+
+    fn next_entry<K: Deserialize<'de>, V: Deserialize<'de>>(&mut self) -> Result<Option<(K, V)>, Misfit> {
+        self.next_key()?.map(|key| Ok((key, self.next_value()?))).transpose()
     }
 
     fn size_hint(&self) -> Option<usize> {

@@ -7,6 +7,7 @@ use perennial::{Record, UserError};
 use perennial_formats::CsvFile;
 
 use super::FileError;
+use crate::abbreviate::abbreviate;
 use crate::sort::Bad;
 
 /// A row of a file, or a message on a connection, that is not what the job reads, with its place.
@@ -33,12 +34,12 @@ pub(crate) fn explain(
     csv: Option<&CsvFile>,
     is_first: bool,
 ) -> Option<String> {
-    Some(match csv {
+    Some(abbreviate(match csv {
         Some(csv) if csv.format.is_blank(row) => return None,
         Some(csv) => format!("is not a row: {}", csv.format.explain(problem, row, is_first)),
         // It is always the first line that a parser has seen.
         None => format!("is not such a record: {}", problem.to_string().replacen(" at line 1", " at", 1)),
-    })
+    }))
 }
 
 impl fmt::Display for BadRow {

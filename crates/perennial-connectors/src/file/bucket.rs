@@ -4,6 +4,9 @@ use perennial_types::civil;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use super::bucket_path::sanitize;
+use super::part::PartNames;
+
 /// Finds the bucket of a record.
 pub(super) type BucketOf<T> = Arc<dyn Fn(&T) -> String + Send + Sync>;
 
@@ -26,8 +29,10 @@ impl<T> BucketAssigner<T> {
         Self { buckets: DateTimePattern::parse(pattern).map(Buckets::DateTime) }
     }
 
-    /// By a function of the record that gives a relative path, such as `country=de/day=1`. A path with an empty name in it, or one that
-    /// begins with a dot, fails the task.
+    /// By a function of the record that gives a relative path, such as `country=de/day=1`.
+    ///
+    /// Any text is safe. What would hide the output or lead out of the sink's directory is percent-encoded (`.NET` becomes `%2ENET`), and
+    /// the end of a name above 255 bytes is replaced by a hash.
     pub fn by(function: impl Fn(&T) -> String + Send + Sync + 'static) -> Self {
         Self { buckets: Ok(Buckets::Function(Arc::new(function))) }
     }
@@ -41,6 +46,17 @@ pub(super) enum Buckets<T> {
 }
 
 impl<T> Buckets<T> {
+    /// The same with safe paths, whatever the records contain.
+    pub(super) fn sanitized(self, names: PartNames) -> Self
+    where
+        T: 'static,
+    {
+        match self {
+            Self::Function(function) => Self::Function(Arc::new(move |record| sanitize(function(record), &names))),
+            Self::BasePath | Self::DateTime(_) => self,
+        }
+    }
+
     /// Takes the records of a batch, each with its bucket.
     pub(super) fn assign<E>(
         &self,
@@ -72,7 +88,7 @@ impl<T> Clone for Buckets<T> {
 }
 
 /// What a name of a bucket must not be: it would lead out of the sink's directory, or hide what is finished.
-pub(super) fn refuse(bucket: &str) -> Result<(), String> {
+fn refuse(bucket: &str) -> Result<(), String> {
     match bucket.split('/').find(|name| name.is_empty() || name.starts_with('.') || name.contains('\0')) {
         _ if bucket.is_empty() => Ok(()),
         Some(name) => Err(format!("`{bucket}` is no bucket: `{name}` is no name of a directory in it")),

@@ -9,6 +9,7 @@ use perennial_formats::{ColumnError, FormatError};
 
 use super::BadRow;
 use super::store::is_in_s3;
+use crate::abbreviate::abbreviate_error;
 
 /// Why a file could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +53,7 @@ pub enum FileError {
         /// What was found.
         source: io::Error,
     },
-    /// A record whose bucket is no directory below the sink's.
+    /// A record whose bucket is no directory below the sink's. No longer returned: such names are escaped.
     #[error("{problem}")]
     Bucket {
         /// What is wrong with it.
@@ -145,7 +146,7 @@ impl FileError {
 impl From<FormatError> for FileError {
     fn from(error: FormatError) -> Self {
         match error {
-            FormatError::BadRecord(problem) => Self::Unwritable(problem),
+            FormatError::BadRecord(problem) => Self::Unwritable(abbreviate_error(problem)),
             FormatError::Unavailable(error) => Self::Format(error),
         }
     }

@@ -9,6 +9,7 @@ use std::{fs, io};
 
 use perennial::Record;
 use wildmatch::WildMatch;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::FileError;
 
@@ -33,6 +34,15 @@ impl Split {
 pub(super) struct FoundFile {
     pub(super) path: Vec<u8>,
     pub(super) bytes: u64,
+    /// Changes with its content.
+    pub(super) fingerprint: u32,
+}
+
+impl FoundFile {
+    /// `version` is its modification time or ETag. Checkpoints store the fingerprint, so the hash must not change.
+    pub(super) fn new(path: Vec<u8>, bytes: u64, version: &[u8]) -> Self {
+        Self { path, bytes, fingerprint: xxh3_64_with_seed(version, bytes) as u32 }
+    }
 }
 
 /// Whether files may come and go while they are looked for.
@@ -71,7 +81,7 @@ pub(super) fn divide(files: &[FoundFile], subtask: u32, parallelism: u32) -> Vec
     let (from, to) = (cut(subtask), cut(subtask + 1));
     let mut splits = Vec::new();
     let mut offset = 0u128;
-    for FoundFile { path, bytes } in files {
+    for FoundFile { path, bytes, .. } in files {
         let end = offset + u128::from(*bytes);
         let (first, last) = (from.clamp(offset, end), to.clamp(offset, end));
         if first < last {
@@ -93,7 +103,8 @@ fn collect(
     let metadata = fs::metadata(path).map_err(FileError::io("read", path))?;
     let identity = identity(&metadata);
     if metadata.is_file() {
-        files.push(FoundFile { path: path.as_os_str().as_bytes().to_owned(), bytes: metadata.len() });
+        let modified = [metadata.mtime(), metadata.mtime_nsec()].map(i64::to_le_bytes);
+        files.push(FoundFile::new(path.as_os_str().as_bytes().to_owned(), metadata.len(), modified.as_flattened()));
     }
     if !metadata.is_dir() || above.contains(&identity) {
         return Ok(());
@@ -176,7 +187,7 @@ mod tests {
     #[test]
     fn shares_cover_every_byte_once() {
         let sizes = [10u64, 0, 3, 1, 1000].into_iter().enumerate();
-        let files: Vec<_> = sizes.map(|(index, bytes)| FoundFile { path: index.to_string().into(), bytes }).collect();
+        let files: Vec<_> = sizes.map(|(index, bytes)| FoundFile::new(index.to_string().into(), bytes, &[])).collect();
         for parallelism in [1, 2, 3, 7, 2000] {
             let mut seen: Vec<Vec<u32>> = files.iter().map(|file| vec![0; file.bytes as usize]).collect();
             for subtask in 0..parallelism {

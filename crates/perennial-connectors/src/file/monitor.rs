@@ -1,6 +1,6 @@
 //! Finds files while the job runs, and gives out what is to be read of each.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::thread;
@@ -13,7 +13,9 @@ use perennial::{
 
 use super::FileError;
 use super::find::{Changing, FoundFile, Split};
+use super::seen::{SeenFiles, decode_details, encode_details};
 use super::store::Store;
+use super::two_phase::now_ms;
 
 /// Bytes of a file that one subtask reads at once: a large file is read by several, and no one waits long for the last.
 const SPLIT_BYTES: u64 = 64 << 20;
@@ -39,7 +41,7 @@ pub(super) struct FileEnumerator {
     path: PathBuf,
     interval: Duration,
     /// Files that were given out.
-    seen: BTreeSet<Vec<u8>>,
+    seen: SeenFiles,
     /// New ones that the last look has found.
     found: VecDeque<FoundFile>,
     next_look: Instant,
@@ -51,7 +53,7 @@ pub(super) struct FileEnumerator {
 impl FileEnumerator {
     pub(super) fn new(store: Store, path: PathBuf, interval: Duration) -> Self {
         let (interval, next_look) = (interval.max(INTERVAL_MIN), Instant::now());
-        let (seen, found) = (BTreeSet::new(), VecDeque::new());
+        let (seen, found) = (SeenFiles::default(), VecDeque::new());
         Self { store, path, interval, seen, found, next_look, looking: None, waker: None }
     }
 
@@ -92,8 +94,10 @@ impl FileEnumerator {
                 return Ok(SourceStatus::Wait(left));
             }
             let Some(files) = self.look()? else { return Ok(SourceStatus::Wait(LOOK_TIME)) };
-            let is_new = |file: &FoundFile| file.bytes > 0 && !self.seen.contains(&file.path);
-            self.found = files.into_iter().filter(is_new).collect();
+            self.found = files.into_iter().filter(|file| file.bytes > 0 && self.seen.admit(file)).collect();
+            if let Some(warning) = self.seen.warning(now_ms()) {
+                tracing::warn!("{warning}");
+            }
             self.next_look = Instant::now() + self.interval;
         }
         let most = out.len() + max;
@@ -101,7 +105,7 @@ impl FileEnumerator {
             && let Some(file) = self.found.pop_front()
         {
             out.extend(cut(&file, SPLIT_BYTES));
-            self.seen.insert(file.path);
+            self.seen.insert(file);
         }
         let left = self.next_look.saturating_duration_since(Instant::now());
         Ok(if self.found.is_empty() { SourceStatus::Wait(left) } else { SourceStatus::More })
@@ -110,37 +114,43 @@ impl FileEnumerator {
     /// The files given out, in order, each as what it shares with the one before it and the rest: there may be very many.
     fn snapshot(&mut self) -> Result<Vec<Vec<u8>>, UserError> {
         let mut before: &[u8] = &[];
-        let coded = self.seen.iter().map(|name| {
+        let coded = self.seen.files.keys().map(|name| {
             let shared = name.iter().zip(before).take_while(|(one, other)| one == other).count();
             before = name;
             (shared as u32, name.get(shared..).unwrap_or_default().to_owned())
         });
         let coded: Vec<CodedName> = coded.collect();
+        let mut details = self.seen.files.values();
         Ok(coded
             .chunks(NAMES_PER_ELEMENT)
             .zip(0_u64..)
             .map(|(chunk, number)| {
                 let mut element = Vec::new();
                 (number, chunk.to_vec()).encode(&mut element);
+                encode_details(details.by_ref().take(chunk.len()), &mut element);
                 element
             })
             .collect())
     }
 
     fn restore(&mut self, elements: Vec<Vec<u8>>) -> Result<(), UserError> {
-        let chunks = elements.iter().map(|element| <(u64, Vec<CodedName>)>::decode(&mut element.as_slice()));
-        let mut chunks: Vec<(u64, Vec<CodedName>)> = chunks.collect::<Result<_, _>>()?;
+        let mut chunks = Vec::new();
+        for mut element in elements.iter().map(Vec::as_slice) {
+            let (number, names) = <(u64, Vec<CodedName>)>::decode(&mut element)?;
+            let details = decode_details(element, names.len())?;
+            chunks.push((number, names.into_iter().zip(details)));
+        }
         chunks.sort_unstable_by_key(|(number, _)| *number);
         let mut name = Vec::new();
-        self.seen.clear();
+        self.seen.files.clear();
         self.found.clear();
-        for (shared, rest) in chunks.into_iter().flat_map(|(_, chunk)| chunk) {
+        for ((shared, rest), seen) in chunks.into_iter().flat_map(|(_, chunk)| chunk) {
             if shared as usize > name.len() {
                 return Err("the names of files that were read are damaged".into());
             }
             name.truncate(shared as usize);
             name.extend(rest);
-            self.seen.insert(name.clone());
+            self.seen.files.insert(name.clone(), seen);
         }
         Ok(())
     }
@@ -182,6 +192,7 @@ fn cut(file: &FoundFile, split_bytes: u64) -> impl Iterator<Item = Split> + '_ {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::fs;
 
     use super::*;
@@ -228,19 +239,35 @@ mod tests {
     fn many_names_take_several_elements() {
         let mut enumerator = FileEnumerator::new(Store::Disk, PathBuf::from("/data"), Duration::from_secs(1));
         let names: BTreeSet<Vec<u8>> = (0..10_000).map(|n| format!("/data/in/part-{n:06}.txt").into_bytes()).collect();
-        enumerator.seen = names.clone();
+        enumerator.seen.files = names.iter().map(|name| (name.clone(), None)).collect();
         let mut state = enumerator.snapshot().unwrap();
         assert_eq!(state.len(), 3);
         assert!(state.iter().map(Vec::len).sum::<usize>() < 10_000 * 16);
         state.reverse();
         enumerator.restore(state).unwrap();
-        assert!(enumerator.seen == names);
+        assert!(enumerator.seen.files.keys().eq(&names));
+    }
+
+    #[test]
+    fn a_new_file_with_the_name_of_a_removed_one_is_reported_also_after_a_restore() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("orders");
+        let mut enumerator = FileEnumerator::new(Store::Disk, directory.path().to_owned(), Duration::from_secs(3600));
+        fs::write(&path, "1\n").unwrap();
+        assert_eq!(look(&mut enumerator), ["orders"]);
+        let state = enumerator.snapshot().unwrap();
+        fs::remove_file(&path).unwrap();
+        fs::write(&path, "22\n").unwrap();
+        enumerator.restore(state).unwrap();
+        let files = enumerator.look().unwrap().unwrap();
+        assert!(!enumerator.seen.admit(&files[0]));
+        assert!(enumerator.seen.warning(now_ms()).unwrap().contains("orders"));
     }
 
     #[test]
     fn parts_cover_a_file() {
         for (bytes, ends) in [(1, &[1][..]), (10, &[10]), (11, &[10, 11]), (25, &[10, 20, 25])] {
-            let file = FoundFile { path: b"f".to_vec(), bytes };
+            let file = FoundFile::new(b"f".to_vec(), bytes, &[]);
             let parts: Vec<_> = cut(&file, 10).map(|split| (split.start, split.end)).collect();
             let starts = std::iter::once(&0).chain(ends);
             assert_eq!(parts, starts.zip(ends).map(|(start, end)| (*start, *end)).collect::<Vec<_>>());

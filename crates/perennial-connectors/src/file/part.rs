@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use perennial::Record;
 
+use super::bucket_path::shorten;
 use crate::turn::Written;
 
 /// What the names of hidden files begin with that say something of a sink's directory.
@@ -112,6 +113,12 @@ impl PartNames {
         format!("{}-{subtask}-{checkpoint:010}-{counter}{}", self.prefix, self.suffix)
     }
 
+    /// Whether a finished part can have exactly this name.
+    pub(super) fn is_finished(&self, name: &str) -> bool {
+        let Some(PartName::Finished { subtask, checkpoint, counter }) = self.parse(name) else { return false };
+        name == self.name(&Part { checkpoint, counter, ..Part::in_sight(subtask) })
+    }
+
     /// What the name of a file says.
     pub(super) fn parse(&self, name: &str) -> Option<PartName> {
         let Some(hidden) = name.strip_prefix('.') else {
@@ -168,9 +175,9 @@ impl PartNames {
     }
 }
 
-/// The directory of a bucket.
+/// The directory of a bucket. Checkpoints of older releases may have names that are too long to be created.
 pub(super) fn bucket_directory(directory: &Path, bucket: &str) -> PathBuf {
-    if bucket.is_empty() { directory.to_owned() } else { directory.join(bucket) }
+    bucket.split_terminator('/').fold(directory.to_owned(), |path, name| path.join(&*shorten(name)))
 }
 
 /// What the name of a file says.

@@ -22,7 +22,8 @@ use super::rows::Rows;
 use super::store::Store;
 use super::whole::Open;
 use super::{BadRow, FileError};
-use crate::lines::{LineTooLong, NextLineError};
+use crate::abbreviate::abbreviate;
+use crate::lines::{LINE_BYTES_MAX, LineTooLong, NextLineError};
 
 /// The end of a part that is the whole text of a file, however long that is.
 const WHOLE: u64 = u64::MAX;
@@ -32,6 +33,9 @@ const COUNTED_BYTES_MAX: u64 = 1 << 30;
 
 const NOT_UTF_8: &str = "is not UTF-8 text; say which encoding it has, such as `with_charset(\"windows-1252\")` for files of older Windows \
                          programs, or read any bytes with `read_lines_as_bytes`";
+
+/// Follows the error for a first line that is the beginning of a JSON value.
+const SEVERAL_LINES: &str = "; if the file has one value on several lines, use `with_framing(Framing::Whole)`";
 
 /// How files are read, whatever records are made of them.
 #[derive(Clone)]
@@ -166,13 +170,16 @@ impl Parts {
     pub(super) fn bad_row(&mut self, problem: Option<&(dyn Error + Send + Sync + 'static)>) -> Option<BadRow> {
         let open = self.open.as_mut()?;
         let offset = open.rows.at.saturating_sub(self.taken as u64);
-        let problem = match (problem, open.rows.input.transcoded) {
+        let mut problem = match (problem, open.rows.input.transcoded) {
             (None, Some(encoding)) => format!("is not {} text", encoding.name()),
             (Some(problem), _) if !problem.is::<NotUtf8>() => {
                 explain(problem, &self.row, open.rows.csv.as_ref(), offset == 0)?
             }
             _ => NOT_UTF_8.to_owned(),
         };
+        if offset == 0 && self.form.framing == Framing::Lines && problem.contains("EOF while parsing") {
+            problem.push_str(SEVERAL_LINES);
+        }
         let path = open.split.path().display().to_string();
         let line = open.line_of(&self.form.store, &self.row);
         let text = if self.form.open.is_none() { &*self.row } else { &[] };
@@ -283,7 +290,11 @@ impl OpenPart {
     fn next(&mut self, row: &mut Vec<u8>) -> Result<usize, FileError> {
         self.rows.next(row).map_err(|error| match error {
             NextLineError::Read(source) => FileError::reading(self.split.path(), source),
-            NextLineError::TooLong => self.refused(format!("cannot be read: {LineTooLong}")),
+            NextLineError::TooLong => self.refused(match self.rows.framing {
+Framing::Lines | Framing::Rows => format!("cannot be read: {LineTooLong}"),
+Framing::LengthPrefixed => format!("cannot be read: a message is longer than {LINE_BYTES_MAX} bytes"),
+Framing::Whole => format!("is longer than {LINE_BYTES_MAX} bytes, the limit of `Framing::Whole`; split it, or write one record per line"),
+}),
         })
     }
 
@@ -314,7 +325,7 @@ impl OpenPart {
     }
 
     fn refused(&self, problem: String) -> FileError {
-        FileError::Content { path: self.split.path().to_owned(), problem }
+        FileError::Content { path: self.split.path().to_owned(), problem: abbreviate(problem) }
     }
 
     /// Number of the first line of the row that was read last.

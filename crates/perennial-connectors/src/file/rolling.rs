@@ -72,6 +72,25 @@ impl RollingPolicy {
     }
 }
 
+/// Spaces out the searches for parts whose time is over. With thousands of parts, one for each batch would cost more than the writing.
+#[derive(Default)]
+pub(super) struct ExpiryCheck {
+    last_ms: i64,
+}
+
+impl ExpiryCheck {
+    const PARTS_PER_MS: u64 = 100;
+
+    /// Whether so many open parts are to be searched now.
+    pub(super) fn is_due(&mut self, parts: usize, now_ms: i64) -> bool {
+        let is_due = now_ms.abs_diff(self.last_ms) >= parts as u64 / Self::PARTS_PER_MS;
+        if is_due {
+            self.last_ms = now_ms;
+        }
+        is_due
+    }
+}
+
 fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

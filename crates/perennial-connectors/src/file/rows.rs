@@ -22,14 +22,12 @@ pub(super) struct Rows {
     pub(super) lines: u64,
     /// Lines behind a quote that is not closed. They are rows of their own and read once more.
     again: Cursor<Vec<u8>>,
-    /// The last line was one of those.
-    was_again: bool,
 }
 
 impl Rows {
     /// Rows from `at` on, where the input is.
     pub(super) fn new(input: Input, framing: Framing, csv: Option<CsvFile>, at: u64) -> Self {
-        Self { input, framing, csv, at, lines: 0, again: Cursor::default(), was_again: false }
+        Self { input, framing, csv, at, lines: 0, again: Cursor::default() }
     }
 
     /// Reads the next row into `row`, without the line break at its end. Returns the bytes it takes; 0 is the end.
@@ -52,7 +50,8 @@ impl Rows {
                 return Ok(0);
             }
         }
-        if self.has_quotes(row) {
+        // A quote that is open at the end of a reread line was followed before, in vain. Doing so for each would take quadratic time.
+        if !self.is_rereading() && self.has_quotes(row) {
             let (first, first_taken) = (row.len(), taken);
             let mut quotes = Quotes::default();
             while let Some(end) = self.csv.as_ref().map(|csv| quotes.follow(row, &csv.format)) {
@@ -65,7 +64,7 @@ impl Rows {
                     row.append(&mut next);
                 } else {
                     // Its quotes are wrong. Whoever reads the first line alone finds that, and loses no other row.
-                    self.read_again(row.split_off(first));
+                    self.again = Cursor::new(row.split_off(first));
                     (taken, lines) = (first_taken, 1);
                     break;
                 }
@@ -107,8 +106,7 @@ impl Rows {
 
     /// Whether the last row was read. What cannot be told will be when the next one is read.
     pub(super) fn has_ended(&mut self) -> bool {
-        let is_again = self.again.position() < self.again.get_ref().len() as u64;
-        !is_again && self.input.text.fill_buf().is_ok_and(<[u8]>::is_empty)
+        !self.is_rereading() && self.input.text.fill_buf().is_ok_and(<[u8]>::is_empty)
     }
 
     fn has_quotes(&self, line: &[u8]) -> bool {
@@ -118,21 +116,15 @@ impl Rows {
     }
 
     fn next_line(&mut self, line: &mut Vec<u8>) -> Result<usize, NextLineError> {
-        self.was_again = self.again.position() < self.again.get_ref().len() as u64;
-        if self.was_again {
+        if self.is_rereading() {
             next_line(&mut self.again, self.input.newline, line)
         } else {
             next_line(&mut self.input.text, self.input.newline, line)
         }
     }
 
-    /// Gives back the lines that were read last.
-    fn read_again(&mut self, lines: Vec<u8>) {
-        if self.was_again {
-            // All of them were: such lines come before others.
-            self.again.set_position(self.again.position() - lines.len() as u64);
-        } else {
-            self.again = Cursor::new(lines);
-        }
+    /// Whether lines behind an unclosed quote are left.
+    fn is_rereading(&self) -> bool {
+        self.again.position() < self.again.get_ref().len() as u64
     }
 }

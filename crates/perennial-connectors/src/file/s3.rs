@@ -81,7 +81,8 @@ pub(super) fn files(
 }
 
 fn found(address: &Address<'_>, object: &Object) -> FoundFile {
-    FoundFile { path: address.of(&object.key).into_bytes(), bytes: object.bytes }
+    let etag = object.etag.as_deref().unwrap_or_default();
+    FoundFile::new(address.of(&object.key).into_bytes(), object.bytes, etag.as_bytes())
 }
 
 /// What the names of all objects begin with that a path can mean.

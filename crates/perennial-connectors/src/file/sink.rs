@@ -26,8 +26,8 @@ use crate::format::{Appended, Encoder, encode};
 ///
 /// With the feature `s3` the directory may be an address, such as `s3://bucket/visits`. There every checkpoint finishes all parts.
 ///
-/// A job that starts anew refuses parts that are there, and nothing is ever written over. A subtask has up to 32 buckets open; one
-/// more finishes the part that nothing was written to for longest.
+/// A job that starts anew refuses parts that are there, and nothing is ever written over. Each bucket has one part in progress per
+/// subtask. Thousands of buckets share a fixed amount of buffer memory and file descriptors.
 ///
 /// ```
 /// # use perennial::prelude::*;
@@ -180,7 +180,8 @@ impl<T: 'static> FileSink<T> {
         let packer = compression.map(Packer::Lines).or(file.map(Packer::File));
         let place = Place { directory, policy, names, packer };
         place.check()?;
-        Ok(Settings { place, encode, framing, buckets: buckets.buckets? })
+        let buckets = buckets.buckets?.sanitized(place.names.clone());
+        Ok(Settings { place, encode, framing, buckets })
     }
 }
 

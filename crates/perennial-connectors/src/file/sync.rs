@@ -1,9 +1,9 @@
 //! What a sink has written and the disk may not have yet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use perennial_types::sync_directory;
@@ -28,6 +28,8 @@ pub(super) struct Unsynced {
 #[derive(Default)]
 struct Left {
     parts: Vec<Arc<File>>,
+    /// Parts without a file descriptor, and their lengths.
+    closed: BTreeMap<PathBuf, u64>,
     /// Buckets into which parts were renamed.
     buckets: BTreeSet<String>,
     /// Commits whose renames are durable.
@@ -52,6 +54,11 @@ impl Unsynced {
         }
     }
 
+    /// A pending part without a file descriptor has grown to this length. It keeps its name until it is synced.
+    pub(super) fn closed_part(&self, path: PathBuf, bytes: u64) {
+        self.left().closed.insert(path, bytes);
+    }
+
     /// A part was finished in a bucket.
     pub(super) fn bucket(&self, bucket: &str) {
         let mut left = self.left();
@@ -60,9 +67,10 @@ impl Unsynced {
         }
     }
 
-    /// Commits that are known to be durable.
-    pub(super) fn commits(&self) -> u64 {
-        self.left().commits
+    /// Whether all parts and so many commits are known to be durable.
+    pub(super) fn is_clean(&self, commits: u64) -> bool {
+        let left = self.left();
+        left.commits == commits && left.parts.is_empty() && left.closed.is_empty() && !left.lost
     }
 
     /// Waits for the disk when it is too far behind.
@@ -73,7 +81,7 @@ impl Unsynced {
     /// Syncs parts and directories. `commits` are those whose renames were done when this was asked for.
     pub(super) fn sync(&self, directory: &Path, commits: u64) -> Result<(), FileError> {
         let _alone = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (parts, buckets, rooted) = {
+        let (parts, closed, buckets, rooted) = {
             let mut left = self.left();
             if left.lost {
                 let source = io::Error::other("an earlier sync failed, and what it held may be lost");
@@ -81,10 +89,18 @@ impl Unsynced {
             }
             // Until it is known to be otherwise.
             left.lost = true;
-            (std::mem::take(&mut left.parts), std::mem::take(&mut left.buckets), left.rooted)
+            (
+                std::mem::take(&mut left.parts),
+                std::mem::take(&mut left.closed),
+                std::mem::take(&mut left.buckets),
+                left.rooted,
+            )
         };
         for part in parts {
             part.sync_all().map_err(FileError::io("sync a part in", directory))?;
+        }
+        for (path, bytes) in closed {
+            reopen(&path, bytes).and_then(|part| part.sync_all()).map_err(FileError::io("sync", &path))?;
         }
         for path in with_parents(&buckets).into_iter().map(|bucket| bucket_directory(directory, bucket)) {
             match sync_directory(&path) {
@@ -106,6 +122,16 @@ impl Unsynced {
         let mut left = self.left();
         (left.commits, left.rooted, left.lost) = (left.commits.max(commits), true, false);
         Ok(())
+    }
+}
+
+/// Opens a part to which so many bytes were written. Network file systems may report a failed write only to `close`, whose result is
+/// dropped, so the length is checked.
+pub(super) fn reopen(path: &Path, bytes: u64) -> io::Result<File> {
+    let file = File::options().append(true).open(path)?;
+    match file.metadata()?.len() {
+        length if length < bytes => Err(io::Error::other(format!("it has only {length} of {bytes} bytes"))),
+        _ => Ok(file),
     }
 }
 

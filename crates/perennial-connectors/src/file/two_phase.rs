@@ -22,9 +22,9 @@
 //! under other names: what was pending is finished where it lies, as with Flink's committables. Of a part that went on the bytes that count
 //! are copied into the new directory, since the job that wrote them may live and finish it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -32,9 +32,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use perennial::{CheckpointId, Durable, Prepared, Record, Reopened, TaskContext, UserError};
 
 use self::in_sight::PartInSight;
-use super::bucket::{self, Buckets};
+use self::open_part::{Begun, OpenPart};
+use super::bucket::Buckets;
+use super::buffer::BufferPool;
 use super::compression::Packer;
 use super::part::{Part, PartNames, attempt_of, bucket_directory};
+use super::rolling::ExpiryCheck;
 use super::sink::{Place, Settings};
 use super::sync::Unsynced;
 use super::{FileError, WRITE_BYTES};
@@ -46,8 +49,8 @@ use crate::turn::{History, Turn};
 /// The number that stands for the end of a stream without checkpoints.
 const END: CheckpointId = CheckpointId(0);
 
-/// Buckets a subtask has open at once: each is an open file and a buffer.
-pub(super) const OPEN_MAX: usize = 32;
+/// Parts in progress that keep their file descriptor. The others are reopened for each write.
+const DESCRIPTORS_MAX: usize = 32;
 
 /// What one checkpoint has of a subtask. All is empty when only earlier commits had to be made durable.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -90,33 +93,6 @@ impl FileTransaction {
     }
 }
 
-/// A part that was begun and is not finished.
-struct Begun {
-    /// The how many-th of this attempt.
-    number: u64,
-    bucket: String,
-    /// Since it is in a checkpoint.
-    part: Option<Part>,
-    /// Whether it had grown since then when it was rolled.
-    has_grown: bool,
-}
-
-/// A part being written.
-struct OpenPart {
-    begun: Begun,
-    file: Arc<File>,
-    /// What is not written out. Empty between batches, unless it is to be packed: small pieces would take more room.
-    lines: Vec<u8>,
-    /// Memory for what is packed.
-    packed: Vec<u8>,
-    /// Bytes in the file.
-    bytes: u64,
-    begun_ms: i64,
-    written_ms: i64,
-    /// Something was written since the last checkpoint.
-    changed: bool,
-}
-
 /// The parts of one subtask: all that does not depend on the type of its records.
 struct Parts {
     place: Place,
@@ -128,9 +104,9 @@ struct Parts {
     /// The mark of its directory, once it is open.
     mark: String,
     /// Parts being written, one per bucket.
-    open: Vec<OpenPart>,
-    /// Which of them was written to last.
-    last: usize,
+    open: BTreeMap<String, OpenPart>,
+    buffers: BufferPool,
+    expiry: ExpiryCheck,
     /// Parts that are rolled and wait for the next checkpoint.
     rolled: Vec<Begun>,
     /// Number of parts begun so far.
@@ -151,38 +127,18 @@ pub(super) fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-impl OpenPart {
-    fn write_out(&mut self, packer: Option<&Packer>) -> io::Result<()> {
-        if self.lines.is_empty() {
-            return Ok(());
-        }
-        self.packed.clear();
-        let bytes = match packer {
-            Some(packer) => {
-                packer.pack(&self.lines, &mut self.packed)?;
-                &self.packed
-            }
-            None => &self.lines,
-        };
-        (&*self.file).write_all(bytes)?;
-        self.bytes += bytes.len() as u64;
-        self.lines.clear();
-        self.changed = true;
-        Ok(())
-    }
-}
-
 impl Parts {
     fn of(place: Place, subtask: u32, attempt: u32) -> Self {
         Self {
+            buffers: BufferPool::new(place.directory.clone()),
             place,
             subtask,
             attempt,
             hidden: attempt,
             start: Start::default(),
             mark: String::new(),
-            open: Vec::new(),
-            last: 0,
+            open: BTreeMap::new(),
+            expiry: ExpiryCheck::default(),
             rolled: Vec::new(),
             begun: 0,
             commits: 0,
@@ -205,74 +161,81 @@ impl Parts {
         self.names().in_progress(self.directory(), self.subtask, self.hidden, number)
     }
 
-    /// Index of the open part of a bucket; begins one if there is none.
-    fn part_of(&mut self, bucket: &str, now_ms: i64) -> Result<usize, FileError> {
-        if self.open.get(self.last).is_none_or(|part| part.begun.bucket != bucket) {
-            self.last = match self.open.iter().position(|part| part.begun.bucket == bucket) {
-                Some(at) => at,
-                None => self.begin(bucket, now_ms)?,
-            };
-        }
-        Ok(self.last)
-    }
-
-    fn begin(&mut self, bucket: &str, now_ms: i64) -> Result<usize, FileError> {
-        bucket::refuse(bucket).map_err(|problem| FileError::Bucket { problem })?;
-        if self.open.len() >= OPEN_MAX {
-            let quiet = self.open.iter().enumerate().min_by_key(|(_, part)| (part.written_ms, part.begun.number));
-            if let Some((quiet, _)) = quiet {
-                self.roll(quiet)?;
+    /// Writes a record: `encode` appends it, and is told whether it is the first of its part.
+    fn write(
+        &mut self,
+        bucket: &str,
+        now_ms: i64,
+        encode: impl FnOnce(bool, &mut Vec<u8>) -> Result<(), FileError>,
+    ) -> Result<(), FileError> {
+        let part = match self.open.get_mut(bucket) {
+            Some(part) => part,
+            None => {
+                let part = self.begin(bucket, now_ms)?;
+                self.open.entry(bucket.to_owned()).or_insert(part)
             }
+        };
+        let is_first = part.size() == 0;
+        self.buffers.append(&mut part.buffer, |bytes| encode(is_first, bytes))?;
+        part.written_ms = now_ms;
+        let packer = self.place.packer.as_ref();
+        if self.place.policy.is_full(part.size()) {
+            self.open.remove(bucket).map_or(Ok(()), |part| self.roll(part))
+        } else if part.buffer.len() >= packer.map_or(WRITE_BYTES, Packer::piece_bytes) {
+            part.write_out(&mut self.buffers, packer)
+        } else if self.buffers.is_full() {
+            self.free_memory()
+        } else {
+            Ok(())
         }
-        let begun = Begun { number: self.begun, bucket: bucket.to_owned(), part: None, has_grown: false };
-        self.begun += 1;
-        let path = self.in_progress(begun.number);
-        let file = Arc::new(File::create(&path).map_err(FileError::io("make", &path))?);
-        let (lines, packed, bytes, changed) = (Vec::new(), Vec::new(), 0, false);
-        self.open.push(OpenPart { begun, file, lines, packed, bytes, begun_ms: now_ms, written_ms: now_ms, changed });
-        Ok(self.open.len() - 1)
     }
 
-    /// Ends a part that is being written.
-    fn roll(&mut self, at: usize) -> Result<(), FileError> {
-        let mut part = self.open.remove(at);
-        part.write_out(self.place.packer.as_ref()).map_err(FileError::io("write to a part in", self.directory()))?;
-        if part.changed {
-            self.unsynced.part(&part.file);
+    fn begin(&mut self, bucket: &str, now_ms: i64) -> Result<OpenPart, FileError> {
+        if !bucket.is_empty() {
+            // Fails if a file is in the way or the file system refuses the name. At the commit, a checkpoint would have it already.
+            is_there(&bucket_directory(self.directory(), bucket).join(&self.names().prefix))?;
         }
-        part.begun.has_grown = part.changed;
+        let number = self.begun;
+        self.begun += 1;
+        let path = self.in_progress(number);
+        let file = File::create(&path).map_err(FileError::io("make", &path))?;
+        let file = (self.open.len() < DESCRIPTORS_MAX).then(|| Arc::new(file));
+        Ok(OpenPart::new(number, bucket, path, file, now_ms))
+    }
+
+    /// Ends a part that was being written.
+    fn roll(&mut self, mut part: OpenPart) -> Result<(), FileError> {
+        part.write_out(&mut self.buffers, self.place.packer.as_ref())?;
+        part.request_sync(&self.unsynced);
         self.rolled.push(part.begun);
         self.unsynced.keep_up(self.directory())
     }
 
     /// Ends those parts that the policy says have come to their end.
     fn roll_if(&mut self, ends: impl Fn(&OpenPart) -> bool) -> Result<(), FileError> {
-        while let Some(at) = self.open.iter().position(&ends) {
-            self.roll(at)?;
-        }
-        Ok(())
+        let ended: Vec<_> = self.open.extract_if(.., |_, part| ends(part)).collect();
+        ended.into_iter().try_for_each(|(_, part)| self.roll(part))
     }
 
-    /// An open part has grown by a record.
-    fn written(&mut self, at: usize, now_ms: i64) -> Result<(), FileError> {
-        let Some(part) = self.open.get_mut(at) else { return Ok(()) };
-        part.written_ms = now_ms;
-        if self.place.policy.is_full(part.bytes + part.lines.len() as u64) {
-            self.roll(at)?;
-        } else if part.lines.len() >= self.place.packer.as_ref().map_or(WRITE_BYTES, Packer::piece_bytes) {
-            let written = part.write_out(self.place.packer.as_ref());
-            written.map_err(FileError::io("write to a part in", &self.place.directory))?;
+    fn free_memory(&mut self) -> Result<(), FileError> {
+        if !matches!(self.place.packer, Some(Packer::File(_))) {
+            self.write_out()
+        } else if self.buffers.try_spill(self.open.values_mut().map(|part| &mut part.buffer)) {
+            Ok(())
+        } else {
+            self.roll_if(|_| true)
         }
-        Ok(())
     }
 
     fn write_out(&mut self) -> Result<(), FileError> {
         let packer = self.place.packer.as_ref();
-        let written = self.open.iter_mut().try_for_each(|part| part.write_out(packer));
-        written.map_err(FileError::io("write to a part in", self.directory()))
+        self.open.values_mut().try_for_each(|part| part.write_out(&mut self.buffers, packer))
     }
 
     fn roll_what_is_over(&mut self, now_ms: i64) -> Result<(), FileError> {
+        if !self.expiry.is_due(self.open.len(), now_ms) {
+            return Ok(());
+        }
         let policy = self.place.policy;
         self.roll_if(|part| policy.is_over(now_ms, part.begun_ms, part.written_ms))
     }
@@ -285,30 +248,24 @@ impl Parts {
         self.write_out()?;
         let mut rolled = std::mem::take(&mut self.rolled);
         let mut new: Vec<&mut Begun> =
-            rolled.iter_mut().chain(self.open.iter_mut().map(|part| &mut part.begun)).collect();
+            rolled.iter_mut().chain(self.open.values_mut().map(|part| &mut part.begun)).collect();
         new.retain(|begun| begun.part.is_none());
         new.sort_unstable_by_key(|begun| begun.number);
         for (counter, begun) in (self.first_counter..).zip(new) {
             let (subtask, attempt, bucket) = (self.subtask, self.hidden, begun.bucket.clone());
             let part = Part { subtask, attempt, checkpoint, counter, bucket, newest: checkpoint };
-            let Place { directory, names, .. } = &self.place;
-            let from = names.in_progress(directory, subtask, attempt, begun.number);
-            rename(&from, &names.pending(directory, &part))?;
+            let pending = self.place.names.pending(&self.place.directory, &part);
+            rename(&begun.path, &pending)?;
+            begun.path = pending;
             begun.part = Some(part);
         }
         rolled.sort_unstable_by_key(|begun| begun.number);
-        for part in &mut self.open {
-            part.begun.has_grown = std::mem::take(&mut part.changed);
-            if part.begun.has_grown {
-                self.unsynced.part(&part.file);
-            }
-        }
-        let all = rolled.iter_mut().chain(self.open.iter_mut().map(|part| &mut part.begun));
-        for part in all.filter(|begun| begun.has_grown).filter_map(|begun| begun.part.as_mut()) {
-            part.newest = checkpoint;
+        self.open.values().for_each(|part| part.request_sync(&self.unsynced));
+        for begun in rolled.iter_mut().chain(self.open.values_mut().map(|part| &mut part.begun)) {
+            begun.add_to_checkpoint(checkpoint, &self.unsynced);
         }
         let finished = rolled.into_iter().filter_map(|begun| begun.part).collect();
-        let going_on = self.open.iter().filter_map(|part| Some((part.begun.part.clone()?, part.bytes))).collect();
+        let going_on = self.open.values().filter_map(|part| Some((part.begun.part.clone()?, part.size()))).collect();
         // It was text when the job was built.
         let (directory, names) = (self.directory().display().to_string(), self.names().clone());
         Ok(FileTransaction { directory, mark: self.mark.clone(), names, checkpoint, finished, going_on })
@@ -401,7 +358,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Nothing is to be done only when there is no part and every commit is durable.
+    /// Nothing is to be done only when there is no part and all is durable, also what an aborted checkpoint has left.
     fn prepare(
         &mut self,
         checkpoint: CheckpointId,
@@ -409,7 +366,7 @@ impl Parts {
     ) -> Result<Option<Prepared<FileTransaction>>, FileError> {
         let transaction = self.prepare_at(checkpoint.0, end_of_input, now_ms())?;
         let is_empty = transaction.finished.is_empty() && transaction.going_on.is_empty();
-        if is_empty && self.unsynced.commits() == self.commits {
+        if is_empty && self.unsynced.is_clean(self.commits) {
             return Ok(None);
         }
         Ok(Some(Prepared { transaction, durable: self.durable() }))
@@ -471,13 +428,14 @@ impl<T> TwoPhaseParts<T> {
         }
         parts.roll_what_is_over(now_ms)?;
         buckets.assign(batch, now_ms, |bucket, record| {
-            let at = parts.part_of(bucket, now_ms)?;
-            if let Some(part) = parts.open.get_mut(at) {
-                encode(record, part.bytes == 0 && part.lines.is_empty(), &mut part.lines)?;
-            }
-            parts.written(at, now_ms)
+            parts.write(bucket, now_ms, |is_first, bytes| Ok(encode(record, is_first, bytes)?))
         })?;
-        if parts.place.packer.is_none() { parts.write_out() } else { Ok(()) }
+        // Small pieces compress badly, and with many buckets there would be a write for each record.
+        if parts.place.packer.is_some() || parts.open.len() > DESCRIPTORS_MAX {
+            return Ok(());
+        }
+        let mut held = parts.open.values_mut().filter(|part| part.has_descriptor());
+        held.try_for_each(|part| part.write_out(&mut parts.buffers, None))
     }
 }
 
@@ -525,6 +483,7 @@ impl<T> ResumableSink<T> for TwoPhaseParts<T> {
 mod first_release;
 mod home;
 mod in_sight;
+mod open_part;
 mod restore;
 #[cfg(test)]
 mod tests;

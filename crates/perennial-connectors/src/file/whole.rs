@@ -8,6 +8,7 @@ use perennial_formats::{
     ColumnError, FileRecords, FormatError, Framing, OpenFile, Partition, SeekRead, SerializationSchema,
 };
 
+use crate::abbreviate::abbreviate_error;
 use crate::format::{Decode, ForEach};
 
 /// Makes a stream of a file's records: each behind its length, and behind a one. What is no record has a zero, and the cause.
@@ -76,7 +77,7 @@ pub(super) fn pack<T: Record>(format: impl SerializationSchema<T>) -> Pack {
         let written = format.open().and_then(|()| format.serialize_all(&records, out));
         written.map_err(|error| match error {
             // Nobody can write such a record.
-            FormatError::BadRecord(problem) => io::Error::new(ErrorKind::InvalidData, problem),
+            FormatError::BadRecord(problem) => io::Error::new(ErrorKind::InvalidData, abbreviate_error(problem)),
             FormatError::Unavailable(error) => io::Error::other(error),
         })
     })

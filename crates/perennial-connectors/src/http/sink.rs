@@ -73,7 +73,9 @@ impl<T: 'static> HttpSink<T> {
                     _ => records.iter().try_for_each(|record| encode(record, body.is_empty(), body)),
                 };
                 written.map_err(|error| match error {
-                    FormatError::BadRecord(problem) => SuppressRestarts(problem).into(),
+                    FormatError::BadRecord(problem) => {
+                        SuppressRestarts(crate::abbreviate::abbreviate_error(problem)).into()
+                    }
                     FormatError::Unavailable(error) => error,
                 })
             })

@@ -255,7 +255,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> K
                         offset: record.offset,
                         key: record.key.map(<[u8]>::to_vec),
                         value: record.value.map(<[u8]>::to_vec),
-                        problem: problem.to_string(),
+                        problem: crate::abbreviate::abbreviate(problem.to_string()),
                     };
                     sort.bad_record(bad).map(|record| out.records().extend(record))
                 }

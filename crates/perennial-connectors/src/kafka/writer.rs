@@ -94,6 +94,7 @@ impl<S> Writer<S> {
             message.clear();
             self.schema.serialize(record, message).map_err(|error| match error {
                 FormatError::BadRecord(reason) => {
+                    let reason = crate::abbreviate::abbreviate_error(reason);
                     let (topic, reason) = (plan.topic.clone(), reason.to_string());
                     SuppressRestarts::new(KafkaError::Unwritable { topic, reason }).into()
                 }

@@ -6,6 +6,8 @@ mod columns;
 mod connectors;
 #[cfg(feature = "json")]
 mod json;
+#[cfg(feature = "json")]
+mod limits;
 mod people;
 mod released;
 mod round_trip;

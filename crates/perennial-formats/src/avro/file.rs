@@ -19,6 +19,7 @@ use super::naming;
 use super::scalar::{write_bytes, write_long};
 use super::types::Types;
 use super::value::read_long;
+use crate::decompress;
 use crate::field_names::fields;
 use crate::file::{FileRecords, OpenFile, SeekRead};
 use crate::value::{ColumnMapping, Value};
@@ -237,10 +238,10 @@ impl Blocks {
         let mut block = Vec::new();
         let unpacked = match &*self.codec {
             "null" => return Ok(packed),
-            "deflate" => DeflateDecoder::new(&*packed).read_to_end(&mut block),
-            "bzip2" => BzDecoder::new(&*packed).read_to_end(&mut block),
-            "zstandard" => StreamingDecoder::new(&*packed).map_err(unavailable)?.read_to_end(&mut block),
-            "snappy" => return unsnap(&packed).ok_or_else(|| unavailable(Damage::Block)),
+            "deflate" => decompress::stream(DeflateDecoder::new(&*packed), &mut block),
+            "bzip2" => decompress::stream(BzDecoder::new(&*packed), &mut block),
+            "zstandard" => decompress::stream(StreamingDecoder::new(&*packed).map_err(unavailable)?, &mut block),
+            "snappy" => return unsnap(&packed),
             other => return Err(unavailable(Damage::Codec(other.to_owned()))),
         };
         unpacked.map_err(unavailable)?;
@@ -249,10 +250,11 @@ impl Blocks {
 }
 
 /// Unpacks a block that has the checksum of its records behind it.
-fn unsnap(packed: &[u8]) -> Option<Vec<u8>> {
-    let (packed, checksum) = packed.split_last_chunk()?;
-    let block = snap::raw::Decoder::new().decompress_vec(packed).ok()?;
+fn unsnap(packed: &[u8]) -> Result<Vec<u8>, FormatError> {
+    let (packed, checksum) = packed.split_last_chunk().ok_or_else(|| unavailable(Damage::Block))?;
+    let mut block = Vec::new();
+    decompress::snappy(packed, &mut block).map_err(unavailable)?;
     let mut crc = Crc::new();
     crc.update(&block);
-    (crc.sum() == u32::from_be_bytes(*checksum)).then_some(block)
+    if crc.sum() == u32::from_be_bytes(*checksum) { Ok(block) } else { Err(unavailable(Damage::Block)) }
 }

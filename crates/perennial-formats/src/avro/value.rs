@@ -14,6 +14,9 @@ use crate::value::{Logical, Time, Value, date, date_and_time, of_day};
 /// Most zeros that an amount is written with. A message may claim any number of them.
 pub(super) const ZEROS_MAX: u64 = 1000;
 
+/// Longest decimal. Converting one to text takes more than linear time. PostgreSQL's largest `numeric` fits.
+const DECIMAL_BYTES_MAX: usize = 64 << 10;
+
 /// Most values of a record. Nulls take no bytes, so a short message could fill all memory with them.
 const VALUES_MAX: usize = 16 << 20;
 
@@ -219,6 +222,9 @@ impl Logical for Amount {
 }
 
 fn digits(bytes: &[u8]) -> Result<Decimal, Malformed> {
+    if bytes.len() > DECIMAL_BYTES_MAX {
+        return Err(Malformed("a decimal is longer than 64 KiB"));
+    }
     Decimal::new(bytes).map_err(|_| Malformed("a decimal has no digits"))
 }
 
@@ -226,5 +232,18 @@ fn text(amount: &BigDecimal) -> String {
     match amount.fractional_digit_count().unsigned_abs() {
         0..=ZEROS_MAX => amount.to_plain_string(),
         _ => amount.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decimals_and_the_number_of_values_are_limited() {
+        assert!(digits(&vec![1; DECIMAL_BYTES_MAX]).is_ok() && digits(&vec![1; DECIMAL_BYTES_MAX + 1]).is_err());
+        let types = Types::parse(r#"{"type": "array", "items": "null"}"#).unwrap();
+        let read = |values_left| Reader { types: &types, rest: &[20, 0], values_left }.value(&types.schema, DEPTH_MAX);
+        assert!(read(11).is_ok() && read(10).is_err(), "an array of ten");
     }
 }

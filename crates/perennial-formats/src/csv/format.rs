@@ -89,21 +89,31 @@ impl CsvFormat {
 
     /// Takes the first row off the front of `bytes`, without the line break at its end. `None` if the row may go on.
     pub fn next_row<'a>(&self, bytes: &mut &'a [u8], is_end: bool) -> Option<&'a [u8]> {
+        self.next_of_rows(bytes, is_end, &mut 0)
+    }
+
+    /// The same for a reader that continues after bad rows. `searched` starts at 0, and counts the bytes ahead in which an open quote
+    /// is known to stay open. Searching them again for each line would take quadratic time.
+    pub fn next_of_rows<'a>(&self, bytes: &mut &'a [u8], is_end: bool, searched: &mut usize) -> Option<&'a [u8]> {
         let (mut quotes, mut end, mut first) = (Quotes::default(), 0, None);
         let length = loop {
             let line = memchr(b'\n', bytes.get(end..)?);
             end = if let Some(length) = line { end + length + 1 } else { Some(bytes.len()).filter(|_| is_end)? };
             let (row, first) = (bytes.get(..end)?, *first.get_or_insert(end));
-            match if self.is_comment(row) { RowEnd::Here } else { quotes.follow(row, self) } {
+            match if end < *searched || self.is_comment(row) { RowEnd::Here } else { quotes.follow(row, self) } {
                 RowEnd::Here => break end,
                 RowEnd::Later if end < bytes.len() => {}
                 RowEnd::Later if !is_end => return None,
                 // Its quotes are wrong. Whoever reads the first line alone finds that, and loses no other row.
-                RowEnd::Later | RowEnd::Broken => break first,
+                RowEnd::Later | RowEnd::Broken => {
+                    *searched = end;
+                    break first;
+                }
             }
         };
         let (row, behind) = bytes.split_at_checked(length)?;
         *bytes = behind;
+        *searched = searched.saturating_sub(length);
         let row = row.strip_suffix(b"\n").unwrap_or(row);
         Some(row.strip_suffix(b"\r").unwrap_or(row))
     }

@@ -33,18 +33,10 @@ pub(super) fn read<T: DeserializeOwned>(
     Ok(records)
 }
 
-/// Reads a value. A type of dates refuses what other programs write for them, so each is corrected once it was refused.
 fn record<T: DeserializeOwned>(json: &RawValue, partition: &Partition) -> Result<T, FormatError> {
-    let mut refused: Vec<Vec<String>> = Vec::new();
-    loop {
-        let mut value = value(json, DEPTH_MAX)?;
-        value.add_partition(partition);
-        let are_times = refused.iter().all(|path| value.correct_time(path));
-        match T::deserialize(value) {
-            Err(misfit) if are_times && !refused.contains(&misfit.path) => refused.push(misfit.path),
-            record => return Ok(record?),
-        }
-    }
+    let mut value = value(json, DEPTH_MAX)?;
+    value.add_partition(partition);
+    Ok(value.read_or_retry()?)
 }
 
 /// Halves of characters that stand alone become the sign for what cannot be shown. JavaScript writes them where it has cut a text within an
@@ -109,4 +101,43 @@ fn value(json: &RawValue, depth: u8) -> serde_json::Result<Value<'static>> {
         _ if text.parse().is_ok_and(f64::is_finite) => Value::Number(text.to_owned()),
         _ => return Err(serde_json::Error::custom("number out of range")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use chrono::NaiveDateTime;
+    use serde::{Deserialize, Deserializer};
+
+    use super::*;
+    use crate::read_json;
+
+    #[test]
+    fn each_time_is_retried_alone_and_text_is_kept() {
+        static READS: AtomicUsize = AtomicUsize::new(0);
+        struct Time;
+        impl<'de> Deserialize<'de> for Time {
+            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                READS.fetch_add(1, Ordering::Relaxed);
+                NaiveDateTime::deserialize(from).map(|_| Self)
+            }
+        }
+        type Row = (String, Option<Time>, BTreeMap<String, Time>, Result<Time, ()>);
+
+        let time = "2026-03-29 01:30:00";
+        let row = format!(r#"["{time}", "{time}", {{"a": "{time}", "b": "{time}"}}, {{"Ok": "{time}"}}]"#);
+        let rows: Vec<Row> = read_json(&format!("[{}]", vec![row; 50].join(","))).unwrap();
+        assert!(rows.len() == 50 && rows.iter().all(|row| row.0 == time));
+        assert_eq!(READS.load(Ordering::Relaxed), 1 + 2 * 4 * 50);
+    }
+
+    #[test]
+    fn nesting_is_limited() {
+        let read = |depth| read_json::<serde_json::Value>(&("[".repeat(depth) + &"]".repeat(depth)));
+        read(127).unwrap();
+        for depth in [128, 100_000] {
+            assert!(read(depth).unwrap_err().to_string().starts_with("recursion limit exceeded"));
+        }
+    }
 }

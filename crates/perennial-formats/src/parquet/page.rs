@@ -1,9 +1,10 @@
 //! The pages of a column, unpacked.
 
-use std::io::Read;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
 use parquet::basic::Compression;
 use parquet::column::page::{Page, PageMetadata, PageReader};
 use parquet::errors::{ParquetError, Result};
@@ -12,20 +13,30 @@ use parquet::file::serialized_reader::SerializedPageReader;
 use ruzstd::decoding::StreamingDecoder;
 
 use super::source::Source;
+use crate::decompress;
 
-/// Opens a column of a row group. The library has Zstandard in C alone, so it hands over such pages as they are.
+/// Appends the decompressed bytes.
+type Codec = fn(&[u8], &mut Vec<u8>) -> io::Result<()>;
+
+/// Opens a column of a row group. The library has Zstandard in C alone and no limit for pages, so it hands them over as they are.
 pub(super) fn open(source: &Source, column: &ColumnChunkMetaData, rows: usize) -> Result<Box<dyn PageReader>> {
     let reader = |column: &_| SerializedPageReader::new(Arc::new(source.clone()), column, rows, None);
-    if !matches!(column.compression(), Compression::ZSTD(_)) {
-        return Ok(Box::new(reader(column)?));
-    }
+    let codec: Codec = match column.compression() {
+        Compression::SNAPPY => decompress::snappy,
+        Compression::GZIP(_) => |page, out| decompress::stream(MultiGzDecoder::new(page), out),
+        Compression::ZSTD(_) => {
+            |page, out| decompress::stream(StreamingDecoder::new(page).map_err(io::Error::other)?, out)
+        }
+        // LZ4 needs the size in the page header, which only the library sees.
+        _ => return Ok(Box::new(reader(column)?)),
+    };
     let as_it_is = column.clone().into_builder().set_compression(Compression::UNCOMPRESSED).build()?;
-    Ok(Box::new(Zstd(reader(&as_it_is)?)))
+    Ok(Box::new(Decompressed(reader(&as_it_is)?, codec)))
 }
 
-struct Zstd(SerializedPageReader<Source>);
+struct Decompressed(SerializedPageReader<Source>, Codec);
 
-impl Iterator for Zstd {
+impl Iterator for Decompressed {
     type Item = Result<Page>;
 
     fn next(&mut self) -> Option<Result<Page>> {
@@ -33,13 +44,13 @@ impl Iterator for Zstd {
     }
 }
 
-impl PageReader for Zstd {
+impl PageReader for Decompressed {
     fn get_next_page(&mut self) -> Result<Option<Page>> {
         let mut page = self.0.get_next_page()?;
         match &mut page {
-            Some(Page::DictionaryPage { buf, .. } | Page::DataPage { buf, .. }) => *buf = unpack(buf, 0)?,
+            Some(Page::DictionaryPage { buf, .. } | Page::DataPage { buf, .. }) => *buf = unpack(buf, 0, self.1)?,
             Some(Page::DataPageV2 { buf, def_levels_byte_len, rep_levels_byte_len, is_compressed: true, .. }) => {
-                *buf = unpack(buf, (*def_levels_byte_len + *rep_levels_byte_len) as usize)?
+                *buf = unpack(buf, (*def_levels_byte_len + *rep_levels_byte_len) as usize, self.1)?
             }
             _ => {}
         }
@@ -56,14 +67,13 @@ impl PageReader for Zstd {
 }
 
 /// The first bytes as they are, and the others unpacked.
-fn unpack(packed: &Bytes, levels: usize) -> Result<Bytes> {
-    let (levels, mut values) =
+fn unpack(packed: &Bytes, levels: usize, codec: Codec) -> Result<Bytes> {
+    let (levels, values) =
         packed.split_at_checked(levels).ok_or_else(|| ParquetError::EOF("a page is cut off".to_owned()))?;
     let mut unpacked = levels.to_vec();
     // A page without values has none to unpack.
     if !values.is_empty() {
-        let mut values = StreamingDecoder::new(&mut values).map_err(|error| ParquetError::External(error.into()))?;
-        values.read_to_end(&mut unpacked)?;
+        codec(values, &mut unpacked)?;
     }
     Ok(unpacked.into())
 }

@@ -1,5 +1,7 @@
 //! The records of a file.
 
+use std::collections::BTreeSet;
+
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use serde::de::DeserializeOwned;
@@ -48,6 +50,7 @@ struct Rows {
 impl Rows {
     fn open(file: Box<dyn SeekRead>) -> Result<Self> {
         let source = Source::new(file)?;
+        super::depth::check(&source)?;
         let metadata = ParquetMetaDataReader::new().parse_and_finish(&source)?;
         let record = Node::record(metadata.file_metadata().schema_descr().root_schema());
         let fields = if let Kind::Record(fields) = record.kind { fields } else { Vec::new() };
@@ -70,10 +73,10 @@ impl Rows {
         while self.left <= 0 {
             let Some(group) = self.metadata.row_groups().get(self.begun) else { return Ok(None) };
             (self.begun, self.left) = (self.begun + 1, group.num_rows());
-            let is_read = |column: &usize| self.fields.iter().any(|field| field.columns.contains(column));
+            let read: BTreeSet<usize> = self.fields.iter().flat_map(|field| field.columns.clone()).collect();
             let columns = group.columns().iter().enumerate().map(|(index, column)| {
                 let open = || column::open(&self.source, column, group.num_rows() as usize);
-                is_read(&index).then(open).transpose()
+                read.contains(&index).then(open).transpose()
             });
             self.columns = columns.collect::<Result<_>>()?;
         }

@@ -8,7 +8,7 @@ use serde::de::Error;
 #[derive(Debug)]
 pub(crate) struct Misfit {
     /// Names and positions that lead to the value, the innermost first. Empty for the record itself.
-    pub(crate) path: Vec<String>,
+    path: Vec<String>,
     problem: String,
 }
 

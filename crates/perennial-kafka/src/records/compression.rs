@@ -134,3 +134,17 @@ fn unpack_snappy_block(block: &[u8], to: &mut Vec<u8>) -> io::Result<()> {
     snap::raw::Decoder::new().decompress(block, to.get_mut(begin..).unwrap_or_default())?;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decompressed_batch_is_limited() {
+        let endless = read_bounded(io::repeat(0), &mut Vec::new());
+        let claimed = Compression::Snappy.unpack(&[0x81, 0x80, 0x80, 0x80, 1], &mut Vec::new());
+        for refused in [endless, claimed] {
+            assert_eq!(refused.unwrap_err().to_string(), "more than 256 MiB when unpacked");
+        }
+    }
+}

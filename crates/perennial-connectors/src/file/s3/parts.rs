@@ -1,16 +1,18 @@
 //! The parts of one subtask on their way to S3: all that does not depend on the type of its records.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use perennial_state::s3::{Bucket, Pending, Upload};
 
 use super::notes::{IN_NONE, Note, Notes};
+use crate::file::FileError;
+use crate::file::buffer::{Buffer, BufferPool};
 use crate::file::compression::Packer;
 use crate::file::part::Part as PartName;
+use crate::file::rolling::ExpiryCheck;
 use crate::file::sink::Place;
-use crate::file::two_phase::OPEN_MAX;
-use crate::file::{FileError, WRITE_BYTES, bucket};
 
 /// Size of the pieces in which a part is sent. S3 takes no smaller ones, but for the last, and 10,000 of them: parts of up to 50 GB.
 const PIECE_BYTES: usize = 5 << 20;
@@ -19,14 +21,16 @@ const PIECES_MAX: usize = 10_000;
 /// Bytes of parts that have ended and wait for others, so that they are noted and sent together.
 const ENDED_BYTES_MAX: usize = 32 << 20;
 
+/// Bytes being uploaded above which the sink waits for the server.
+const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+
 /// A part that is written.
 struct Part {
-    bucket: String,
     key: String,
     /// What is not packed yet.
-    lines: Vec<u8>,
+    lines: Buffer,
     /// What is to be sent.
-    piece: Vec<u8>,
+    piece: Buffer,
     upload: Option<Upload>,
     /// Names of the pieces that the server has, and the one that is on its way.
     sent: Vec<String>,
@@ -38,13 +42,10 @@ struct Part {
 }
 
 impl Part {
-    fn pack(&mut self, packer: Option<&Packer>) -> io::Result<()> {
-        match packer {
-            Some(packer) if !self.lines.is_empty() => packer.pack(&self.lines, &mut self.piece)?,
-            _ => self.piece.extend_from_slice(&self.lines),
-        }
-        self.lines.clear();
-        Ok(())
+    fn pack(&mut self, buffers: &mut BufferPool, packer: Option<&Packer>) -> io::Result<()> {
+        let Some(packer) = packer.filter(|_| !self.lines.is_empty()) else { return Ok(()) };
+        let lines = buffers.take(&mut self.lines)?;
+        buffers.append(&mut self.piece, |piece| packer.pack(&lines, piece))
     }
 
     fn bytes(&self) -> u64 {
@@ -57,14 +58,16 @@ impl Part {
     }
 
     /// Sends what is ready, each piece once the one before it has arrived. All but the last are of one size, as some servers want it.
-    fn send(&mut self, to: &Arc<Bucket>) -> io::Result<()> {
-        while self.is_ready() {
-            self.arrive()?;
-            let Some(upload) = &self.upload else { return Ok(()) };
-            let rest = self.piece.split_off(self.piece.len().min(PIECE_BYTES));
-            let piece = std::mem::replace(&mut self.piece, rest);
-            self.sent_bytes += piece.len() as u64;
-            self.on_its_way = Some(to.send(upload, self.sent.len(), piece));
+    fn send(&mut self, buffers: &mut BufferPool, to: &Arc<Bucket>) -> io::Result<()> {
+        let Some(upload) = self.upload.clone() else { return Ok(()) };
+        for piece in buffers.take(&mut self.piece)?.chunks(PIECE_BYTES) {
+            if piece.len() == PIECE_BYTES || self.has_ended {
+                self.arrive()?;
+                self.sent_bytes += piece.len() as u64;
+                self.on_its_way = Some(to.send(&upload, self.sent.len(), piece.to_vec()));
+            } else {
+                buffers.append(&mut self.piece, |rest| rest.extend_from_slice(piece));
+            }
         }
         Ok(())
     }
@@ -91,9 +94,15 @@ pub(super) struct Parts {
     /// What that begins with: somebody else's parts may have the lower numbers.
     first_counter: u32,
     /// Parts that are written to, one per bucket.
-    open: Vec<Part>,
+    open: BTreeMap<String, Part>,
     /// Parts that have ended and wait for the next checkpoint.
     ended: Vec<Part>,
+    /// Their bytes that are not sent.
+    ended_bytes: usize,
+    /// Bytes sent since the sink last waited for all uploads.
+    in_flight_bytes: usize,
+    buffers: BufferPool,
+    expiry: ExpiryCheck,
 }
 
 impl Parts {
@@ -106,11 +115,27 @@ impl Parts {
         first_counter: u32,
     ) -> Self {
         let since = (restored, first_counter);
-        Self { place, to, subtask, notes, since, first_counter, open: Vec::new(), ended: Vec::new() }
+        Self {
+            place,
+            to,
+            subtask,
+            notes,
+            since,
+            first_counter,
+            open: BTreeMap::new(),
+            ended: Vec::new(),
+            ended_bytes: 0,
+            in_flight_bytes: 0,
+            buffers: BufferPool::new(std::env::temp_dir()),
+            expiry: ExpiryCheck::default(),
+        }
     }
 
     /// Ends those parts that the policy says have come to their end.
     pub(super) fn end_what_is_over(&mut self, now_ms: i64) -> Result<(), FileError> {
+        if !self.expiry.is_due(self.open.len(), now_ms) {
+            return Ok(());
+        }
         let policy = self.place.policy;
         self.end_if(|part| policy.is_over(now_ms, part.begun_ms, part.written_ms))
     }
@@ -122,43 +147,51 @@ impl Parts {
         now_ms: i64,
         encode: impl FnOnce(bool, &mut Vec<u8>) -> Result<(), FileError>,
     ) -> Result<(), FileError> {
-        let at = match self.open.iter().position(|part| part.bucket == bucket) {
-            Some(at) => at,
-            None => self.begin(bucket, now_ms)?,
+        let part = match self.open.get_mut(bucket) {
+            Some(part) => part,
+            None => {
+                let part = self.begin(bucket, now_ms)?;
+                self.open.entry(bucket.to_owned()).or_insert(part)
+            }
         };
-        let Some(part) = self.open.get_mut(at) else { return Ok(()) };
-        encode(part.bytes() == 0, &mut part.lines)?;
+        let packer = self.place.packer.as_ref();
+        let is_first = part.bytes() == 0;
+        let buffer = if packer.is_some() { &mut part.lines } else { &mut part.piece };
+        self.buffers.append(buffer, |bytes| encode(is_first, bytes))?;
         part.written_ms = now_ms;
-        if part.lines.len() >= self.place.packer.as_ref().map_or(WRITE_BYTES, Packer::piece_bytes) {
-            part.pack(self.place.packer.as_ref()).map_err(FileError::S3)?;
+        if packer.is_some_and(|packer| part.lines.len() >= packer.piece_bytes()) {
+            part.pack(&mut self.buffers, packer).map_err(FileError::S3)?;
         }
         if self.place.policy.is_full(part.bytes()) || part.sent.len() + 2 >= PIECES_MAX {
-            self.end(at)
-        } else if part.piece.len() >= PIECE_BYTES {
+            self.open.remove(bucket).map_or(Ok(()), |part| self.end(part))
+        } else if part.is_ready() {
             self.send(IN_NONE).map_err(FileError::S3)
+        } else if self.buffers.is_full() {
+            self.free_memory()
         } else {
             Ok(())
         }
     }
 
-    fn begin(&mut self, bucket: &str, now_ms: i64) -> Result<usize, FileError> {
-        bucket::refuse(bucket).map_err(|problem| FileError::Bucket { problem })?;
-        if self.open.len() >= OPEN_MAX
-            && let Some((quiet, _)) = self.open.iter().enumerate().min_by_key(|(_, part)| part.written_ms)
-        {
-            self.end(quiet)?;
+    fn free_memory(&mut self) -> Result<(), FileError> {
+        if self.ended_bytes > 0 {
+            return self.send(IN_NONE).map_err(FileError::S3);
         }
+        let buffers = self.open.values_mut().flat_map(|part| [&mut part.lines, &mut part.piece]);
+        if self.buffers.try_spill(buffers) { Ok(()) } else { self.end_if(|_| true) }
+    }
+
+    fn begin(&mut self, bucket: &str, now_ms: i64) -> Result<Part, FileError> {
         let (checkpoint, counter) = self.since;
         self.since.1 += 1;
         let name =
             PartName { subtask: self.subtask, attempt: 0, checkpoint, counter, bucket: bucket.to_owned(), newest: 0 };
         let path = self.place.names.finished(&self.place.directory, &name);
         let key = super::address(&path)?.key.to_owned();
-        self.open.push(Part {
-            bucket: name.bucket,
+        Ok(Part {
             key,
-            lines: Vec::new(),
-            piece: Vec::new(),
+            lines: Buffer::default(),
+            piece: Buffer::default(),
             upload: None,
             sent: Vec::new(),
             on_its_way: None,
@@ -166,32 +199,32 @@ impl Parts {
             begun_ms: now_ms,
             written_ms: now_ms,
             has_ended: false,
-        });
-        Ok(self.open.len() - 1)
+        })
     }
 
-    fn end(&mut self, at: usize) -> Result<(), FileError> {
-        let mut part = self.open.remove(at);
-        part.pack(self.place.packer.as_ref()).map_err(FileError::S3)?;
+    fn end(&mut self, mut part: Part) -> Result<(), FileError> {
+        part.pack(&mut self.buffers, self.place.packer.as_ref()).map_err(FileError::S3)?;
         part.has_ended = true;
+        self.ended_bytes += part.piece.len();
         self.ended.push(part);
-        let waiting: usize = self.ended.iter().map(|part| part.piece.len()).sum();
-        if waiting > ENDED_BYTES_MAX { self.send(IN_NONE).map_err(FileError::S3) } else { Ok(()) }
+        if self.ended_bytes > ENDED_BYTES_MAX { self.send(IN_NONE).map_err(FileError::S3) } else { Ok(()) }
     }
 
     fn end_if(&mut self, ends: impl Fn(&Part) -> bool) -> Result<(), FileError> {
-        while let Some(at) = self.open.iter().position(&ends) {
-            self.end(at)?;
-        }
-        Ok(())
+        let ended: Vec<_> = self.open.extract_if(.., |_, part| ends(part)).collect();
+        ended.into_iter().try_for_each(|(_, part)| self.end(part))
     }
 
     /// Sends what has ended, and pieces that are full. What begins with it is noted first, and `checkpoint` has all that has ended.
     fn send(&mut self, checkpoint: u64) -> io::Result<()> {
-        let Self { to, open, ended, notes, .. } = self;
-        // No more than these are in memory.
-        ended.iter_mut().try_for_each(Part::arrive)?;
-        let mut ready: Vec<&mut Part> = open.iter_mut().chain(ended).filter(|part| part.is_ready()).collect();
+        let Self { to, open, ended, notes, buffers, .. } = self;
+        if self.in_flight_bytes > IN_FLIGHT_BYTES_MAX {
+            open.values_mut().chain(&mut *ended).try_for_each(Part::arrive)?;
+            self.in_flight_bytes = 0;
+        }
+        let mut ready: Vec<&mut Part> = open.values_mut().chain(ended).filter(|part| part.is_ready()).collect();
+        self.in_flight_bytes += ready.iter().map(|part| part.piece.len()).sum::<usize>();
+        self.ended_bytes = 0;
         let begun: Vec<_> = ready.iter().map(|part| part.upload.is_none().then(|| to.begin(&part.key))).collect();
         let mut has_news = checkpoint != IN_NONE;
         for (part, upload) in ready.iter_mut().zip(begun) {
@@ -206,7 +239,7 @@ impl Parts {
             notes.uploads.iter_mut().for_each(|note| note.checkpoint = note.checkpoint.min(checkpoint));
             notes.write()?;
         }
-        ready.into_iter().try_for_each(|part| part.send(to))
+        ready.into_iter().try_for_each(|part| part.send(buffers, to))
     }
 
     /// Ends all parts and waits until the server has them.

@@ -12,6 +12,7 @@
 //!
 //! Nothing that is visible is ever removed or written over.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -134,14 +135,16 @@ impl<T> Sink<T> {
             let upload = Upload { key: address.key.to_owned(), id: part.upload.clone() };
             asked.push((part, bucket.complete(&upload, &part.pieces), bucket, upload));
         }
-        for (part, answer, bucket, upload) in asked {
-            if let Err(refused) = answer.wait() {
-                let is_there = bucket.find(&upload.key).wait().map_err(FileError::S3)?.is_some();
-                judge(refused, is_there, missing, &part.address)?;
-            }
-            if let Some(parts) = &mut self.parts {
-                parts.notes.uploads.retain(|note| note.id != upload.id);
-            }
+        // After a restore, thousands may be complete already. They are looked up concurrently.
+        let refused = asked.into_iter().filter_map(|(part, answer, bucket, upload)| {
+            answer.wait().err().map(|refused| (part, refused, bucket.find(&upload.key)))
+        });
+        for (part, refused, found) in refused.collect::<Vec<_>>() {
+            judge(refused, found.wait().map_err(FileError::S3)?.is_some(), missing, &part.address)?;
+        }
+        if let Some(parts) = &mut self.parts {
+            let finished: BTreeSet<&String> = sent.iter().map(|part| &part.upload).collect();
+            parts.notes.uploads.retain(|note| !finished.contains(&note.id));
         }
         Ok(())
     }

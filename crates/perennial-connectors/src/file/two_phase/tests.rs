@@ -738,27 +738,102 @@ fn a_savepoint_is_gone_on_from_in_another_directory() {
 }
 
 #[test]
-fn buckets_are_directories_and_only_so_many_are_open() {
+fn each_bucket_has_one_part_and_only_so_many_files_are_open() {
     let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(|n| format!("tens/{}", n / 10))));
     let mut sink = parts.open(0, &[]);
     sink.write(&mut vec![1, 11, 2, 12]).unwrap();
     assert_eq!(parts.files(), [".part-0-0-0.inprogress: 1 2", ".part-0-0-1.inprogress: 11 12"]);
-    let all = 3 * OPEN_MAX as u64;
-    sink.write(&mut (2..all).map(|ten| ten * 10).collect()).unwrap();
-    assert_eq!(sink.parts.open.len(), OPEN_MAX);
-    let transaction = prepare(&mut sink, 1);
-    assert_eq!(transaction.finished.len(), 2 * OPEN_MAX);
-    sink.commit(&transaction).unwrap();
-    assert!(parts.files().contains(&"tens/1/part-0-0000000001-1: 11 12".to_owned()), "{:?}", parts.files());
-    sink.write(&mut vec![3]).unwrap();
-    let last = prepare_for(&mut sink, 2, true);
-    sink.commit(&last).unwrap();
-    let expect = (2..all).map(|ten| ten * 10).chain([1, 2, 3, 11, 12]);
+    let all = 3 * DESCRIPTORS_MAX as u64;
+    let round = |digit| (0..all).map(move |ten| ten * 10 + digit);
+    sink.write(&mut round(3).chain(round(4)).collect()).unwrap();
+    let descriptors = fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| entry.ok()?.path().read_link().ok());
+    let out = parts.out().canonicalize().unwrap();
+    assert_eq!(descriptors.filter(|path| path.starts_with(&out)).count(), DESCRIPTORS_MAX);
+    prepare(&mut sink, 1);
+    sink.write(&mut round(5).collect()).unwrap();
+    let restored = prepare(&mut sink, 2);
+    sink.write(&mut round(6).collect()).unwrap();
+    prepare(&mut sink, 3);
+    parts.open(1, &[restored]);
+    assert_eq!(parts.files().len() as u64, all);
+    assert!(parts.files().contains(&"tens/1/part-0-0000000001-1: 11 12 13 14 15".to_owned()), "{:?}", parts.files());
+    let expect = (3..=5).flat_map(round).chain([1, 2, 11, 12]);
     assert_eq!(parts.finished(), expect.map(|number| (number, 1)).collect());
+}
 
-    let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(|_| "../out".to_owned())));
-    let error = parts.open(0, &[]).write(&mut vec![1]).unwrap_err();
-    assert!(matches!(error.downcast_ref(), Some(FileError::Bucket { .. })), "{error}");
+#[test]
+fn a_closed_part_that_has_lost_bytes_fails_the_checkpoint() {
+    let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(u64::to_string)));
+    let mut sink = parts.open(0, &[]);
+    sink.write(&mut (0..=DESCRIPTORS_MAX as u64).collect()).unwrap();
+    let Prepared { transaction, durable } = sink.prepare(CheckpointId(1), true).unwrap().unwrap();
+    fs::write(transaction.pending(transaction.finished.last().unwrap()), "").unwrap();
+    durable().unwrap_err();
+}
+
+#[test]
+fn parts_of_an_aborted_checkpoint_are_synced_by_the_next_also_without_new_records() {
+    for buckets in [1, DESCRIPTORS_MAX as u64 + 1] {
+        let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(u64::to_string)));
+        let mut sink = parts.open(0, &[]);
+        sink.write(&mut (0..buckets).collect()).unwrap();
+        let aborted = sink.prepare(CheckpointId(1), true).unwrap().unwrap().transaction;
+        prepare(&mut sink, 2);
+        sink.commit(&aborted).unwrap();
+        prepare(&mut sink, 3);
+        assert!(prepared(&mut sink, 4).is_none());
+    }
+}
+
+#[test]
+fn buffers_stay_within_their_budget_without_more_files() {
+    use perennial_formats::{AvroFile, Text};
+
+    use crate::file::buffer::MEMORY_BYTES_MAX;
+    use crate::{FileSource, FileSources};
+
+    let directory = tempfile::tempdir().unwrap();
+    let out = |name| directory.path().join(name);
+    let avro = || AvroFile::new().with_schema("\"string\"").unwrap();
+    let records: Vec<String> = (0..4 * MEMORY_BYTES_MAX / 1000).map(|number| format!("{number:01000}")).collect();
+    for (sink, source) in [
+        (FileSink::new(out("rows"), Text), FileSource::text(out("rows"))),
+        (FileSink::new(out("gzip"), Text).with_compression(Compression::Gzip), FileSource::text(out("gzip"))),
+        (FileSink::new(out("bulk"), avro()), FileSource::new(out("bulk"), avro())),
+    ] {
+        let sink = sink.with_bucket_assigner(BucketAssigner::by(|record: &String| record[998..].to_owned()));
+        let mut sink = TwoPhaseParts::of(&sink.build().unwrap(), 0, 0);
+        sink.open(None).unwrap();
+        for batch in records.chunks(70) {
+            sink.write_at(&mut batch.to_vec(), 0).unwrap();
+            assert!(!sink.parts.buffers.is_full());
+        }
+        let transaction = sink.parts.prepare_at(1, true, 0).unwrap();
+        assert_eq!(transaction.finished.len(), 100);
+        sink.commit(&transaction).unwrap();
+        let mut read = perennial::StreamExecutionEnvironment::local().read_files(source).execute_and_collect().unwrap();
+        read.sort();
+        assert!(read == records);
+    }
+}
+
+#[test]
+fn a_bucket_that_cannot_be_created_fails_before_the_checkpoint() {
+    let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(|_| "README".to_owned())));
+    let mut sink = parts.open(0, &[]);
+    fs::write(parts.out().join("README"), "").unwrap();
+    sink.write(&mut vec![1]).unwrap_err();
+}
+
+#[test]
+fn an_older_checkpoint_with_too_long_a_bucket_is_restored() {
+    let parts = Parts::new();
+    let mut sink = parts.open(0, &[]);
+    sink.write(&mut vec![1]).unwrap();
+    let mut transaction = prepare(&mut sink, 1);
+    transaction.finished[0].bucket = "商".repeat(90) + "/day=1";
+    prepare(&mut parts.open(1, &[transaction]), 2);
+    assert_eq!(parts.finished(), BTreeMap::from([(1, 1)]));
 }
 
 /// A part that is packed goes on over checkpoints, too, and what each has of it can be unpacked.
