@@ -3,8 +3,10 @@ about: The link between two TaskManagers drops only large packets, so new connec
 load:
   options: {execution.buffer-timeout.interval: 100ms}
 steps:
-  - cut tm-1 from tm-2 above 1400 bytes
+  - let one = tm-1
+  - let other = tm-2
+  - partition $one from $other above 1400 bytes
   - wait restart
   - wait 2 checkpoints
-  - sh perennial job exceptions $JOB | grep 'cannot reach' | grep tm-1 | grep tm-2
+  - sh perennial job exceptions $JOB | grep 'cannot reach' | grep -F "$one" | grep -F "$other"
 expect: {restarts: 1, output-pause: 10s}

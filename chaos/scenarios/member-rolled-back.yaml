@@ -1,4 +1,5 @@
 about: A follower comes back with an older copy of its disk, is refused, and is replaced
+needs: [processes]
 steps:
   - let old = follower
   - kill $old

@@ -2,8 +2,8 @@ about: A follower comes back with an empty disk, is refused, and is replaced
 steps:
   - let lost = follower
   - kill $lost
-  - sh rm -r $lost/jobmanager-*
-  - start $lost in vain
+  - wipe $lost
+  - start $lost expect-failure
   - do perennial member replace $lost
   - heal
   - kill leader for 1s

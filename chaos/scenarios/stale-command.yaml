@@ -1,6 +1,6 @@
 about: A command of a deposed leader arrives late, and is refused
 finds: [FenceIgnored]
-needs: [curl]
+needs: [processes, curl]
 load: {clients: false}
 steps:
   - sh perennial run -d -p 2 -c idle bin/perennial | grep -o '[0-9a-f]\{32\}' >idle

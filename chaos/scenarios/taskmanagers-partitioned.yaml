@@ -2,8 +2,10 @@ about: Two TaskManagers cannot reach each other, so the job moves to one of them
 tier: quick
 finds: [DataLinkHasNoTimeout]
 steps:
-  - cut tm-1 from tm-2
+  - let one = tm-1
+  - let other = tm-2
+  - partition $one from $other
   - wait restart
   - wait 2 checkpoints
-  - sh perennial job exceptions $JOB | grep 'cannot reach' | grep tm-1 | grep tm-2
+  - sh perennial job exceptions $JOB | grep 'cannot reach' | grep -F "$one" | grep -F "$other"
 expect: {restarts: 1.., output-pause: 10s}

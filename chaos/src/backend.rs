@@ -1,5 +1,6 @@
 //! Where the cluster of a run is, and how its processes are reached.
 
+mod compose;
 mod driver;
 mod processes;
 
@@ -7,6 +8,7 @@ use std::fmt;
 
 use anyhow::{Context, Result};
 
+pub(crate) use self::compose::{Compose, relay};
 pub(crate) use self::driver::{Driver, Script};
 pub(crate) use self::processes::Processes;
 use crate::evidence::Stop;
@@ -42,6 +44,7 @@ pub(crate) enum Act {
 
 pub(crate) enum Backend {
     Processes(Box<Processes>),
+    Compose(Compose),
     Driver(Driver),
 }
 
@@ -50,6 +53,7 @@ impl Backend {
     pub(crate) fn endpoints(&self) -> Vec<String> {
         match self {
             Self::Processes(processes) => processes.cluster.endpoints().split(',').map(str::to_owned).collect(),
+            Self::Compose(compose) => compose.endpoints(),
             Self::Driver(driver) => driver.endpoints.clone(),
         }
     }
@@ -57,7 +61,16 @@ impl Backend {
     pub(crate) fn act(&mut self, act: Act, node: &Node) -> Result<(), Stop> {
         match self {
             Self::Processes(processes) => processes.act(act, node),
+            Self::Compose(compose) => Ok(compose.act(act, std::slice::from_ref(node))?),
             Self::Driver(driver) => Ok(driver.act(act, node)?),
+        }
+    }
+
+    /// The JobManager that reaches this point for the n-th time aborts.
+    pub(crate) fn arm(&mut self, point: &str, nth: u64) -> Result<()> {
+        match self {
+            Self::Compose(compose) => compose.arm(point, nth),
+            _ => self.processes()?.arm(point, nth),
         }
     }
 

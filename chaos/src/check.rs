@@ -73,6 +73,11 @@ impl Judgement {
         (self.verdict == Verdict::Fail).then(|| broken.map_or_else(stopped, |finding| finding.rule.clone()))
     }
 
+    /// Marks a PASS that has left a claim about the user's job untested.
+    pub(crate) fn caveat(&self) -> &'static str {
+        if self.notes.iter().any(|note| note.starts_with(coverage::NOT_TESTED)) { " (partial)" } else { "" }
+    }
+
     /// The reason and the notes, a line each.
     pub(crate) fn explanation(&self) -> String {
         format!("{}\n{}", self.reason, self.notes.join("\n")).trim().to_owned()

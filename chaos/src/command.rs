@@ -10,7 +10,7 @@ use perennial_commands::args::{ChaosBackend, ChaosCommand, ChaosExplore, ChaosRu
 use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
-use crate::backend::word;
+use crate::backend::{Compose, relay, word};
 use crate::check::{Comparison, Verdict};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
 use crate::job::Job;
@@ -20,7 +20,10 @@ use crate::scenario::{self, BUILT_IN, Scenario};
 use crate::{console, doctor, explore, fresh_seed};
 
 /// Carries out `perennial chaos`.
-pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
+pub fn run(mut command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
+    if let ChaosCommand::Run(options) = &mut command {
+        find_project(options)?;
+    }
     match command {
         ChaosCommand::Run(options) if options.faults.is_empty() => run_all(&find(&chosen(&options))?, *options, global),
         ChaosCommand::Run(options) => {
@@ -44,6 +47,7 @@ pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
             scenarios.iter().try_for_each(|scenario| output::line(format_args!("{} is valid", scenario.name)))?;
             Ok(Exit::Done)
         }
+        ChaosCommand::NetworkRelay => Ok(relay::run().map(|()| Exit::Done)?),
         ChaosCommand::Check { runs } => judge_again(&runs, false),
         ChaosCommand::Report { runs } => judge_again(&runs, true),
         ChaosCommand::Replay { run } => replay(&run, global),
@@ -51,12 +55,28 @@ pub fn run(command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
     }
 }
 
-/// The scenarios that were named, or the default. Crash points need local processes.
+/// Says what `--compose` is going to test, and asks if a copy may have effects outside itself.
+fn find_project(options: &mut ChaosRun) -> Result<(), Failure> {
+    let Some(choice) = Compose::choose(options).map_err(usage)? else { return Ok(()) };
+    eprintln!("testing {}", choice.description);
+    // `job-recovery` is written for three JobManagers.
+    if options.scenarios.is_empty() && choice.jobmanagers != 3 {
+        options.scenarios.push("tour".to_owned());
+    }
+    if choice.risks.is_empty() {
+        return Ok(());
+    }
+    eprintln!("The copy uses the same outside servers as the original:\n  {}", choice.risks.join("\n  "));
+    ask_to_continue(options)
+}
+
+/// The scenarios that were named, or the default.
 fn chosen(options: &ChaosRun) -> Vec<String> {
     if !options.scenarios.is_empty() {
         return options.scenarios.clone();
     }
-    vec![if options.workload.job.is_some() && !has_driver(options) { "job-recovery" } else { "tour" }.to_owned()]
+    let has_crash_points = options.cluster.is_empty() && options.backend != ChaosBackend::Kubernetes;
+    vec![if options.workload.job.is_some() && has_crash_points { "job-recovery" } else { "tour" }.to_owned()]
 }
 
 fn has_driver(options: &ChaosRun) -> bool {
@@ -88,8 +108,9 @@ fn judge_again(runs: &[PathBuf], is_written: bool) -> Result<Exit, Failure> {
 
 fn replay(directory: &Path, global: &Global) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(usage)?;
-    let options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
+    let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
         .ok_or_else(|| usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))))?;
+    find_project(&mut options)?;
     run_all(&[scenario], ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), ..options }, global)
 }
 
@@ -158,8 +179,10 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
         );
     }
     resolve_paths(&mut options)?;
-    if !options.cluster.is_empty() {
+    if !options.cluster.is_empty() || options.compose.is_some() {
         settings::identify_client(&settings::load(global)?)?;
+    }
+    if !options.cluster.is_empty() {
         confirm(scenarios, &options)?;
     }
     let runner = Runner::new(Job::of(&options).map_err(usage)?, &options, global)?;
@@ -181,7 +204,8 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
 
 /// Says what will happen to a cluster that already runs, and asks.
 fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
-    let who = options.driver.as_ref().map_or("You are asked to inject each fault".to_owned(), |driver| {
+    let driver = options.driver.as_deref().or(options.compose.as_ref().map(|_| Path::new("docker")));
+    let who = driver.map_or("You are asked to inject each fault".to_owned(), |driver| {
         format!("{} injects the faults", driver.display())
     });
     eprintln!(
@@ -192,6 +216,10 @@ fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
         "Faults hit only these JobManagers and the TaskManagers that run the job. Other jobs there notice them too."
     );
     scenarios.iter().for_each(|scenario| eprintln!("\n{}", scenario.text.trim_end()));
+    ask_to_continue(options)
+}
+
+fn ask_to_continue(options: &ChaosRun) -> Result<(), Failure> {
     if options.yes || matches!(console::ask("\nGo on? [y/N]")?.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
@@ -242,7 +270,11 @@ fn flags(options: &ChaosRun) -> Vec<String> {
         ("--tolerance", options.workload.tolerance.map(|fraction| format!("{fraction:?}"))),
         ("--check", options.workload.check.clone()),
         ("--backend", Some(word(options.backend)).filter(|backend| backend != "proc")),
-        ("--cluster", Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty())),
+        (
+            "--cluster",
+            Some(options.cluster.join(",")).filter(|cluster| !cluster.is_empty() && options.compose.is_none()),
+        ),
+        ("--compose", path(&options.compose)),
         ("--driver", path(&options.driver)),
         ("--listen", options.listen.map(|ip| ip.to_string())),
         ("--released", path(&options.released)),

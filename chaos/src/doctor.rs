@@ -7,8 +7,8 @@ use perennial_cluster::{Disk, Socket};
 use perennial_commands::args::{ChaosBackend, ChaosRun};
 use perennial_commands::output;
 
-use crate::backend::Script;
-use crate::scenario::{DiskFault, Fault, Scenario, Step, Target};
+use crate::backend::{Compose, Script};
+use crate::scenario::{DiskFault, Fault, Scenario, Setup, Step, Target};
 use crate::shell::has;
 
 /// A table of faults and backends.
@@ -22,7 +22,7 @@ pub(crate) fn table() -> String {
         ("slow and failing disks", strace()),
         ("clocks", program("cc")),
         ("jobs from a crate", program("cargo")),
-        ("backend compose", backend(ChaosBackend::Compose)),
+        ("backend compose", Compose::check(None)),
         ("backend kubernetes", backend(ChaosBackend::Kubernetes)),
     ];
     let row = |(what, tried): (&str, Result<()>)| {
@@ -34,8 +34,19 @@ pub(crate) fn table() -> String {
 /// Fails with the reason why a scenario cannot run.
 pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
     let (file, script) = (&scenario.file, Script::of(options.backend));
-    if script.is_some() || !options.cluster.is_empty() {
+    if Compose::is_chosen(options) {
+        let is_running = !options.cluster.is_empty();
+        fits_compose(scenario, options.compose.is_some(), is_running)?;
+        if !is_running {
+            Compose::check(options.compose.as_deref())?;
+        }
+    } else if script.is_some() || !options.cluster.is_empty() {
         ensure!(!needs_processes(scenario), "it needs the backend proc");
+        let is_network = |step: &&Step| matches!(step, Step::Fault(Fault::Network { .. }, _) | Step::Release(..));
+        ensure!(
+            !needs_own_cluster(scenario) && !scenario.all_steps().iter().any(is_network),
+            "it needs the backend proc or compose"
+        );
     }
     if let Some(script) = script {
         ensure!(!scenario.faults().any(parts_a_container), "a container cannot lose or pause a part of its processes");
@@ -52,7 +63,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
     for fault in scenario.faults() {
         match fault {
             Fault::Skew(..) => program("cc")?,
-            Fault::Network { .. } => network()?,
+            Fault::Network { .. } if !Compose::is_chosen(options) => network()?,
             Fault::PowerOff(_) => {
                 ensure!(file.cluster.disks, "`power-off` needs `disks: true` in the scenario's cluster")
             }
@@ -66,24 +77,47 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
     if file.cluster.disks { disks() } else { Ok(()) }
 }
 
+fn fits_compose(scenario: &Scenario, has_file: bool, is_running: bool) -> Result<()> {
+    let cluster = &scenario.file.cluster;
+    ensure!(!needs_processes(scenario), "it needs the backend proc");
+    ensure!(
+        !scenario.faults().any(|fault| matches!(fault, Fault::Kill(Target::TaskManager | Target::TaskManagers))),
+        "executors cannot outlive their TaskManager in a container; use `kill machine`"
+    );
+    ensure!(
+        !has_file || (cluster.options.is_empty() && cluster.slots == Setup::default().slots),
+        "it sets the cluster's options or slots; use --backend compose without --compose"
+    );
+    let leaves_fault = scenario.all_steps().iter().any(|step| matches!(step, Step::Forget(_)));
+    ensure!(
+        !is_running || !(needs_own_cluster(scenario) || leaves_fault),
+        "it needs a temporary cluster; add --backend compose to test a copy of the running project"
+    );
+    Ok(())
+}
+
+/// Whether it deletes data, or needs processes that were started for it.
+fn needs_own_cluster(scenario: &Scenario) -> bool {
+    let needs =
+        |step: &&Step| matches!(step, Step::Fault(Fault::Crash, _) | Step::Arm(..) | Step::Refused(_) | Step::Wipe(_));
+    scenario.file.load.files.is_some() || scenario.all_steps().iter().any(needs)
+}
+
 fn needs_processes(scenario: &Scenario) -> bool {
-    let (cluster, load) = (&scenario.file.cluster, &scenario.file.load);
+    let cluster = &scenario.file.cluster;
     let is_local = |step: &&Step| {
         matches!(
             step,
-            Step::Fault(Fault::PowerOff(_) | Fault::Skew(..) | Fault::Network { .. } | Fault::Crash, _)
-                | Step::Release(..)
-                | Step::Refused(_)
-                | Step::Arm(..)
-                | Step::Fault(Fault::Throttle(_) | Fault::Disk(..) | Fault::Damage(_), _)
-                | Step::Use { .. }
+            Step::Fault(
+                Fault::PowerOff(_) | Fault::Skew(..) | Fault::Throttle(_) | Fault::Disk(..) | Fault::Damage(_),
+                _
+            ) | Step::Use { .. }
         )
     };
     let is_set_up = cluster.disks || cluster.released || !cluster.wrapper.is_empty() || cluster.before.is_some();
     let says_so = scenario.file.needs.iter().any(|need| need == "processes");
     is_set_up
         || says_so
-        || load.files.is_some()
         || scenario.file.expect.bounds_usage()
         || cluster.latency.is_some()
         || scenario.all_steps().iter().any(is_local)
@@ -123,5 +157,34 @@ pub(crate) fn disks() -> Result<()> {
     match Disk::unavailable(tempfile::tempdir()?.path()) {
         Some(why) => bail!(why),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::{BUILT_IN, find};
+
+    #[test]
+    fn most_scenarios_fit_compose_as_the_manual_says() {
+        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos-scenarios.md");
+        let manual = std::fs::read_to_string(manual).unwrap();
+        let mut count = 0;
+        for (name, text) in BUILT_IN {
+            let fits = fits_compose(&Scenario::parse(name, text).unwrap(), false, false).is_ok();
+            let row = manual.lines().find(|line| line.starts_with(&format!("| `{name}` |"))).unwrap();
+            assert_eq!(row.ends_with("| any |") || row.contains("`compose`"), fits, "{row}");
+            count += usize::from(fits);
+        }
+        assert!(count >= 40, "{count}");
+    }
+
+    #[test]
+    fn a_running_project_loses_no_volume_and_no_member() {
+        for step in ["wipe", "forget"] {
+            let loss = Scenario::parse("x", &format!("about: x\nsteps: [kill jm-1, {step} jm-1]")).unwrap();
+            assert!(fits_compose(&loss, true, false).is_ok() && fits_compose(&loss, true, true).is_err());
+        }
+        assert!(find("leader-alone").unwrap().iter().all(|it| fits_compose(it, true, true).is_ok()));
     }
 }

@@ -76,8 +76,9 @@ pub(crate) struct Seen {
 }
 
 /// A TaskManager as the leader knows it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Registration {
+    pub(crate) host: String,
     pub(crate) pid: u32,
     pub(crate) heartbeat_age: Duration,
 }

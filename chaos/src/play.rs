@@ -5,6 +5,7 @@
 
 mod claims;
 mod commands;
+mod containers;
 mod faults;
 mod health;
 mod steps;
@@ -31,7 +32,7 @@ use tokio::task::JoinSet;
 
 use self::claims::Claims;
 use self::faults::Active;
-use crate::backend::{Backend, Driver, Node, Processes, Script};
+use crate::backend::{Backend, Compose, Driver, Node, Processes, Script};
 use crate::check::Comparison;
 use crate::clients::Clients;
 use crate::evidence::{EXPECTED, PARTS, Phase, Stop, What};
@@ -178,6 +179,7 @@ impl<'a> Play<'a> {
         fs::create_dir(scratch.join("bin"))?;
         std::os::unix::fs::symlink(&today, scratch.join("bin/perennial"))?;
         let backend = match Script::of(options.backend) {
+            _ if Compose::is_chosen(options) => Backend::Compose(Compose::open(plan.scenario, options, scratch)?),
             _ if !options.cluster.is_empty() => {
                 Backend::Driver(Driver::given(&options.cluster, options.driver.clone()))
             }
@@ -189,7 +191,11 @@ impl<'a> Play<'a> {
         };
         let ip = match (options.listen, &backend) {
             (Some(ip), _) => ip,
-            (None, Backend::Driver(driver)) => own_address_toward(&driver.host)?,
+            (None, Backend::Compose(compose)) => own_address_toward(&compose.host()?)?,
+            (None, Backend::Driver(driver)) => match own_address_toward(&driver.host)? {
+                ip if ip.is_loopback() => own_address_toward_taskmanagers(&driver.endpoints).unwrap_or(ip),
+                ip => ip,
+            },
             (None, Backend::Processes(_)) => Ipv4Addr::LOCALHOST.into(),
         };
         let load = Load { rate: options.workload.rate.unwrap_or(file.load.rate), ..file.load.clone() };
@@ -228,7 +234,9 @@ impl<'a> Play<'a> {
         let is_under_test = self.load.graph.is_some() && self.plan.options.workload.job.is_none();
         let unsteady = |stop| {
             if !is_under_test && let Stop::Failed(why) = stop {
-                Stop::Inconclusive(format!("before the first fault: {why}"))
+                let hint =
+                    if why.contains("is not reached") { "; name this machine's address with --listen" } else { "" };
+                Stop::Inconclusive(format!("before the first fault: {why}{hint}"))
             } else {
                 stop
             }
@@ -242,9 +250,11 @@ impl<'a> Play<'a> {
 
     fn is_given(&self) -> bool {
         matches!(&self.backend, Backend::Driver(driver) if driver.is_given())
+            || matches!(&self.backend, Backend::Compose(compose) if compose.is_given())
     }
 
     fn set_up(&mut self) -> Result<(), Stop> {
+        self.check_cluster_size()?;
         let setup = &self.plan.scenario.file.cluster;
         if let Some(script) = &setup.before {
             self.script(script)?.context("the script `before` has failed")?;
@@ -290,7 +300,11 @@ impl<'a> Play<'a> {
 
     /// A job that is submitted earlier would be placed on the first TaskManager alone. Gives the slots of all.
     fn wait_for_taskmanagers(&mut self, members: &[Member]) -> Result<u32, Stop> {
-        let wanted = if self.is_given() { 0 } else { usize::from(self.plan.scenario.file.cluster.taskmanagers) };
+        let wanted = match &self.backend {
+            Backend::Compose(compose) => compose.taskmanager_count(),
+            _ if self.is_given() => 0,
+            _ => usize::from(self.plan.scenario.file.cluster.taskmanagers),
+        };
         let member = members.first().context("there is no JobManager")?;
         self.wait_unlocked("all TaskManagers to register", |_| {
             let known = Handle::current().block_on(member.ask(query::TaskManagers)).context("nobody answers")?;
@@ -329,6 +343,7 @@ impl<'a> Play<'a> {
         let seen = self.wait_running()?;
         self.registered = seen.registered.len();
         self.taskmanagers = seen.registered.into_keys().collect();
+        self.identify_containers();
         Ok(())
     }
 
@@ -380,8 +395,20 @@ impl Drop for Play<'_> {
     }
 }
 
+/// A port on loopback may be published by a container, whose tasks do not reach this machine's loopback.
+fn own_address_toward_taskmanagers(endpoints: &[String]) -> Option<IpAddr> {
+    let ask = |endpoint: &String| Handle::current().block_on(Member::at(endpoint).ok()?.ask(query::TaskManagers));
+    let is_remote = |host: &str| UdpSocket::bind((host, 0)).is_err();
+    endpoints
+        .iter()
+        .find_map(ask)?
+        .iter()
+        .filter(|it| is_remote(&it.host))
+        .find_map(|it| own_address_toward(&it.host).ok())
+}
+
 /// The address of this machine on the route to a host. Nothing is sent.
-fn own_address_toward(host: &str) -> Result<IpAddr> {
+pub(crate) fn own_address_toward(host: &str) -> Result<IpAddr> {
     let toward = |any: &str| {
         UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((host, 9)).and_then(|()| socket.local_addr()))
     };

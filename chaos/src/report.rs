@@ -77,7 +77,7 @@ impl Report {
     pub(crate) fn headline(&self) -> String {
         let Self { run: Run { scenario, seed, .. }, judgement: Judgement { verdict, .. }, seconds, .. } = self;
         let reason = self.judgement.explanation();
-        let line = format!("{verdict} {scenario}, seed {seed}, {seconds} s");
+        let line = format!("{verdict} {scenario}, seed {seed}, {seconds} s{}", self.judgement.caveat());
         if reason.is_empty() { line } else { format!("{line}\n  {}", reason.replace('\n', "\n  ")) }
     }
 
@@ -139,9 +139,10 @@ pub(crate) fn summary(reports: &[Report]) -> String {
         };
         let worst = runs.iter().map(|run| run.judgement.verdict).max().unwrap_or(Verdict::Skipped);
         let alike = runs.iter().filter(|run| run.judgement.verdict == worst).count();
+        let caveat = runs.iter().filter(|run| run.judgement.verdict == worst).map(|run| run.judgement.caveat()).max();
         [
             runs.first().map(|run| run.run.scenario.clone()).unwrap_or_default(),
-            format!("{worst} {alike}/{}", runs.len()),
+            format!("{worst} {alike}/{}{}", runs.len(), caveat.unwrap_or_default()),
             effects().count().to_string(),
             runs.iter().map(|run| run.elections).sum::<usize>().to_string(),
             effects().map(|effect| effect.restarts).sum::<u64>().to_string(),

@@ -301,6 +301,19 @@ mod tests {
     }
 
     #[test]
+    fn the_usual_words_are_synonyms() {
+        let steps = |step| Scenario::parse("x", &format!("about: x\nsteps: [{step}]")).unwrap().steps;
+        for (usual, released) in [
+            ("partition leader from all for 1s", "cut leader from all for 1s"),
+            ("partition tm-1 to tm-2 above 9 bytes", "mute tm-1 to tm-2 above 9 bytes"),
+            ("start jm-1 expect-failure", "start jm-1 in vain"),
+            ("expect-failure start jm-1", "start jm-1 in vain"),
+        ] {
+            assert_eq!(steps(usual), steps(released));
+        }
+    }
+
+    #[test]
     fn a_link_may_lose_only_large_packets() {
         for (words, is_mutual) in [("cut tm-1 from tm-2", true), ("mute tm-1 to tm-2", false)] {
             let scenario =

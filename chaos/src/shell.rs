@@ -16,16 +16,28 @@ const TRAP_LIMIT: Duration = Duration::from_secs(5);
 pub(crate) struct Program {
     child: Child,
     output: File,
+    /// Standard error, unless it is part of the output.
+    errors: Option<File>,
     /// What it has left in the background outlives it.
     pub(crate) is_released: bool,
 }
 
 impl Program {
     pub(crate) fn start(command: &mut Command) -> Result<Self> {
+        Self::spawn(command, None)
+    }
+
+    /// For output that is parsed. Standard error is read only if the program fails.
+    pub(crate) fn start_with_separate_errors(command: &mut Command) -> Result<Self> {
+        Self::spawn(command, Some(tempfile::tempfile()?))
+    }
+
+    fn spawn(command: &mut Command, errors: Option<File>) -> Result<Self> {
         let output = tempfile::tempfile()?;
-        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).process_group(0);
+        let stderr = errors.as_ref().unwrap_or(&output).try_clone()?;
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(stderr).process_group(0);
         let child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
-        Ok(Self { child, output, is_released: false })
+        Ok(Self { child, output, errors, is_released: false })
     }
 
     /// `None` while it runs. Then what it has printed, as an error if it has failed.
@@ -37,8 +49,13 @@ impl Program {
             let mut bytes = Vec::new();
             self.output.rewind()?;
             self.output.read_to_end(&mut bytes)?;
+            let is_success = status?.exit_status() == Some(0);
+            if let Some(errors) = self.errors.as_mut().filter(|_| !is_success) {
+                errors.rewind()?;
+                errors.read_to_end(&mut bytes)?;
+            }
             let said = String::from_utf8_lossy(&bytes).trim().to_owned();
-            ensure!(status?.exit_status() == Some(0), if said.is_empty() { "it failed".to_owned() } else { said });
+            ensure!(is_success, if said.is_empty() { "it failed".to_owned() } else { said });
             Ok(said)
         };
         Some(read())

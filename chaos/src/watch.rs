@@ -8,8 +8,6 @@ use perennial_rpc::dispatcher::{DispatcherClient, DispatcherGateway};
 use perennial_rpc::transport::channel;
 use perennial_types::{ExceptionEntry, ExceptionKind, JobId};
 use perennial_ui::faults;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::evidence::What;
@@ -108,7 +106,11 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal, poll: Duration) 
                 .map(|it| {
                     (
                         it.id.to_string(),
-                        Registration { pid: it.pid, heartbeat_age: Duration::from_millis(it.heartbeat_age_ms) },
+                        Registration {
+                            host: it.host.clone(),
+                            pid: it.pid,
+                            heartbeat_age: Duration::from_millis(it.heartbeat_age_ms),
+                        },
                     )
                 })
                 .collect();
@@ -149,24 +151,22 @@ fn changed(job: JobId, details: &JobDetails) -> What {
 
 /// Tells a member of the faults every second. A member with TLS or tokens refuses that, and its page shows none.
 pub(crate) async fn tell_ui(endpoint: String, journal: Journal) {
+    let address = endpoint.trim_start_matches("http://").trim_end_matches('/');
+    if address.contains("://") {
+        return;
+    }
+    let url = format!("http://{address}{}", faults::PATH);
+    let config = ureq::Agent::config_builder().timeout_global(Some(ANSWER_LIMIT)).proxy(None).max_redirects(0);
+    let agent = config.build().new_agent();
     loop {
         let mut shown = {
             let now = journal.now();
             now.faults.iter().skip(now.faults.len().saturating_sub(faults::KEPT)).cloned().collect::<Vec<_>>()
         };
         shown.iter_mut().for_each(|fault| fault.until_ms = fault.until_ms.min(perennial_base::unix_ms()));
-        let put = async {
-            let body = serde_json::to_string(&shown)?;
-            let (path, length) = (faults::PATH, body.len());
-            let head = format!(
-                "Host: {endpoint}\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {length}"
-            );
-            let mut socket = TcpStream::connect(&endpoint).await?;
-            socket.write_all(format!("PUT {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).await?;
-            socket.read_u8().await
-        };
         if !shown.is_empty() {
-            _ = timeout(ANSWER_LIMIT, put).await;
+            let request = agent.put(&url);
+            _ = perennial_base::spawn_blocking(move || _ = request.send_json(shown)).await;
         }
         sleep(Duration::from_secs(1)).await;
     }

@@ -1,7 +1,7 @@
-//! A cluster that a program or a person controls: containers, pods, or a cluster that already runs.
+//! A cluster that a program or a person controls: pods, or a cluster that already runs.
 //!
-//! A driver is called as `DRIVER kill|stop|start|pause|resume jobmanager|taskmanager|machine|executor NAME`. The built-in drivers also
-//! know `check`, `up` and `down`.
+//! A driver is called as `DRIVER kill|stop|start|pause|resume jobmanager|taskmanager|machine|executor NAME`. The built-in driver also
+//! knows `check`, `up` and `down`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,8 +40,7 @@ pub(crate) struct Script(&'static str);
 impl Script {
     pub(crate) fn of(backend: ChaosBackend) -> Option<Self> {
         match backend {
-            ChaosBackend::Proc => None,
-            ChaosBackend::Compose => Some(Self(include_str!("../../drivers/compose"))),
+            ChaosBackend::Proc | ChaosBackend::Compose => None,
             ChaosBackend::Kubernetes => Some(Self(include_str!("../../drivers/kubernetes"))),
         }
     }

@@ -8,6 +8,9 @@ use serde::Serialize;
 use super::{Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
 
+/// Begins a note on a claim that a PASS does not cover.
+pub(super) const NOT_TESTED: &str = "NOT tested";
+
 /// How often the job went through each path of recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -44,7 +47,7 @@ impl Exercised {
         let gaps = gaps
             .iter()
             .filter(|(is_gap, _)| *is_gap)
-            .map(|(_, claim)| format!("NOT tested: {claim}; run job-recovery"));
+            .map(|(_, claim)| format!("{NOT_TESTED}: {claim}; run job-recovery"));
         [format!("exercised: {self}")].into_iter().chain(gaps).collect()
     }
 

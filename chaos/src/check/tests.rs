@@ -105,6 +105,19 @@ fn a_fault_has_the_pauses_and_the_election_that_follow_it() {
 }
 
 #[test]
+fn with_a_driver_a_failover_lasts_from_the_loss_of_the_leader_to_one_that_survives() {
+    let lost = |member: &str, epoch| What::View { member: member.into(), cluster: "c".into(), epoch, leader: None };
+    let mut evidence = passing();
+    evidence.run.has_driver = true;
+    add(&mut evidence, 1030, lost("jm-1", 1));
+    assert_eq!(judged(&evidence).faults[0].failover_ms, Some(10));
+    evidence.events[10].what = What::Fault { text: "kill jm-1, jm-2".into(), may_restart: false };
+    add(&mut evidence, 1050, lost("jm-2", 2));
+    add(&mut evidence, 1730, view("jm-1", 3, "jm-1"));
+    assert_eq!(judged(&evidence).faults[0].failover_ms, Some(700));
+}
+
+#[test]
 fn every_change_of_the_evidence_has_its_verdict_and_witness() {
     use Verdict::{Fail, Harness, Inconclusive, Pass, Skipped};
     type Change = fn(&mut Evidence);
@@ -234,11 +247,13 @@ fn a_pass_says_what_it_has_exercised() {
         "NOT tested: that the sink publishes nothing before the commit; run job-recovery",
     ];
     assert_eq!(judged(&evidence).notes, notes);
+    assert_eq!(judged(&evidence).caveat(), " (partial)");
     evidence.scenario.file.expect.recovery = true;
     add(&mut evidence, 2110, What::Prepared { task: 1, checkpoint: 4, bytes: 0..0 });
     assert_verdict(&evidence, Verdict::Inconclusive, "0 aborted transactions");
     add(&mut evidence, 2120, What::Prepared { task: 1, checkpoint: 5, bytes: 0..2 });
     assert_verdict(&evidence, Verdict::Pass, "");
+    assert_eq!(judged(&evidence).caveat(), "");
 }
 
 #[test]

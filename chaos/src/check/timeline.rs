@@ -29,6 +29,7 @@ pub(crate) struct Timeline<'a> {
     /// The longest pause that is ordinary at each end of the job: the 99.9th percentile of the baseline.
     ordinary: BTreeMap<End, u64>,
     pub(super) late_ms: u64,
+    has_driver: bool,
 }
 
 #[derive(Debug)]
@@ -83,6 +84,7 @@ impl<'a> Timeline<'a> {
             from_us: evidence.began(Phase::Faults).unwrap_or(end_us),
             until_us: evidence.began(Phase::Drain).unwrap_or(end_us),
             late_ms: evidence.scenario.file.expect.late.map_or(LATE_MS, |late| late.most_ms),
+            has_driver: evidence.run.has_driver,
             ..Self::default()
         };
         let (mut epochs, mut restarts, mut last_slices) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
@@ -193,6 +195,19 @@ impl<'a> Timeline<'a> {
         if is_within { Some(first) } else { first.checked_sub(1) }.filter(|_| until_us <= self.until_us)
     }
 
+    /// When the failover to a leader began. `None` for an interim leader that the same fault has killed.
+    ///
+    /// A driver kills some time after it is called, and one process after the other.
+    fn failover_start(&self, next: &Reign<'_>) -> Option<u64> {
+        let fault = self.faults.get(self.blamed(next.from_us, next.from_us)?)?;
+        let Some(killed) = fault.text.strip_prefix("kill ").filter(|_| self.has_driver) else {
+            return Some(fault.from_us);
+        };
+        let is_interim = next.until_us < fault.until_us && killed.split(", ").any(|name| name == next.leader);
+        let lost = self.reigns.iter().map(|it| it.until_us).find(|us| (fault.from_us..next.from_us).contains(us));
+        (!is_interim).then(|| lost.unwrap_or(fault.from_us))
+    }
+
     pub(super) fn effects(&self) -> Vec<Effect> {
         let effect = |fault: &Fault<'_>| Effect {
             fault: fault.text.to_owned(),
@@ -203,8 +218,9 @@ impl<'a> Timeline<'a> {
         let mut blame = |from_us, until_us, change: &dyn Fn(&mut Effect)| {
             self.blamed(from_us, until_us).and_then(|fault| effects.get_mut(fault)).map(change);
         };
-        for Reign { from_us, .. } in &self.reigns {
-            blame(*from_us, *from_us, &|effect| _ = effect.failover_ms.get_or_insert(from_us / 1000 - effect.at_ms));
+        for reign @ Reign { from_us, .. } in &self.reigns {
+            let Some(start_us) = self.failover_start(reign) else { continue };
+            blame(*from_us, *from_us, &|effect| _ = effect.failover_ms.get_or_insert(from_us / 1000 - start_us / 1000));
         }
         self.restarts.iter().for_each(|us| blame(*us, *us, &|effect| effect.restarts += 1));
         for (us, end, slice) in &self.slices {

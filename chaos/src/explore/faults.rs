@@ -195,7 +195,7 @@ impl Generator<'_> {
         match self.random.within(0..6) {
             0 if self.take_loss() => vec![
                 format!("kill {member}"),
-                format!("sh rm -r {member}/jobmanager-*"),
+                format!("wipe {member}"),
                 format!("do perennial member replace {member}"),
             ],
             1 => vec![format!("resubmit with parallelism {}", self.parallelism())],

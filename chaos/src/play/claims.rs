@@ -16,6 +16,8 @@ const HEARTBEAT_GAP: Duration = Duration::from_millis(1500);
 pub(super) struct Claims {
     count: usize,
     unconfirmed: Vec<Claim>,
+    /// Unconfirmed network faults by their numbers, with the links that are still broken.
+    links: Vec<(usize, Vec<(String, String)>)>,
 }
 
 /// The cluster just before a fault.
@@ -52,6 +54,23 @@ impl Claims {
         let transactions = now.transactions.len();
         self.unconfirmed.push(Claim { number: self.count, node, before, injected: Instant::now(), transactions });
         self.count += 1;
+    }
+
+    pub(super) fn add_links(&mut self, text: String, links: Vec<(String, String)>, now: &mut Now) {
+        now.record(What::Claimed(text));
+        self.links.push((self.count, links));
+        self.count += 1;
+    }
+
+    /// A network fault is confirmed by an affected packet on any of its links.
+    pub(super) fn link_restored(&mut self, from: &str, to: &str, was_affected: bool, now: &mut Now) {
+        for (number, links) in &mut self.links {
+            if links.extract_if(.., |link| link.0 == from && link.1 == to).count() > 0 && was_affected {
+                now.record(What::Confirmed(*number));
+                links.clear();
+            }
+        }
+        self.links.retain(|(_, links)| !links.is_empty());
     }
 
     pub(super) fn observe(&mut self, now: &mut Now) {
@@ -106,11 +125,27 @@ mod tests {
     use crate::journal::{Journal, Seen, View};
 
     fn register(now: &mut Now, pid: u32, silent_seconds: u64) {
-        let registration = Registration { pid, heartbeat_age: Duration::from_secs(silent_seconds) };
+        let registration =
+            Registration { host: String::new(), pid, heartbeat_age: Duration::from_secs(silent_seconds) };
         let registered = [("it".to_owned(), registration)].into();
         let (failure, hosts) = Default::default();
         now.seen =
             Some(Seen { status: JobStatus::Running, restarts: 0, failure, hosts, registered, asked: Instant::now() });
+    }
+
+    #[test]
+    fn a_network_fault_is_confirmed_only_by_a_packet_on_its_links_while_it_lasts() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::create(directory.path()).unwrap();
+        let mut claims = Claims::default();
+        for was_affected in [false, true] {
+            claims.add_links("mute a to b".into(), vec![("a".into(), "b".into())], &mut journal.now());
+            claims.link_restored("b", "a", true, &mut journal.now());
+            claims.link_restored("a", "b", was_affected, &mut journal.now());
+        }
+        drop(journal);
+        let events = std::fs::read_to_string(directory.path().join(crate::evidence::EVENTS)).unwrap();
+        assert!(!events.contains(r#""confirmed":0"#) && events.contains(r#""confirmed":1"#), "{events}");
     }
 
     #[test]

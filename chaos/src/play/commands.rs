@@ -73,6 +73,9 @@ impl Play<'_> {
             let mut values = BTreeMap::<&str, Vec<String>>::new();
             for node in nodes {
                 values.entry("").or_default().push(node.name.clone());
+                if let Backend::Compose(compose) = &self.backend {
+                    values.entry("_rest").or_default().extend(compose.endpoint_of(node));
+                }
                 let Backend::Processes(processes) = &self.backend else { continue };
                 values.entry("_pid").or_default().extend(processes.pids(node)?.iter().map(u32::to_string));
                 for (suffix, address) in
@@ -85,6 +88,10 @@ impl Play<'_> {
         }
         if let Backend::Processes(processes) = &self.backend {
             command.env("PEERS", processes.cluster.peers());
+        } else if let (Backend::Compose(compose), Some(file)) = (&self.backend, &self.plan.options.compose) {
+            // The inherited values may name the original of a temporary copy.
+            command.env("COMPOSE_PROJECT_NAME", compose.project_name());
+            command.env("COMPOSE_FILE", compose.temporary_file().as_ref().unwrap_or(file));
         }
         Ok(command)
     }
@@ -164,7 +171,10 @@ impl Play<'_> {
     pub(super) fn submit_files(&mut self) -> Result<(), Stop> {
         let Some(files) = self.load.files else { return Ok(()) };
         let (name, args) = parts::job(files, &self.scratch.join("files"));
-        let artifact = self.backend.processes()?.cluster.binary().to_owned();
+        let artifact = match &self.backend {
+            Backend::Processes(processes) => processes.cluster.binary().to_owned(),
+            _ => std::env::current_exe().context("cannot find this binary")?,
+        };
         self.files = Some(self.run_detached(&artifact, name, None, args)?);
         Ok(())
     }

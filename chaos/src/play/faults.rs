@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use perennial_base::unix_ms;
 use perennial_cluster::{Flow, Held};
 
@@ -125,6 +124,7 @@ impl Play<'_> {
     fn present(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
         let has_processes = |play: &Self, node: &Node| match &play.backend {
             Backend::Processes(processes) => processes.pids(node).is_ok_and(|pids| !pids.is_empty()),
+            Backend::Compose(compose) => compose.has_processes(node),
             Backend::Driver(_) => true,
         };
         Ok(self.resolve(target)?.into_iter().filter(|node| !self.is_away(node) && has_processes(self, node)).collect())
@@ -134,15 +134,21 @@ impl Play<'_> {
         let nodes = self.present(target)?;
         let is_hit = self.begin_on(&word(act), &nodes, if *target == Target::Leader { ", the leader" } else { "" });
         let before = Before::of(&self.journal.now());
-        for node in nodes {
+        for node in nodes.iter().cloned() {
             // The cure comes first: an act that fails may have had its effect. A TaskManager starts executors by itself.
             if (node.kind, cure) != (Kind::Executor, Act::Start) {
                 self.will_cure(Cure::Act(cure, node.clone()));
             }
-            self.backend.act(act, &node)?;
+            if !matches!(self.backend, Backend::Compose(_)) {
+                self.backend.act(act, &node)?;
+            }
             if matches!(self.backend, Backend::Driver(_)) {
                 self.claims.add(act, node, before.clone(), &mut self.journal.now());
             }
+        }
+        if let Backend::Compose(compose) = &mut self.backend {
+            compose.act(act, &nodes)?;
+            nodes.into_iter().for_each(|node| self.claims.add(act, node, before.clone(), &mut self.journal.now()));
         }
         Ok(is_hit)
     }
@@ -217,9 +223,9 @@ impl Play<'_> {
         if is_mutual {
             ways.extend(self::ways(&to, &from));
         }
-        let proxy = self.backend.processes()?.cluster.proxy()?;
+        let proxy = if let Backend::Processes(it) = &self.backend { Some(it.cluster.proxy()?) } else { None };
         // Ways that no process has used show nothing when they are broken.
-        if ways.iter().all(|(from, to)| proxy.carried(from, to) + proxy.carried(to, from) == 0) {
+        if ways.iter().all(|(from, to)| proxy.is_some_and(|it| it.carried(from, to) + it.carried(to, from) == 0)) {
             return Ok(false);
         }
         let (verb, toward) = if is_mutual { ("cut", "from") } else { ("mute", "to") };
@@ -230,28 +236,25 @@ impl Play<'_> {
             Link::Reset => (Flow::Cut, format!("reset {} from {}", names(&from), names(&to))),
             Link::Slow(time) => (Flow::Delay(time), format!("delay {} to {} by {time:?}", names(&from), names(&to))),
         };
-        self.begin(text, from.iter().chain(&to).any(|node| node.kind != Kind::JobManager));
+        self.begin(text.clone(), from.iter().chain(&to).any(|node| node.kind != Kind::JobManager));
+        ways.iter().for_each(|(from, to)| self.will_cure(Cure::Way(from.clone(), to.clone())));
+        if let Backend::Compose(compose) = &mut self.backend {
+            compose.break_links(&ways, link)?;
+            self.claims.add_links(text, ways, &mut self.journal.now());
+            return Ok(true);
+        }
         for (from, to) in ways {
             self.backend.processes()?.cluster.proxy()?.set(&from, &to, flow);
-            self.will_cure(Cure::Way(from, to));
         }
         Ok(true)
     }
 
     fn crash(&mut self) -> Result<bool, Stop> {
-        let is_jobmanager = |(name, _): &(String, _)| name.starts_with("jm-");
-        let (name, _) = self.wait_unlocked("a JobManager to reach the armed point", |play| {
-            play.backend
-                .processes()?
-                .cluster
-                .ended()
-                .into_iter()
-                .find(is_jobmanager)
-                .context("no JobManager has aborted")
-        })?;
-        let node = Node { kind: Kind::JobManager, name };
-        self.backend.processes()?.take(&node)?;
+        let node = self.wait_unlocked("a JobManager to reach the armed point", Self::take_crashed)?;
         let point = self.armed.take().unwrap_or_default();
+        if let (Backend::Compose(compose), Some((name, _))) = (&self.backend, point.split_once(' ')) {
+            compose.check_crash(&node, name).map_err(|error| Stop::Failed(format!("{error:#}")))?;
+        }
         self.begin(format!("crash {node} at {point}"), false);
         self.will_cure(Cure::Act(Act::Start, node));
         Ok(true)
@@ -311,7 +314,13 @@ impl Play<'_> {
             Cure::Throttle(node) => self.backend.processes()?.end_throttle(node)?,
             Cure::Disk(node) => self.backend.processes()?.repair_disk(node),
             Cure::Script(number) => _ = self.background.get_mut(*number).map(Option::take),
-            Cure::Way(from, to) => self.backend.processes()?.restore_link(from, to, held)?,
+            Cure::Way(from, to) => match &mut self.backend {
+                Backend::Compose(compose) => {
+                    let was_affected = compose.restore_link(from, to)?;
+                    self.claims.link_restored(from, to, was_affected, &mut self.journal.now());
+                }
+                backend => backend.processes()?.restore_link(from, to, held)?,
+            },
         }
         self.changed = Instant::now();
         Ok(())

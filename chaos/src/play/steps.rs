@@ -59,6 +59,7 @@ impl Play<'_> {
             Step::Heal => self.heal()?,
             Step::Forget(target) => self.resolve(target).map(|nodes| self.forget(&nodes))?,
             Step::Refused(target) => self.resolve(target)?.iter().try_for_each(|node| self.start_in_vain(node))?,
+            Step::Wipe(target) => self.resolve(target)?.iter().try_for_each(|node| self.wipe(node))?,
             Step::Wait(condition) => self.wait_until(condition)?,
             Step::Sleep(time) => {
                 let time = time.draw(&mut self.random);
@@ -71,7 +72,7 @@ impl Play<'_> {
             Step::Until(script) => self.repeat_until_success(script)?,
             Step::Arm(point, nth) => {
                 self.armed = Some(format!("{point} {nth}"));
-                self.backend.processes()?.arm(point, *nth)?;
+                self.backend.arm(point, *nth)?;
             }
             Step::Use { released } => {
                 let today = std::env::current_exe().ok();
@@ -132,9 +133,7 @@ impl Play<'_> {
     /// The node stays away.
     fn start_in_vain(&mut self, node: &Node) -> Result<(), Stop> {
         self.backend.act(Act::Start, node)?;
-        let mut process = self.backend.processes()?.take(node)?;
-        let status = self.wait_unlocked(&format!("{node} to be refused"), |_| process.status().context("it runs"))?;
-        if status.success() { Err(Stop::Failed(format!("{node} has ended without an error"))) } else { Ok(()) }
+        if self.wait_for_exit(node)? { Err(Stop::Failed(format!("{node} has ended without an error"))) } else { Ok(()) }
     }
 }
 

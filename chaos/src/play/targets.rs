@@ -12,6 +12,7 @@ use crate::scenario::Target;
 impl Play<'_> {
     /// A single node is chosen by the seed among those without a fault. TaskManagers that run the job come first.
     pub(super) fn resolve(&mut self, target: &Target) -> Result<Vec<Node>, Stop> {
+        self.identify_containers();
         let nodes = |kind, names: Vec<String>| names.into_iter().map(|name| Node { kind, name }).collect::<Vec<_>>();
         let (jobmanagers, taskmanagers) =
             (Vec::from_iter(self.jobmanagers.clone()), Vec::from_iter(self.allowed_taskmanagers()));

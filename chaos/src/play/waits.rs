@@ -34,6 +34,7 @@ impl Play<'_> {
         }
         self.claims.observe(&mut self.journal.now());
         self.mend_due()?;
+        self.check_containers()?;
         let Backend::Processes(processes) = &mut self.backend else { return Ok(()) };
         processes.tick()?;
         if self.armed.is_none() {

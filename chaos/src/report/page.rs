@@ -48,7 +48,7 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
             }
             body { main {
                 h1 { (run.scenario) }
-                p.verdict { span.badge.(tone) { (judgement.verdict) } " " (report.about) }
+                p.verdict { span.badge.(tone) { (judgement.verdict) (judgement.caveat()) } " " (report.about) }
                 @let explanation = judgement.explanation();
                 @if !explanation.is_empty() { pre { (explanation) } }
                 @if !judgement.findings.is_empty() {

@@ -59,6 +59,7 @@ impl Scenario {
             Step::Fault(Fault::Crash, _) if !self.all_steps().iter().any(|step| matches!(step, Step::Arm(..))) => {
                 "`crash` needs an `arm` step".to_owned()
             }
+            Step::Wipe(who) if who.may_be_taskmanager(&BTreeSet::new()) => "`wipe` needs a JobManager".to_owned(),
             Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => "`power-off` needs `cluster.disks`".to_owned(),
             Step::Fault(Fault::Disk(_, DiskFault::Full), _) if !cluster.disks => {
                 "`fill-disk` needs `cluster.disks`".to_owned()
@@ -103,6 +104,7 @@ fn targets(step: &Step) -> Vec<&Target> {
         | Step::Start(who)
         | Step::Forget(who)
         | Step::Refused(who)
+        | Step::Wipe(who)
         | Step::Let(_, who)
         | Step::Wait(Condition::Leader(Some(who))) => vec![who],
         _ => Vec::new(),
@@ -123,6 +125,7 @@ mod tests {
             ("[kill jm-9]", "its last is `jm-3`"),
             ("[{any: ['cut leader from jm-1,tm-3']}]", "no `tm-3`"),
             ("[kill follower]\ncluster: {jobmanagers: 1}", "no follower"),
+            ("[wipe tm-1]", "needs a JobManager"),
             ("[power-off leader]", "cluster.disks"),
             ("[try fill-disk leader]", "cluster.disks"),
             ("[resubmit with parallelism 5]", "on 4 slots"),

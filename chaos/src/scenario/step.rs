@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Span;
 
@@ -28,6 +28,8 @@ pub(crate) enum Step {
     Forget(Target),
     /// Starts a process that has to end with an error.
     Refused(Target),
+    /// Deletes all data of stopped JobManagers.
+    Wipe(Target),
     Wait(Condition),
     Sleep(Span),
     Let(String, Target),
@@ -88,7 +90,7 @@ pub(crate) enum DiskFault {
 }
 
 /// What becomes of bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Link {
     Silent,
     /// Only packets of more than so many bytes are lost.
@@ -262,7 +264,10 @@ impl Compiler {
             ["heal"] => Step::Heal,
             ["start", who] => Step::Start(self.target(who)?),
             ["forget", who] => Step::Forget(self.target(who)?),
-            ["start", who, "in", "vain"] => Step::Refused(self.target(who)?),
+            ["start", who, "in", "vain"] | ["start", who, "expect-failure"] | ["expect-failure", "start", who] => {
+                Step::Refused(self.target(who)?)
+            }
+            ["wipe", who] => Step::Wipe(self.target(who)?),
             ["release", from, "to", to] => Step::Release(self.target(from)?, self.target(to)?),
             ["sleep", time] => Step::Sleep(time.parse()?),
             ["wait", count, "checkpoint" | "checkpoints"] => Step::Wait(Condition::Checkpoints(count.parse()?)),
@@ -309,17 +314,17 @@ impl Compiler {
                 let (sign, time) = time.strip_prefix('-').map_or((1, time), |time| (-1, time));
                 Ok(Fault::Skew(self.target(who)?, sign * (time.parse::<Span>()?.most_ms / 1000) as i64))
             }
-            ["cut", from, "from", to] => network(from, to, Link::Silent, true),
-            ["mute", from, "to", to] => network(from, to, Link::Silent, false),
-            ["cut", from, "from", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, true),
-            ["mute", from, "to", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, false),
+            ["cut" | "partition", from, "from", to] => network(from, to, Link::Silent, true),
+            ["mute" | "partition", from, "to", to] => network(from, to, Link::Silent, false),
+            ["cut" | "partition", from, "from", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, true),
+            ["mute" | "partition", from, "to", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, false),
             ["reset", from, "from", to] => network(from, to, Link::Reset, true),
             ["delay", from, "to", to, "by", time] => {
                 network(from, to, Link::Slow(Duration::from_millis(time.parse::<Span>()?.most_ms)), true)
             }
             ["crash"] => Ok(Fault::Crash),
             _ => bail!(
-                "steps look like `kill leader for 1s`, `cut leader from followers`, `wait 2 checkpoints` and `heal`"
+                "steps look like `kill leader for 1s`, `partition leader from followers`, `wait 2 checkpoints` and `heal`"
             ),
         }
     }

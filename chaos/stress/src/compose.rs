@@ -10,6 +10,7 @@ mod image;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -19,7 +20,7 @@ use serde_json::Value;
 
 use crate::interrupt::{self, wait_for};
 use crate::ms;
-use engine::{Container, Project, docker};
+use engine::{Container, Project, docker, output_of};
 use image::{Image, deploy};
 
 /// Longest wait for what takes seconds on a quiet machine.
@@ -69,6 +70,7 @@ fn run_in(binary: &Path, options: &Options, scratch: &Path, report: &mut Report)
     read_only(image.name(), scratch, report)?;
     observability(image.name(), report)?;
     ha::run(image.name(), options.losses, scratch, report)?;
+    chaos(image.name(), scratch, report)?;
     // They wait most of the time, so they do it together.
     let mut beside = Report::default();
     let (flinks, applications) = std::thread::scope(|scope| {
@@ -78,6 +80,19 @@ fn run_in(binary: &Path, options: &Options, scratch: &Path, report: &mut Report)
     report.append(beside);
     flinks?;
     applications.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// `perennial chaos` on a temporary copy of `ha.yml`.
+fn chaos(image: &str, scratch: &Path, report: &mut Report) -> Result<()> {
+    let scenario = scratch.join("faults.yaml");
+    fs::write(&scenario, include_str!("compose/faults.yaml"))?;
+    let mut command = Command::new(scratch.join("image/perennial"));
+    command.args(["chaos", "run", "--untimed", "--backend", "compose", "--compose"]);
+    command.arg(deploy().join("compose/ha.yml")).arg(scenario).current_dir(scratch).env("PERENNIAL_IMAGE", image);
+    let printed = output_of(&mut command)?;
+    let verdict = printed.lines().find(|line| line.starts_with("PASS"));
+    report.row("ha.yml: `perennial chaos run --compose`", "PASS", verdict.unwrap_or(&printed), verdict.is_some());
+    Ok(())
 }
 
 /// Flink's verbs, and anything else.

@@ -32,6 +32,9 @@ pub enum ChaosCommand {
         #[arg(required = true, value_name = "RUN")]
         runs: Vec<PathBuf>,
     },
+    /// Inject network faults into this network namespace; the compose backend runs it in sidecar containers
+    #[command(hide = true)]
+    NetworkRelay,
     /// Regenerate the reports of stored runs
     Report {
         /// Directories of runs
@@ -51,7 +54,7 @@ pub enum ChaosCommand {
 /// Options of `chaos run`.
 #[derive(Debug, Clone, Args)]
 pub struct ChaosRun {
-    /// Built-in scenarios, `quick` or `all` of them, files, or directories of files. By default `tour`, or `job-recovery` for --job on local processes
+    /// Built-in scenarios, `quick` or `all` of them, files, or directories of files. By default `tour`, or `job-recovery` for --job on local processes and temporary Compose projects
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
     /// A fault to inject in place of a scenario, such as "kill leader for 1s". May be repeated
@@ -69,14 +72,17 @@ pub struct ChaosRun {
     /// Where the cluster is started
     #[arg(long, value_enum, default_value_t = ChaosBackend::Proc, value_name = "BACKEND")]
     pub backend: ChaosBackend,
+    /// Test the cluster of this compose file: its running project, or a temporary copy if there is none or with --backend compose
+    #[arg(long, value_name = "FILE", conflicts_with = "cluster", group = "injector")]
+    pub compose: Option<PathBuf>,
     /// Use the running cluster with these JobManagers instead of starting one
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…", conflicts_with_all = ["backend", "parallel"])]
     pub cluster: Vec<String>,
     /// Program that kills and starts the processes of that cluster. Without it, you are prompted to do so
-    #[arg(long, value_name = "PROGRAM", requires = "cluster")]
+    #[arg(long, value_name = "PROGRAM", requires = "cluster", group = "injector")]
     pub driver: Option<PathBuf>,
-    /// Do not ask for confirmation before injecting faults into that cluster
-    #[arg(long, requires = "driver")]
+    /// Do not ask for confirmation before injecting faults into a running cluster
+    #[arg(long, requires = "injector")]
     pub yes: bool,
     /// The address at which tasks reach this machine. By default, the one on the route to the cluster
     #[arg(long, value_name = "IP")]
