@@ -93,10 +93,10 @@ fn every_type_round_trips() {
     let columns: Vec<String> = names.iter().zip(COLUMNS).map(|(name, (_, sql))| format!("\"{name}\" {sql}")).collect();
     let selected = names.iter().zip(COLUMNS).map(|(name, (field, sql))| match *sql {
         "bytea" => format!("ARRAY(SELECT get_byte(\"{name}\", generate_series(0, length(\"{name}\") - 1))) AS {field}"),
-        _ => format!("\"{name}\" AS {field}"),
+        _ => format!("\"{name}\""),
     });
     let query =
-        format!(r#"SELECT {} FROM "All types" WHERE "ID" >= $1 ORDER BY id"#, Vec::from_iter(selected).join(", "));
+        format!(r#"SELECT {} FROM "All types" WHERE "ID" >= $1 ORDER BY "ID""#, Vec::from_iter(selected).join(", "));
     for (guarantee, key) in [(AtLeastOnce, None), (ExactlyOnce, Some("ID"))] {
         server.sql(&format!(r#"DROP TABLE IF EXISTS "All types"; CREATE TABLE "All types" ({})"#, columns.join(", ")));
         let sink = PostgresSink::table(&server.address(), "\"All types\"", &names).with_key(key);
