@@ -26,6 +26,11 @@ pub(crate) struct PartitionColumn {
 }
 
 impl Partition {
+    /// Whether a field of this name has a partition column, null or not.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|column| column.names.contains(&name))
+    }
+
     /// No columns, for input that is not a file.
     pub const NONE: &Self = &Self(Vec::new());
 

@@ -291,10 +291,13 @@ impl OpenPart {
         self.rows.next(row).map_err(|error| match error {
             NextLineError::Read(source) => FileError::reading(self.split.path(), source),
             NextLineError::TooLong => self.refused(match self.rows.framing {
-Framing::Lines | Framing::Rows => format!("cannot be read: {LineTooLong}"),
-Framing::LengthPrefixed => format!("cannot be read: a message is longer than {LINE_BYTES_MAX} bytes"),
-Framing::Whole => format!("is longer than {LINE_BYTES_MAX} bytes, the limit of `Framing::Whole`; split it, or write one record per line"),
-}),
+                Framing::Lines | Framing::Rows => format!("cannot be read: {LineTooLong}"),
+                Framing::LengthPrefixed => format!("cannot be read: a message is longer than {LINE_BYTES_MAX} bytes"),
+                Framing::Whole => format!(
+                    "is longer than {LINE_BYTES_MAX} bytes, the limit of `Framing::Whole`; split it, or write one \
+                     record per line"
+                ),
+            }),
         })
     }
 

@@ -82,6 +82,13 @@ fn a_missing_column_fails_a_job_that_skips_bad_rows() {
 }
 
 #[test]
+fn a_null_partition_value_for_a_required_field_gives_bad_rows() {
+    for (bytes, open) in tables() {
+        assert_eq!(read("shop=a/year=__HIVE_DEFAULT_PARTITION__", &bytes, open), Ok(Vec::new()));
+    }
+}
+
+#[test]
 fn a_row_that_does_not_fit_the_header_is_refused() {
     #[derive(Clone, Record, Serialize)]
     struct Tagged {

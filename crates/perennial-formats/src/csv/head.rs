@@ -176,8 +176,8 @@ impl CsvFile {
         best_names(&(self.format.group_names)(self.format.names), header)
     }
 
-    fn is_in_partition(&self, name: &str) -> bool {
-        self.partition.0.iter().any(|column| column.names.contains(&name))
+    pub(super) fn is_in_partition(&self, name: &str) -> bool {
+        self.partition.has(name)
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Csv<T> {
     format: CsvFormat,
     /// The names in the header that was written last.
     header: Vec<&'static str>,
+    /// Whether parts have different headers, as with a bucket for each variant. Which one a row is below is then unknown.
+    has_mixed_headers: bool,
     record: PhantomData<fn() -> T>,
 }
 
@@ -46,7 +48,12 @@ struct NoNames;
 impl<T> Csv<T> {
     /// Rows with commas between fields and `"` around text that has commas, quotes or line breaks.
     pub fn new() -> Self {
-        Self { format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 }, header: Vec::new(), record: PhantomData }
+        Self {
+            format: CsvFormat { needs_all: false, ..CsvFormat::RFC_4180 },
+            header: Vec::new(),
+            has_mixed_headers: false,
+            record: PhantomData,
+        }
     }
 
     /// The first row of each file, or of each message, names its columns. A header is written into each part of a file sink and each
@@ -185,7 +192,8 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Csv<T> {
     }
 
     fn serialize_row(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        write(&self.format, self.format.header.then_some(&self.header), record, out)
+        let header: &[&'static str] = if self.has_mixed_headers { &[] } else { &self.header };
+        write(&self.format, self.format.header.then_some(header), record, out)
     }
 
     fn serialize_header(&mut self, first: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
@@ -194,7 +202,9 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Csv<T> {
             let mut fields = Fields::new(CsvWriter::of(&self.format, &mut row));
             fields.names = Some(Vec::new());
             first.serialize(&mut fields)?;
-            self.header = fields.names.filter(|names| names.len() == fields.row.count).ok_or(NoNames)?;
+            let header = fields.names.filter(|names| names.len() == fields.row.count).ok_or(NoNames)?;
+            self.has_mixed_headers |= !self.header.is_empty() && self.header != header;
+            self.header = header;
             Framing::Rows.write(out, |out| write(&self.format, None, &self.header, out))?;
         }
         Ok(())

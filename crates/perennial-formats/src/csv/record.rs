@@ -1,6 +1,7 @@
 //! Makes records of serde of the fields of rows.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::num::ParseFloatError;
 use std::str::FromStr;
@@ -13,9 +14,12 @@ use serde::{Deserializer, forward_to_deserialize_any};
 use super::{CsvFile, CsvReader, CsvRowError};
 use crate::{ColumnError, dates, target};
 
+/// Each correction reads the row again, so more would take quadratic time.
+const CORRECTIONS_MAX: usize = 1000;
+
 /// Reads a row by the names of its columns, or in their order.
 pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, Box<dyn Error + Send + Sync>> {
-    let mut respelled: Vec<(usize, String)> = Vec::new();
+    let mut respelled = BTreeMap::new();
     loop {
         let record = CsvReader::row(row, &file.format, &file.columns, |reader| {
             let mut fields = Fields {
@@ -34,7 +38,8 @@ pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, 
         let error = match record {
             Ok(record) => return Ok(record),
             Err(Refused::Record(misfit)) => {
-                let error = file.columns.absent.iter().find_map(|field| ColumnError::if_missing(field, &misfit));
+                let mut absent = file.columns.absent.iter().filter(|field| !file.is_in_partition(field));
+                let error = absent.find_map(|field| ColumnError::if_missing(field, &misfit));
                 return Err(error.map_or_else(|| misfit.into(), Box::from));
             }
             Err(Refused::Row(error)) => error,
@@ -46,7 +51,12 @@ pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, 
             _ => None,
         };
         match (&error, other) {
-            (CsvRowError::Field { index, text, .. }, Some(other)) if other != *text => respelled.push((*index, other)),
+            (_, Some(_)) if respelled.len() == CORRECTIONS_MAX => {
+                return Err(format!("more than {CORRECTIONS_MAX} fields are blank or need correcting: {error}").into());
+            }
+            (CsvRowError::Field { index, text, .. }, Some(other)) if other != *text => {
+                _ = respelled.insert(*index, other)
+            }
             _ => return Err(error.into()),
         }
     }
@@ -75,7 +85,7 @@ struct Fields<'r, 'a> {
     /// Number of the last field that the current value may take: a list must not take the columns of other names.
     end: usize,
     /// Texts that were refused, as the record may read them.
-    respelled: &'r [(usize, String)],
+    respelled: &'r BTreeMap<usize, String>,
     /// What is wrong with a field.
     error: Option<CsvRowError>,
 }
@@ -87,9 +97,7 @@ impl<'a> Fields<'_, 'a> {
             return Ok(text);
         }
         let text = self.reader.text().map_err(|error| self.failed(error))?;
-        let column = self.reader.column();
-        let other = self.respelled.iter().find(|(index, _)| *index == column);
-        Ok(other.map_or(text, |(_, other)| other.clone().into()))
+        Ok(self.respelled.get(&self.reader.column()).map_or(text, |other| other.clone().into()))
     }
 
     /// serde passes on a `Misfit` alone.
@@ -195,7 +203,9 @@ impl<'de> Deserializer<'de> for &mut Fields<'_, '_> {
             if target::is_decimal::<V>() {
                 visitor.visit_string(reader.value::<Digits>(text).map_err(Misfit::custom)?.0)
             } else if target::is_date::<V>() {
-                visitor.visit_str(dates::to_iso(text, reader.format.date_order).map_err(Misfit::custom)?.trim())
+                let text = dates::to_iso(text, reader.format.date_order).map_err(Misfit::custom)?;
+                // A retry would read the whole row again for each time.
+                visitor.visit_str(spelling::iso_time(&text).as_deref().unwrap_or(text.trim()))
             } else {
                 visitor.visit_str(text)
             }

@@ -19,8 +19,9 @@ impl ColumnMapping {
     pub(crate) fn new(fields: &FieldNames, columns: &[&str], partition: &Partition) -> Result<Self, ColumnError> {
         let fields = best_names(fields, columns);
         let matches = match_columns(&fields, columns)?;
+        let needs_column = fields.iter().any(|field| !partition.has(field));
         // pandas writes an empty table without any columns.
-        if !fields.is_empty() && !columns.is_empty() && partition.is_empty() && matches.iter().all(Option::is_none) {
+        if needs_column && !columns.is_empty() && matches.iter().all(Option::is_none) {
             return Err(ColumnError::NoMatch(fields.join("`, `")));
         }
         Ok(Self { fields: fields.iter().copied().zip(matches).collect(), partition: partition.clone() })
@@ -43,7 +44,8 @@ impl ColumnMapping {
     pub(crate) fn read<T: DeserializeOwned>(&self, mut row: Value<'_>) -> Result<T, FormatError> {
         row.add_partition(&self.partition);
         T::deserialize(row).map_err(|misfit| {
-            let mut absent = self.fields.iter().filter(|(_, column)| column.is_none());
+            let mut absent =
+                self.fields.iter().filter(|(field, column)| column.is_none() && !self.partition.has(field));
             let error = absent.find_map(|(field, _)| ColumnError::if_missing(field, &misfit));
             error.map_or_else(|| misfit.into(), FormatError::from)
         })

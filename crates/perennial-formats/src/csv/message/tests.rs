@@ -182,3 +182,30 @@ proptest! {
         prop_assert_eq!(format!("{out:?}"), format!("{rows:?}"));
     }
 }
+
+#[test]
+fn parts_may_have_different_headers() {
+    #[derive(Clone, Serialize)]
+    struct Click {
+        page: u8,
+    }
+    #[derive(Clone, Serialize)]
+    enum Event {
+        Click(Click),
+        Order(Order),
+    }
+    let click = Event::Click(Click { page: 7 });
+    let mut format = Csv::new().with_header();
+    format.serialize_header(&click, &mut Vec::new()).unwrap();
+    format.serialize_header(&Event::Order(order(1, "tea", None)), &mut Vec::new()).unwrap();
+    let mut row = Vec::new();
+    format.serialize_row(&click, &mut row).unwrap();
+    assert_eq!(row.trim_ascii(), b"7");
+}
+
+#[test]
+fn blank_fields_are_null_up_to_a_limit() {
+    let blanks = |count| read::<Vec<Option<u8>>>(Csv::new(), format!("1{},2", ", ".repeat(count)).as_bytes());
+    assert_eq!(blanks(2), Ok(vec![vec![Some(1), None, None, Some(2)]]));
+    assert!(blanks(100_000).unwrap_err().contains("more than 1000 fields"));
+}
