@@ -11,7 +11,7 @@ steps:
   - kill machine
   - wait progress
   - heal
-  - background perennial rescale $JOB -p 3
+  - do perennial rescale $JOB -p 3
   - heal
   - wait healthy
 expect: {restarts: 1..}

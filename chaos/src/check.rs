@@ -14,10 +14,14 @@ use std::fmt;
 
 use serde::Serialize;
 
+pub(crate) use self::bounds::excess;
 pub(crate) use self::comparison::Comparison;
 use self::coverage::Exercised;
 pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};
+
+/// Begins the reason of a run that has finished, but has not tested a rule.
+pub(crate) const NOT_SHOWN: &str = "not shown";
 
 /// The best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -142,7 +146,7 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         _ if !is_whole || evidence.expected.is_none() => {
             (Verdict::Harness, "the evidence ends before the run".to_owned())
         }
-        (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("not shown: {rule} ({seen})")),
+        (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("{NOT_SHOWN}: {rule} ({seen})")),
         _ => (Verdict::Pass, String::new()),
     };
     let exercised = Exercised::of(evidence, timeline);

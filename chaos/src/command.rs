@@ -11,7 +11,7 @@ use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
 use crate::backend::{Compose, relay, word};
-use crate::check::{Comparison, Verdict};
+use crate::check::{Comparison, NOT_SHOWN, Verdict};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
 use crate::job::Job;
 use crate::report::{self, Report};
@@ -133,8 +133,8 @@ fn explore(options: &ChaosExplore, global: &Global) -> Result<Exit, Failure> {
     runner.shut_down();
     let reports = write_junit(reports, &options.out)?;
     // Some random faults find nothing to hit. Such a run says nothing against the others.
-    let verdicts = reports.iter().map(|report| report.judgement.verdict);
-    let exit = exit_code(verdicts.filter(|verdict| *verdict != Verdict::Inconclusive));
+    let judgements = reports.iter().map(|report| &report.judgement);
+    let exit = exit_code(judgements.filter(|it| !it.reason.starts_with(NOT_SHOWN)).map(|it| it.verdict));
     Ok(if console::is_interrupted() { Exit::Interrupted } else { exit })
 }
 

@@ -231,7 +231,7 @@ impl<'a> Play<'a> {
     /// Gives the number of records of the input.
     fn all_phases(&mut self) -> Result<u64, Stop> {
         // A failure before the first fault makes the run inconclusive, unless cluster and graph are themselves what is tested.
-        let is_under_test = self.load.graph.is_some() && self.plan.options.workload.job.is_none();
+        let is_under_test = self.has_generated_job();
         let unsteady = |stop| {
             if !is_under_test && let Stop::Failed(why) = stop {
                 let hint =
@@ -246,6 +246,11 @@ impl<'a> Play<'a> {
         self.steps(&self.plan.scenario.steps)?;
         self.heal()?;
         self.drain()
+    }
+
+    /// A generated job is known to be correct, so the cluster is to blame if it does not start or end.
+    fn has_generated_job(&self) -> bool {
+        self.load.graph.is_some() && self.plan.options.workload.job.is_none()
     }
 
     fn is_given(&self) -> bool {

@@ -127,6 +127,6 @@ fn explore_shrinks_a_failure_to_a_scenario_that_repeats_it() -> Result<()> {
     let shrunk = fs::read_to_string(directory.path().join(repeat.split(' ').nth(1).context("a file")?))?;
     ensure!(shrunk.contains("steps:\n  - heal\nexpect:"), "{shrunk}");
     let said = ends_with(1, chaos(repeat))?;
-    ensure!(said.contains("of memory, more than 1 mb"), "{said}");
+    ensure!(said.contains("too much memory: "), "{said}");
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Effect, Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
-use crate::scenario::Size;
+use crate::scenario::{Expect, Size};
 
 /// Growth of a process that still counts as flat: a tenth, or what an allocator keeps at hand.
 const GROWTH_KIB: u64 = 8 << 10;
@@ -75,34 +75,25 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         });
     }
     findings.extend(expect.flat_memory.then(|| flat_memory(evidence, timeline)));
-    findings.extend(expect.memory.map(|most| {
-        usage(evidence, "a process uses at most", most, "memory", |what| match what {
-            What::Memory { process, kib } => Some((process, *kib)),
-            _ => None,
-        })
-    }));
-    findings.extend(expect.disk.map(|most| {
-        usage(evidence, "a machine uses at most", most, "disk", |what| match what {
-            What::Disk { machine, kib } => Some((machine, *kib)),
-            _ => None,
-        })
-    }));
+    findings.extend((expect.memory.is_some() || expect.disk.is_some()).then(|| usage(evidence)));
     findings
 }
 
-fn usage(
-    evidence: &Evidence,
-    rule: &str,
-    Size(most): Size,
-    resource: &str,
-    sample: fn(&What) -> Option<(&String, u64)>,
-) -> Finding {
-    let samples = Vec::from_iter(evidence.events.iter().filter_map(|event| sample(&event.what)));
-    let peak = samples.iter().max_by_key(|(_, kib)| *kib);
-    let witness = peak.filter(|(_, kib)| *kib > most.0 >> 10);
-    let witness = witness.map(|(who, kib)| format!("{who} uses {} MB of {resource}, more than {most}", kib >> 10));
-    let seen = format!("samples, up to {} MB", peak.map_or(0, |(_, kib)| kib >> 10));
-    Finding::new(format!("{rule} {most} of {resource}"), samples.len(), &seen, witness)
+/// Describes a sample of memory or disk space that is above its bound.
+pub(crate) fn excess(sample: &What, expect: &Expect) -> Option<String> {
+    let (who, kib, Size(most), resource) = match sample {
+        What::Memory { process, kib } => (process, *kib, expect.memory?, "memory"),
+        What::Disk { machine, kib } => (machine, *kib, expect.disk?, "disk space"),
+        _ => return None,
+    };
+    (kib > most.0 >> 10).then(|| format!("too much {resource}: {who} uses {} MB, more than {most}", kib >> 10))
+}
+
+fn usage(evidence: &Evidence) -> Finding {
+    let events = evidence.events.iter().map(|event| &event.what);
+    let samples = Vec::from_iter(events.filter(|what| matches!(what, What::Memory { .. } | What::Disk { .. })));
+    let witness = samples.iter().find_map(|sample| excess(sample, &evidence.scenario.file.expect));
+    Finding::new("memory and disk space stay within their bounds", samples.len(), "samples", witness)
 }
 
 fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {

@@ -41,6 +41,8 @@ struct Generator<'a> {
     cluster: &'a Cluster,
     /// JobManagers that may still lose data. Damage can go unnoticed until the next scrub, so this is a budget for the whole run.
     losses_left: u64,
+    /// A savepoint or backup that finds damage is right to fail.
+    has_damage: bool,
 }
 
 pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
@@ -57,7 +59,7 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) ->
     let all = Vec::from_iter(weights.into_iter().flat_map(|(kind, weight)| std::iter::repeat_n(kind, weight)));
     let enabled = Vec::from_iter((0..3).filter_map(|_| random.pick(&all).copied()));
     let count = random.within(1..4);
-    let mut generator = Generator { random, space, cluster, losses_left: cluster.jobmanagers / 2 };
+    let mut generator = Generator { random, space, cluster, losses_left: cluster.jobmanagers / 2, has_damage: false };
     let mut parts = Vec::new();
     for number in 0..count {
         parts.extend(generator.episode(&enabled).into_iter().map(|steps| Part::Steps(number, steps)));
@@ -72,14 +74,16 @@ impl Generator<'_> {
         if kinds.first() == Some(&Kind::Procedure) {
             return vec![self.procedure()];
         }
-        let mut groups = Vec::new();
+        let mut groups = Vec::<Vec<String>>::new();
         for kind in &kinds {
             let fault = self.fault(*kind);
             let pause = self.random.one_of(&[0, 0, 50, 300, 1500]);
             groups.push([fault].into_iter().chain((pause > 0).then(|| format!("sleep {pause}ms"))).collect());
         }
         if self.random.percent(70) {
-            groups.push(vec!["wait progress".to_owned()]);
+            // The verdict names a hanging checkpoint only after a minute.
+            let hangs = groups.iter().flatten().any(|step| step == "try slow-disk $machine by 1h");
+            groups.push(vec![if hangs { "sleep 8s" } else { "wait progress" }.to_owned()]);
         }
         // Some faults show only at the next recovery.
         if kinds.contains(&Kind::Damage) || self.random.percent(20) {
@@ -157,9 +161,13 @@ impl Generator<'_> {
     }
 
     fn damage(&mut self) -> String {
+        self.has_damage = true;
         if self.cluster.has_neighbour && self.random.percent(50) {
             LOSE_ARTIFACT.to_owned()
-        } else if !self.cluster.has_external_storage && self.random.percent(50) && self.take_loss() {
+        } else if self.cluster.has_external_storage {
+            // Its files are hard links to the local ones, and have no replica.
+            "try kill $machine".to_owned()
+        } else if self.random.percent(50) && self.take_loss() {
             format!("try damage {}", self.jobmanager())
         } else {
             "try damage $machine".to_owned()
@@ -198,12 +206,13 @@ impl Generator<'_> {
                 format!("wipe {member}"),
                 format!("do perennial member replace {member}"),
             ],
-            1 => vec![format!("resubmit with parallelism {}", self.parallelism())],
+            1 if !self.has_damage => vec![format!("resubmit with parallelism {}", self.parallelism())],
             2 => (1..=self.cluster.jobmanagers).flat_map(|it| [format!("stop jm-{it}"), "heal".to_owned()]).collect(),
             3 => {
                 let point = self.random.one_of(&Vec::from_iter(CHECKPOINT_POINTS.split(' ')));
                 vec![format!("arm {point}"), "crash".to_owned(), "try kill executor".to_owned()]
             }
+            _ if self.has_damage => vec![format!("background {}", self.command())],
             _ => vec![format!("do {}", self.command())],
         }
     }

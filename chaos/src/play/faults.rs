@@ -49,6 +49,12 @@ impl Play<'_> {
         cures.any(|cure| matches!(cure, Cure::Act(_, away) | Cure::Throttle(away) | Cure::Disk(away) if away.name == node.name))
     }
 
+    pub(super) fn may_lack_quorum(&self) -> bool {
+        let is_away = |name: &&String| self.is_away(&Node { kind: Kind::JobManager, name: (*name).clone() });
+        2 * self.jobmanagers.iter().filter(is_away).count() >= self.jobmanagers.len()
+            || self.active.iter().flat_map(|fault| &fault.cures).any(|cure| matches!(cure, Cure::Way(..)))
+    }
+
     /// Gives `false` if the fault finds nobody to hit.
     pub(super) fn inject(&mut self, fault: &Fault, time: Option<Duration>) -> Result<bool, Stop> {
         let is_hit = match fault {

@@ -35,6 +35,7 @@ impl Play<'_> {
 
     fn cause_of_stall(&self, now: &Now) -> Result<String> {
         if self.leader(now, &[]).is_err() {
+            ensure!(self.may_lack_quorum(), "a majority of the JobManagers runs, but none leads");
             return Ok("no leader".to_owned());
         }
         let reasons = self.reasons(now)?;

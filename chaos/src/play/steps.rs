@@ -89,10 +89,9 @@ impl Play<'_> {
             self.tick()?;
         }
         self.mend(|_, cure| !matches!(cure, Cure::Script(_)), Held::IsReset)?;
-        self.wait_unlocked("the background scripts to end", |play| {
-            ensure!(play.background.iter().all(Option::is_none), "one still runs");
-            Ok(())
-        })?;
+        while self.background.iter().any(Option::is_some) {
+            self.tick()?;
+        }
         self.wait_whole()
     }
 

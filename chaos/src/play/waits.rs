@@ -8,9 +8,9 @@ use perennial_types::JobStatus;
 
 use super::Play;
 use crate::backend::{Backend, Node};
-use crate::console;
 use crate::evidence::{Stop, What};
 use crate::journal::{Now, Seen};
+use crate::{check, console};
 
 /// Time for the cluster to do what a step waits for.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -28,7 +28,8 @@ impl Play<'_> {
         if console::is_interrupted() {
             return Err(Stop::Inconclusive("interrupted".to_owned()));
         } else if Instant::now() > self.deadline {
-            return Err(Stop::Inconclusive("the scenario's `timeout` is over".to_owned()));
+            let stop = if self.has_generated_job() { Stop::Failed } else { Stop::Inconclusive };
+            return Err(stop("the scenario's `timeout` is over".to_owned()));
         } else if let Some(broken) = self.journal.now().broken.clone() {
             return Err(Stop::Harness(broken));
         }
@@ -42,7 +43,12 @@ impl Play<'_> {
         }
         if self.plan.scenario.file.expect.bounds_usage() && self.sampled.elapsed() >= SAMPLE_EVERY {
             self.sampled = Instant::now();
-            processes.usage().into_iter().for_each(|sample| self.journal.record(sample));
+            for sample in processes.usage() {
+                let excess = check::excess(&sample, &self.plan.scenario.file.expect);
+                self.journal.record(sample);
+                // The run ends at once, before it exhausts this machine.
+                excess.map_or(Ok(()), |excess| Err(Stop::Failed(excess)))?;
+            }
         }
         Ok(())
     }
