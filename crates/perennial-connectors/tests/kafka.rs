@@ -18,7 +18,7 @@ use perennial::testing::TestJob;
 use perennial::{CheckpointId, Prepared, Reopened, TwoPhaseSink};
 use perennial_connectors::prelude::*;
 use perennial_kafka::consumer::{ConsumerOptions, TopicPartition, find_positions};
-use perennial_kafka::producer::{Producer, open_transactions};
+use perennial_kafka::producer::{Producer, await_commits, open_transactions};
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Cluster, Failure, Start};
@@ -45,6 +45,8 @@ fn env(parallelism: u32) -> StreamExecutionEnvironment {
 
 /// What a topic has for readers of committed records.
 fn committed(topic: &str) -> Vec<Visit> {
+    // Kafka confirms a commit before every partition has its marker.
+    await_commits(&mut connect(broker()).1, PATIENCE, |_| true).unwrap();
     let source = KafkaSource::new(&broker().address, [topic], Json::new()).bounded();
     let source = source.with_property("isolation.level", "read_committed");
     let mut visits = env(3).read_kafka(source).execute_and_collect().unwrap();
