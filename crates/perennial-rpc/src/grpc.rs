@@ -3,6 +3,7 @@
 pub(crate) mod client;
 pub(crate) mod file;
 pub(crate) mod frames;
+pub(crate) mod padding;
 pub(crate) mod server;
 
 use std::error::Error;

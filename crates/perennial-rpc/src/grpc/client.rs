@@ -21,17 +21,23 @@ pub(crate) struct Caller {
     grpc: Grpc<Channel>,
     /// Whether the token of this process goes with each call.
     shows_token: bool,
+    is_padded: bool,
 }
 
 impl Caller {
     /// Calls over this channel.
     pub(crate) fn new(channel: impl Into<Channel>) -> Self {
-        Self { grpc: Grpc::new(channel.into()), shows_token: false }
+        Self { grpc: Grpc::new(channel.into()), shows_token: false, is_padded: false }
     }
 
     /// Shows the token of this process, if it has one.
     pub(crate) fn with_token(self) -> Self {
         Self { shows_token: true, ..self }
+    }
+
+    /// Adds [padding](super::padding) to each request.
+    pub(crate) fn padded(self) -> Self {
+        Self { is_padded: true, ..self }
     }
 
     /// Takes and sends messages of so many bytes.
@@ -96,6 +102,9 @@ impl Caller {
             grpc.ready().await.map_err(Status::from_error)?;
             if self.shows_token {
                 show_token(request.metadata_mut());
+            }
+            if self.is_padded {
+                super::padding::pad(request.metadata_mut());
             }
             let answers = grpc.streaming(request, PathAndQuery::from_static(path), Frames).await?;
             Ok(answers.into_inner())

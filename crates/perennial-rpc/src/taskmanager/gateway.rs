@@ -124,7 +124,10 @@ impl server::TaskManagerGateway for TaskManagerServer {
     ) -> Result<Response<Answers<pb::JobManagerMessage>>, Status> {
         let peer = request.remote_addr();
         let to = self.gateway.attach(peer, incoming(request.into_inner()));
-        Ok(Response::new(Box::pin(ReceiverStream::new(to).map(|message| Ok(message.into())))))
+        let mut response =
+            Response::<Answers<_>>::new(Box::pin(ReceiverStream::new(to).map(|message| Ok(message.into()))));
+        grpc::padding::pad(response.metadata_mut());
+        Ok(response)
     }
 }
 
@@ -145,7 +148,8 @@ pub fn attach(address: &str) -> BoxFuture<'_, Result<Attached, AttachError>> {
         let endpoint = grpc::endpoint(address).map_err(|error| unreachable(grpc::causes(&error)))?;
         let dial = async {
             let channel = connect(&endpoint, Whom::Member).await.map_err(|error| grpc::causes(&error))?;
-            let client = TaskManagerGatewayClient(Caller::new(channel).message_bytes_max(grpc::MESSAGE_BYTES_MAX));
+            let client =
+                TaskManagerGatewayClient(Caller::new(channel).padded().message_bytes_max(grpc::MESSAGE_BYTES_MAX));
             let (sender, outgoing) = mpsc::channel::<FromTaskManager>(STREAM_CAPACITY);
             let outgoing = ReceiverStream::new(outgoing).map(pb::TaskManagerMessage::from);
             let answer = client.attach(outgoing).await.map_err(|status| grpc::causes(&status))?;
