@@ -153,9 +153,13 @@ impl Conversation {
     /// Says who leads, as far as this member knows. Returns false when the TaskManager does not read.
     fn tell_leadership(&mut self) -> bool {
         let role = self.role.borrow_and_update().clone();
-        let leadership = self.leadership(&role);
+        self.announce(&role)
+    }
+
+    fn announce(&mut self, role: &Role) -> bool {
+        let leadership = self.leadership(role);
         let goes_on =
-            |listening: &Listening| matches!(&role, Role::Leader(leader) if Arc::ptr_eq(leader, &listening.leader));
+            |listening: &Listening| matches!(role, Role::Leader(leader) if Arc::ptr_eq(leader, &listening.leader));
         if self.listening.as_ref().is_some_and(goes_on) {
             return true;
         }
@@ -198,7 +202,14 @@ impl Conversation {
     }
 
     async fn register(&mut self, registration: Registration) -> bool {
-        let role = self.role.borrow().clone();
+        let (role, is_new) = {
+            let role = self.role.borrow_and_update();
+            (role.clone(), role.has_changed())
+        };
+        // The registration may be meant for an earlier leadership. Once it is accepted, this one would never be announced.
+        if is_new && !self.announce(&role) {
+            return false;
+        }
         let Role::Leader(leader) = role else {
             // It was told who leads, and is again when that changes.
             debug!(taskmanager = %registration.id, "registration at a member that does not lead");

@@ -458,7 +458,8 @@ impl Owner {
         let jobmanager = self.address(stream);
         if !self.registrar.accepted(stream, cluster) {
             warn!(jobmanager, %cluster, "registration accepted by somebody who was not asked, or is of another cluster");
-            return;
+            // That JobManager would wait for reports that never come. On a new stream it announces its role again.
+            return self.give_up(stream);
         }
         info!(jobmanager, %cluster, epoch = %self.fence.epoch, "registered");
         if let Err(error) = self.dir.follow(cluster, self.fence.epoch) {

@@ -101,6 +101,11 @@ impl JobManager {
         self.says(epoch, Some(self.id.0), &self.address.clone());
     }
 
+    /// Streams that were opened to it so far.
+    pub(crate) fn streams(&self) -> usize {
+        self.state.lock().unwrap().streams.len()
+    }
+
     /// Ends its streams and its listener, as the end of its process would.
     pub(crate) fn die(&self) {
         self.stop.cancel();

@@ -307,6 +307,22 @@ async fn a_jobmanager_that_comes_back_is_registered_at_again() {
     taskmanager.shutdown().await;
 }
 
+/// A leader of an earlier release that loses its lease and regains it may accept a registration without announcing itself.
+#[tokio::test]
+async fn an_acceptance_without_a_known_leader_opens_a_new_stream() {
+    let jobmanager = JobManager::start(1).await;
+    let setup = Setup::new(&[&jobmanager]);
+    let taskmanager = setup.start().await;
+    jobmanager.hesitate();
+    jobmanager.lead(5);
+    jobmanager.registration().await;
+    let before = jobmanager.streams();
+    jobmanager.says(5, None, "");
+    jobmanager.accept();
+    wait_for("a new stream", || (jobmanager.streams() > before).then_some(())).await;
+    taskmanager.shutdown().await;
+}
+
 #[tokio::test]
 async fn a_taskmanager_that_nobody_accepts_ends_and_says_where_it_tried() {
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
