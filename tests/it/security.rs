@@ -94,7 +94,7 @@ fn a_cluster_with_tls_counts_each_record_once_whoever_leads() -> Result<()> {
     ensure!(cluster.restarts(&job)? == 0, "tasks were restarted");
     cluster.start_jobmanager(leader)?;
     cluster.wait_ready()?;
-    let members = cluster.run_cli(&["endpoint", "status", "--cluster"])?;
+    let members = wait_for("every member to answer", LIMIT, || cluster.run_cli(&["endpoint", "status", "--cluster"]))?;
     ensure!(members.matches("yes").count() == 3, "{members}");
     judge(&mut cluster, &job, &out)
 }

@@ -9,7 +9,7 @@ use perennial::{
     TaskContext, TwoPhaseSink, UserError,
 };
 use perennial_formats::Text;
-use perennial_kafka::producer::EndError;
+use perennial_kafka::producer::{EndError, await_commits};
 use perennial_types::{ClusterId, JobId};
 
 use super::exactly_once::{ExactlyOnceSink, KafkaTransaction};
@@ -93,6 +93,9 @@ fn commit_all(subtask: &mut Subtask, taken: &Taken) {
 
 /// What readers of committed records see.
 fn committed(broker: &Broker, topic: &str) -> Vec<String> {
+    let (plan, _) = KafkaSink::new(&broker.address, topic, Text).plan();
+    // Kafka confirms a commit before every partition has its marker.
+    await_commits(&mut cluster(&plan.unwrap().settings), PATIENCE, |_| true).unwrap();
     let source = KafkaSource::new(&broker.address, [topic], Text).bounded();
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(1);
