@@ -1,12 +1,22 @@
-about: The state files of a TaskManager are damaged, and later those of a JobManager; each time all machines restart
+about: The state files of a JobManager are damaged, and later those of a TaskManager; each time all machines restart
 finds: [UploadUnverified, DamagedReplicaServed]
 cluster:
-  options: {taskmanager.memory.managed.size: 256kb}
+  options: {taskmanager.memory.managed.size: 1mb}
 load:
-  rate: 4000
+  # No key is read again, so only an upload or a restore finds the damage.
+  rate: 3000
   keys: 1000000
-  graph: [value, list]
-  options: {execution.checkpointing.interval: 1s, restart-strategy.exponential-delay.max-backoff: 2s}
+  every: 1
+  clients: false
+  options: {execution.checkpointing.incremental: false, restart-strategy.exponential-delay.max-backoff: 2s}
 steps:
-  - each: [machine, machine, machine, leader]
-    steps: [sleep 500ms, damage $it, wait progress, kill machines, heal, wait healthy]
+  - until perennial job metrics $JOB | grep -E 'stateDiskBytes .* [1-9][0-9]{4}'
+  # The leader stores no replicas while its followers can, and readers ask jm-1 first.
+  - sh perennial raft transfer-leader jm-3
+  - wait 4 checkpoints
+  - kill machines
+  - damage jm-1
+  - heal
+  - wait healthy
+  - repeat: 3
+    steps: [damage machine, wait progress, kill machines, heal, wait healthy]

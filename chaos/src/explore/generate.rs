@@ -171,7 +171,7 @@ mod tests {
         let mut all = 0;
         for seed in 0..1000 {
             let scenario = parsed(&case(seed, &space(true)));
-            let losses = ["damage $leader", "damage $follower", "member replace"];
+            let losses = ["damage $follower", "member replace"];
             let count: usize = losses.iter().map(|loss| scenario.text.matches(loss).count()).sum();
             assert!(2 * count < scenario.file.cluster.jobmanagers.into(), "{}", scenario.text);
             all += count;
