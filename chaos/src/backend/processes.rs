@@ -4,7 +4,6 @@ mod disk_faults;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -103,10 +102,7 @@ impl Processes {
             (Act::Stop, _) => {
                 let mut process = self.take(node)?;
                 let status = process.terminate(END_LIMIT).map_err(|error| Stop::Failed(format!("{error:#}")))?;
-                // A process that has just started has no signal handler yet.
-                let was_starting = status.signal() == Some(Signal::TERM.as_raw())
-                    && process.started().elapsed() < Duration::from_secs(1);
-                if !status.success() && !was_starting && self.may_exit.iter().all(|it| it.name != node.name) {
+                if !status.success() && self.may_exit.iter().all(|it| it.name != node.name) {
                     return Err(Stop::Failed(format!(
                         "{node} ended with {status} after SIGTERM: {}",
                         process.end_of_log(1)
