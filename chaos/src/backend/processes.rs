@@ -21,6 +21,9 @@ use crate::scenario::{DiskFault, Fault, Scenario};
 /// Time for a process to end, and for a disk to be free.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
+/// Time for a new process to install its signal handlers.
+const HANDLER_LIMIT: Duration = Duration::from_secs(2);
+
 /// Size of a machine's disk. The images are sparse.
 const DISK_MB: u64 = 2048;
 
@@ -101,6 +104,9 @@ impl Processes {
             (Act::Kill, _) => _ = self.take(node)?.kill()?,
             (Act::Stop, _) => {
                 let mut process = self.take(node)?;
+                // No program can handle a signal in its first instructions. One that installs no handler in time fails below.
+                let limit = HANDLER_LIMIT.saturating_sub(process.started().elapsed());
+                _ = wait_for("a handler for SIGTERM", limit, || handles_sigterm(process.pid()));
                 let status = process.terminate(END_LIMIT).map_err(|error| Stop::Failed(format!("{error:#}")))?;
                 if !status.success() && self.may_exit.iter().all(|it| it.name != node.name) {
                     return Err(Stop::Failed(format!(
@@ -249,6 +255,13 @@ impl Processes {
 fn machines(jobmanagers: usize, taskmanagers: usize) -> impl Iterator<Item = String> {
     let named = |role: &'static str, count: usize| (1..=count).map(move |number| format!("{role}-{number}"));
     named("jm", jobmanagers).chain(named("tm", taskmanagers))
+}
+
+fn handles_sigterm(pid: u32) -> Result<()> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).context("no signal mask")?;
+    ensure!(u64::from_str_radix(caught.trim(), 16)? & (1 << (Signal::TERM.as_raw() - 1)) != 0, "it has none");
+    Ok(())
 }
 
 fn index_of(node: &Node) -> Result<usize> {
