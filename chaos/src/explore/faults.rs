@@ -11,6 +11,17 @@ use crate::scenario::CHECKPOINT_POINTS;
 const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -f neighbour || exit 0\n\
                              digest=$(sha256sum neighbour | cut -c 1-64)\nrm -f {jm-*/*,tm-*}/artifacts/$digest*";
 
+const CONTROL_LINKS: [[&str; 2]; 4] =
+    [["$leader", "$machine"], ["$leader", "machines"], ["$machine", "jobmanagers"], ["$machine", "all"]];
+const GROUP_LINKS: [[&str; 2]; 5] = [
+    ["$leader", "$follower"],
+    ["$leader", "$followers"],
+    ["$leader", "all"],
+    ["$follower", "jobmanagers"],
+    ["$follower", "machines"],
+];
+const DATA_LINKS: [[&str; 2]; 2] = [["tm-1", "tm-2"], ["$machine", "machines"]];
+
 /// What faults depend on.
 pub(super) struct Cluster {
     pub(super) jobmanagers: u64,
@@ -80,14 +91,15 @@ impl Generator<'_> {
             let pause = self.random.one_of(&[0, 0, 50, 300, 1500]);
             groups.push([fault].into_iter().chain((pause > 0).then(|| format!("sleep {pause}ms"))).collect());
         }
-        if self.random.percent(70) {
+        // Damage does not stall a job, and the next checkpoints would replace most of the damaged files.
+        if self.random.percent(if kinds.contains(&Kind::Damage) { 40 } else { 80 }) {
             // The verdict names a hanging checkpoint only after a minute.
             let hangs = groups.iter().flatten().any(|step| step == "try slow-disk $machine by 1h");
             groups.push(vec![if hangs { "sleep 8s" } else { "wait progress" }.to_owned()]);
         }
         // Some faults show only at the next recovery.
         if kinds.contains(&Kind::Damage) || self.random.percent(20) {
-            let recoveries = ["kill executor", "kill machine", "kill machines"];
+            let recoveries = ["kill executor", "kill machine", "kill machines", "kill machines", "kill all"];
             groups.push(vec![format!("try {}", self.random.one_of(&recoveries))]);
         }
         groups
@@ -126,16 +138,12 @@ impl Generator<'_> {
     }
 
     fn link(&mut self) -> String {
-        let mut pairs =
-            vec![["$leader", "$machine"], ["$leader", "machines"], ["$machine", "jobmanagers"], ["$machine", "all"]];
-        if self.is_group() {
-            pairs.extend([["$leader", "$follower"], ["$leader", "$followers"], ["$leader", "all"]]);
-            pairs.extend([["$follower", "jobmanagers"], ["$follower", "machines"]]);
-        }
-        if self.cluster.taskmanagers > 1 {
-            pairs.extend([["tm-1", "tm-2"], ["$machine", "machines"]]);
-        }
-        let [one, other] = self.random.one_of(&pairs);
+        // Each protocol gets the same share: control, Raft and data.
+        let mut protocols: Vec<&[[&str; 2]]> = vec![&CONTROL_LINKS];
+        protocols.extend(self.is_group().then_some(GROUP_LINKS.as_slice()));
+        protocols.extend((self.cluster.taskmanagers > 1).then_some(DATA_LINKS.as_slice()));
+        let links = self.random.one_of(&protocols);
+        let [one, other] = self.random.one_of(links);
         match self.random.within(0..7) {
             0 | 1 => format!("cut {one} from {other}"),
             2 => format!("mute {one} to {other}"),

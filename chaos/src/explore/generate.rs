@@ -44,7 +44,7 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         taskmanagers: random.one_of(&[1, 2, 2, 2, 3, 3]),
         max_parallelism: random.one_of(&[2, 3, 4]),
         has_external_storage: random.percent(20),
-        has_neighbour: random.percent(30),
+        has_neighbour: random.percent(40),
     };
     let slots = (cluster.max_parallelism + u64::from(cluster.has_neighbour)).div_ceil(cluster.taskmanagers);
     let (strategy, settings) = random.one_of(&RESTART_STRATEGIES);
@@ -53,7 +53,7 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         setting(Section::Cluster, "taskmanagers", cluster.taskmanagers),
         setting(Section::Cluster, "slots", slots + random.one_of(&[0, 1, 2, 2])),
         setting(Section::Load, "rate", random.one_of(&[1000, 2000, 4000])),
-        setting(Section::Load, "keys", random.one_of(&[100, 10_000, 1_000_000])),
+        setting(Section::Load, "keys", random.one_of(&[100, 10_000, 1_000_000, 1_000_000])),
         setting(Section::Load, "parallelism", cluster.max_parallelism - random.one_of(&[0, 0, 1])),
         setting(Section::Load, "clients", random.percent(10)),
         setting(Section::LoadOptions, "restart-strategy.type", strategy),
@@ -108,7 +108,7 @@ fn graph(random: &mut Random) -> Vec<String> {
         format!("slow {}", random.one_of(&[10, 100])),
         format!("hot-key {}", random.one_of(&[50, 90])),
     ];
-    let mut words = Vec::from_iter(inputs.into_iter().filter(|_| random.percent(35)));
+    let mut words = Vec::from_iter(inputs.into_iter().filter(|_| random.percent(45)));
     words.extend(Graph::operators().filter(|_| random.percent(25)).map(str::to_owned));
     words
 }
