@@ -142,6 +142,7 @@ struct Peer {
     stream: Stream,
     /// When it last said something.
     heard: Instant,
+    knows_leader: bool,
 }
 
 /// The owner's state.
@@ -272,7 +273,7 @@ impl Owner {
     fn apply(&mut self, event: Event) {
         match event {
             Event::Attached(id, stream) => {
-                self.peers.insert(id, Peer { stream, heard: Instant::now() });
+                self.peers.insert(id, Peer { stream, heard: Instant::now(), knows_leader: false });
             }
             Event::Heard(id, message) => self.heard(id, message),
             Event::Detached(id) => self.detached(id),
@@ -300,6 +301,7 @@ impl Owner {
             }
             ToTaskManager::Leadership(leadership) => {
                 debug!(from = %leadership.from, epoch = %leadership.epoch, leader = ?leadership.leader, "leadership heard");
+                peer.knows_leader = leadership.leader.is_some();
                 let jobmanagers = leadership.jobmanagers.clone();
                 let decision = self.registrar.heard(id, leadership);
                 // Members added since this process was configured; only a JobManager of this cluster is believed.

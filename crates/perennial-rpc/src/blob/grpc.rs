@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -223,6 +223,8 @@ pub struct BlobClient {
     peer: Peer,
     /// Whether the last call of this client or a clone got no answer.
     is_silent: Arc<AtomicBool>,
+    /// When the JobManager last reached too few members with a file.
+    failed_to_replicate: Arc<Mutex<Option<Instant>>>,
 }
 
 impl BlobClient {
@@ -235,7 +237,12 @@ impl BlobClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn over(channel: Channel, endpoint: impl Into<String>) -> Self {
         let caller = Caller::new(channel).with_token().message_bytes_max(PART_BYTES_MAX);
-        Self { client: pb::blobs_client::BlobsClient(caller), peer: Peer(endpoint.into()), is_silent: Arc::default() }
+        Self {
+            client: pb::blobs_client::BlobsClient(caller),
+            peer: Peer(endpoint.into()),
+            is_silent: Arc::default(),
+            failed_to_replicate: Arc::default(),
+        }
     }
 
     pub(super) fn is_silent(&self) -> bool {
@@ -244,6 +251,10 @@ impl BlobClient {
 
     pub(super) fn set_silent(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::Relaxed);
+    }
+
+    pub(super) fn failed_to_replicate(&self) -> Option<Instant> {
+        *self.failed_to_replicate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for an answer, and records whether one came.
@@ -334,7 +345,11 @@ impl BlobGateway for BlobClient {
         });
         let response = response.await;
         self.set_silent(response.is_err());
-        read_put_answer(response?).map_err(|error| self.peer.unreachable(error))?
+        let stored = read_put_answer(response?).map_err(|error| self.peer.unreachable(error))?;
+        if matches!(stored, Err(PutBlobError::TooFewCopies { .. })) {
+            *self.failed_to_replicate.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
+        stored
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {

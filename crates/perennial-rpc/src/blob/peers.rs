@@ -5,12 +5,16 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use perennial_types::FileDigest;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{BlobClient, BlobGateway};
 use crate::dispatcher::Unavailable;
+
+/// Long, because any member can forward files, and trying a partitioned one again delays a checkpoint by seconds.
+const FAILURE_MEMORY: Duration = Duration::from_secs(600);
 
 /// Clients of JobManagers, by address. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -54,12 +58,16 @@ impl BlobPeers {
         true
     }
 
-    /// These JobManagers with the silent ones last, and otherwise in the same order.
+    /// These JobManagers with the silent ones last. Before those come the ones that answer, but recently reached too few other
+    /// members. The rest keep their order.
     pub fn silent_last<T>(&self, peers: impl IntoIterator<Item = T>, address: impl Fn(&T) -> &str) -> Vec<T> {
-        let (mut silent, mut ordered): (Vec<T>, Vec<T>) =
-            peers.into_iter().partition(|peer| self.is_silent(address(peer)));
-        ordered.append(&mut silent);
+        let mut ordered = Vec::from_iter(peers);
+        ordered.sort_by_cached_key(|peer| (self.is_silent(address(peer)), self.recent_failure(address(peer))));
         ordered
+    }
+
+    fn recent_failure(&self, address: &str) -> Option<Instant> {
+        self.lock().get(address)?.client.failed_to_replicate().filter(|at| at.elapsed() < FAILURE_MEMORY)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Peer>> {

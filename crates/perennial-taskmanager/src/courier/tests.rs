@@ -363,6 +363,19 @@ async fn a_jobmanager_that_did_not_answer_is_asked_last() {
 }
 
 #[tokio::test]
+async fn a_jobmanager_that_reached_too_few_members_is_asked_last() {
+    let directory = tempfile::tempdir().unwrap();
+    let courier = Courier::new(directory.path().to_owned());
+    let [first, second] = [Store::default(), Store::default()];
+    let jobmanagers = vec![first.serve().await, second.serve().await];
+    lock(&first.0).loses_member = true;
+    for checkpoint in 1..=2 {
+        courier.bring_out(take(&courier, checkpoint, &[]), jobmanagers.clone()).await.result.unwrap();
+    }
+    assert_eq!((first.asked().0, second.asked().0), (0, 2));
+}
+
+#[tokio::test]
 async fn a_file_that_differs_from_what_its_task_wrote_enters_no_checkpoint() {
     let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
     let (courier, jobmanagers) = (Courier::new(directory.path().to_owned()), vec![store.serve().await]);

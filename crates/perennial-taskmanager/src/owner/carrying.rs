@@ -76,13 +76,17 @@ impl Carrying {
 }
 
 impl Owner {
-    /// JobManagers that keep and give files: the leader comes last of those in reach, because its disk is for the log.
+    /// JobManagers that keep and give files: the leader comes after its followers, because its disk is for the log. A member that
+    /// knows no leader is probably partitioned from the others, and comes later still.
     fn keepers(&self) -> Vec<String> {
         let leader = self.registrar.leader().map(|(stream, _)| stream);
-        let mut peers: Vec<_> =
-            self.peers.iter().map(|(id, peer)| (Some(*id) == leader, &peer.stream.address)).collect();
+        let mut peers: Vec<_> = self
+            .peers
+            .iter()
+            .map(|(id, peer)| (!peer.knows_leader, Some(*id) == leader, &peer.stream.address))
+            .collect();
         peers.sort();
-        let mut keepers: Vec<String> = peers.into_iter().map(|(_, address)| address.clone()).collect();
+        let mut keepers: Vec<String> = peers.into_iter().map(|(.., address)| address.clone()).collect();
         let others = self.dialled.iter().filter(|address| !keepers.contains(address)).cloned().collect::<Vec<_>>();
         keepers.extend(others);
         keepers
