@@ -21,6 +21,9 @@ const SMALL_BYTES: usize = 64 << 10;
 const QUIET_AT_FIRST: Duration = Duration::from_millis(5);
 const QUIET_MIN: Duration = Duration::from_millis(2);
 
+/// Enough for the log to start a sync ahead of the next piece. A longer pause would only halve the throughput of a slow disk.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
 /// A log that has not synced for so long is at rest.
 const REST: Duration = Duration::from_secs(1);
 
@@ -112,7 +115,7 @@ impl Pace {
         if now.duration_since(self.log_synced) >= REST {
             self.grow();
         }
-        self.free = now + now.duration_since(began).mul_f64(self.pause);
+        self.free = now + now.duration_since(began).mul_f64(self.pause).min(PAUSE_MAX);
     }
 
     /// Pieces first, then the share of the time in which they are written.
@@ -178,5 +181,14 @@ mod tests {
         assert!(pace.quiet >= 30 * MS && pace.quiet < 40 * MS, "{:?}", pace.quiet);
         write(&mut pace, &mut now, 40 * MS, Some(50 * MS));
         assert!(pace.piece_bytes > PIECE_BYTES);
+    }
+
+    #[test]
+    fn a_slow_disk_does_not_idle_for_seconds() {
+        let began = Instant::now();
+        let ended = began + Duration::from_secs(2);
+        let mut pace = Pace::new(began);
+        pace.wrote(began, ended);
+        assert_eq!(pace.free - ended, PAUSE_MAX);
     }
 }
