@@ -444,8 +444,12 @@ impl JobMaster {
     }
 
     fn set_timer(&mut self, timer: Timer, after: Duration) {
+        // A pause of this process uses up only one step of the time that TaskManagers have to register.
+        let steps = if matches!(timer, Timer::Reconciliation) { 10 } else { 1 };
         self.tasks.spawn(boxed(async move {
-            tokio::time::sleep(after).await;
+            for _ in 0..steps {
+                tokio::time::sleep(after / steps).await;
+            }
             Event::TimerFired(timer)
         }));
     }

@@ -24,6 +24,9 @@ use crate::session::{Session, Sessions};
 /// Requests waiting: one for each job and stream at a time, with room for a burst after an election.
 const INBOX_CAPACITY: usize = 1024;
 
+/// Checks of the TaskManagers' heartbeats in each `heartbeat.timeout`.
+const CHECKS_PER_TIMEOUT: u32 = 10;
+
 /// What the ResourceManager says to a job that asked for slots.
 #[derive(Debug, Default)]
 pub(crate) struct Offer {
@@ -124,6 +127,8 @@ struct Known {
     session: Arc<Session>,
     /// Whether its connection is broken.
     is_detached: bool,
+    /// Its silence at the last check, without the time for which this process was paused.
+    silence: Duration,
 }
 
 /// The owner of the slot ledger. See the [module](self).
@@ -179,15 +184,16 @@ impl ResourceManager {
 
     /// Serves until the leadership ends.
     pub(crate) async fn run(mut self) -> Result<(), Infallible> {
+        let mut checked = Instant::now();
         loop {
-            let check = tokio::time::Instant::from_std(self.next_check());
+            let check = tokio::time::Instant::from_std(checked + self.time_to_next_check());
             tokio::select! {
                 () = self.token.cancelled() => return Ok(()),
                 request = self.inbox.recv() => match request {
                     Some(request) => self.take(request),
                     None => return Ok(()),
                 },
-                () = tokio::time::sleep_until(check) => self.lose_silent(),
+                () = tokio::time::sleep_until(check) => self.lose_silent(std::mem::replace(&mut checked, Instant::now()).elapsed()),
             }
         }
     }
@@ -251,7 +257,7 @@ impl ResourceManager {
         session.send(ToTaskManager::Registered { cluster: self.cluster });
         self.ledger.register(id.clone(), session.slots);
         self.expected.remove(&id);
-        self.known.insert(id, Known { session, is_detached: false });
+        self.known.insert(id, Known { session, is_detached: false, silence: Duration::ZERO });
         self.grant();
     }
 
@@ -305,17 +311,20 @@ impl ResourceManager {
         self.known.iter().filter(|(_, known)| !known.session.is_superseded())
     }
 
-    /// When the next TaskManager may have to be given up.
-    fn next_check(&self) -> Instant {
-        let now = Instant::now();
-        let deadlines =
-            self.followers().map(|(_, known)| now + self.heartbeat_timeout.saturating_sub(known.session.silence()));
-        deadlines.min().unwrap_or(now + self.heartbeat_timeout)
+    /// Counted from the last check.
+    fn time_to_next_check(&self) -> Duration {
+        let left = self.followers().map(|(_, known)| self.heartbeat_timeout.saturating_sub(known.silence));
+        left.fold(self.heartbeat_timeout / CHECKS_PER_TIMEOUT, Duration::min)
     }
 
     /// Gives up TaskManagers that were silent for too long. A broken connection does not begin the wait anew: a peer that has
     /// vanished is silent from the start, and its connection breaks for the lack of an answer well after.
-    fn lose_silent(&mut self) {
+    fn lose_silent(&mut self, since_last_check: Duration) {
+        // A late check means that this process did not run, and could not have read heartbeats.
+        let observed = since_last_check.min(self.heartbeat_timeout / CHECKS_PER_TIMEOUT * 2);
+        for known in self.known.values_mut() {
+            known.silence = known.session.silence().min(known.silence + observed);
+        }
         let mut lost = Vec::new();
         for (id, known) in self.followers() {
             let timeout = perennial_types::format_duration(self.heartbeat_timeout);
@@ -323,9 +332,12 @@ impl ResourceManager {
                 true => format!("its connection broke, and no heartbeat for {timeout}"),
                 false => format!("no heartbeat for {timeout}"),
             };
-            if known.session.silence() >= self.heartbeat_timeout {
+            if known.silence >= self.heartbeat_timeout {
                 lost.push((id.clone(), format!("{reason} (heartbeat.timeout)")));
             }
+        }
+        if lost.is_empty() {
+            return;
         }
         for (taskmanager, reason) in lost {
             warn!(%taskmanager, reason, "TaskManager lost");
