@@ -59,7 +59,7 @@ struct Generator<'a> {
 pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
     let weights = [
         (Kind::Crash, 3),
-        (Kind::Hang, 2),
+        (Kind::Hang, 3),
         (Kind::Link, 4 * usize::from(space.has_network)),
         (Kind::Disk, 2 * usize::from(space.has_disks || space.has_strace)),
         (Kind::Damage, 3),
@@ -115,7 +115,11 @@ impl Generator<'_> {
             Kind::Damage => return self.damage(),
             Kind::Command | Kind::Procedure => return format!("background {}", self.command()),
         };
-        format!("try {fault}{}", self.random.one_of(&["", "", "", "", " for 200ms", " for 2s", " for 5s"]))
+        // A hang that outlasts the timeouts ends like a crash, so most are shorter.
+        if self.random.percent(if kind == Kind::Hang { 25 } else { 55 }) {
+            return format!("try {fault}");
+        }
+        format!("try {fault} for {}", self.random.one_of(&["200ms", "2s", "3s", "5s"]))
     }
 
     fn is_group(&self) -> bool {
