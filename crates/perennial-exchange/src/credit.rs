@@ -12,6 +12,8 @@ pub struct Room {
     blocked: AtomicI32,
     /// The task waits for a higher record limit.
     awaits_limit: AtomicBool,
+    /// Counts the changes of record limits.
+    limit_changes: AtomicU64,
     failure: OnceLock<ExchangeError>,
     signal: Arc<Signal>,
 }
@@ -19,7 +21,13 @@ pub struct Room {
 impl Room {
     /// Room for a task whose thread waits on `signal`.
     pub fn new(signal: Arc<Signal>) -> Self {
-        Self { blocked: AtomicI32::new(0), awaits_limit: AtomicBool::new(false), failure: OnceLock::new(), signal }
+        Self {
+            blocked: AtomicI32::new(0),
+            awaits_limit: AtomicBool::new(false),
+            limit_changes: AtomicU64::new(0),
+            failure: OnceLock::new(),
+            signal,
+        }
     }
 
     /// Wakes the thread of the task.
@@ -37,6 +45,10 @@ impl Room {
         self.awaits_limit.store(true, Ordering::SeqCst);
     }
 
+    pub(crate) fn limit_changes(&self) -> u64 {
+        self.limit_changes.load(Ordering::Acquire)
+    }
+
     /// A channel broke. The task finds out at its next poll.
     pub fn fail(&self, error: ExchangeError) {
         let _ = self.failure.set(error);
@@ -52,7 +64,9 @@ impl Room {
 /// Credit of one channel. Only its producer takes, only its consumer gives.
 #[derive(Debug)]
 pub struct Credit {
+    /// Negative when a large batch has overdrawn it.
     available: AtomicI32,
+    awaits_reservation: AtomicBool,
     /// The producer pauses when it has pushed this many records in total.
     limit: AtomicU64,
     room: Arc<Room>,
@@ -69,25 +83,56 @@ impl Credit {
             room.blocked.fetch_add(1, Ordering::SeqCst);
         }
         let available = AtomicI32::new(initial.min(i32::MAX as u32) as i32);
-        Self { available, limit: AtomicU64::new(Self::RECORDS_MIN), room }
+        Self { available, awaits_reservation: AtomicBool::new(false), limit: AtomicU64::new(Self::RECORDS_MIN), room }
     }
 
     /// Takes credit for one batch, or returns false.
     pub fn take(&self) -> bool {
-        if self.available.load(Ordering::Acquire) <= 0 {
-            return false;
+        let is_available = self.is_available();
+        if is_available {
+            self.charge(1);
         }
-        if self.available.fetch_sub(1, Ordering::SeqCst) == 1 {
+        is_available
+    }
+
+    /// Whether a batch may be sent.
+    pub(crate) fn is_available(&self) -> bool {
+        self.available.load(Ordering::Acquire) > 0 && !self.awaits_reservation.load(Ordering::Acquire)
+    }
+
+    /// Takes `count` credits, of which at least one is available.
+    pub(crate) fn charge(&self, count: u32) {
+        let count = count.min(i32::MAX as u32) as i32;
+        if self.available.fetch_sub(count, Ordering::SeqCst) <= count {
             self.room.blocked.fetch_add(1, Ordering::SeqCst);
         }
-        true
+    }
+
+    /// Blocks the channel until [`Self::confirm_reservation`].
+    pub(crate) fn await_reservation(&self) {
+        self.room.blocked.fetch_add(1, Ordering::SeqCst);
+        self.awaits_reservation.store(true, Ordering::SeqCst);
+    }
+
+    /// Wakes the producer even if its other channels are blocked: other producers may wait for the reserve.
+    pub(crate) fn confirm_reservation(&self) {
+        if self.awaits_reservation.swap(false, Ordering::SeqCst) {
+            self.room.blocked.fetch_sub(1, Ordering::SeqCst);
+            self.room.signal.wake();
+        }
+    }
+
+    /// No credit comes back any more. The channel stops counting as blocked, so that credit of the others still wakes the task.
+    pub(crate) fn close(&self) {
+        if self.available.fetch_max(1, Ordering::SeqCst) <= 0 {
+            self.room.blocked.fetch_sub(1, Ordering::SeqCst);
+        }
     }
 
     /// Gives credit back for `count` batches and wakes a producer that waited for it.
     pub fn give(&self, count: u32) {
         let count = count.min(i32::MAX as u32) as i32;
-        if count > 0
-            && self.available.fetch_add(count, Ordering::SeqCst) == 0
+        if (1 - count..=0).contains(&self.available.fetch_add(count, Ordering::SeqCst))
             && self.room.blocked.fetch_sub(1, Ordering::SeqCst) == 1
         {
             self.room.signal.wake();
@@ -96,8 +141,11 @@ impl Credit {
 
     /// Sets how many records the producer may have pushed in total, and wakes a producer that waited for that.
     pub fn set_limit(&self, records: u64) {
-        if self.limit.swap(records, Ordering::SeqCst) < records && self.room.awaits_limit.swap(false, Ordering::SeqCst)
-        {
+        let before = self.limit.swap(records, Ordering::SeqCst);
+        if before != records {
+            self.room.limit_changes.fetch_add(1, Ordering::Release);
+        }
+        if before < records && self.room.awaits_limit.swap(false, Ordering::SeqCst) {
             self.room.signal.wake();
         }
     }

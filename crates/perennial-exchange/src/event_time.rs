@@ -30,6 +30,7 @@ pub(crate) enum Control {
     Barrier(Barrier),
     Time(EventTime),
     EndOfData,
+    End,
 }
 
 impl Control {
@@ -49,7 +50,7 @@ impl Control {
         match self {
             Self::Barrier(barrier) => frame.extend(barrier.encode()),
             Self::Time(EventTime::Watermark(time)) => frame.extend(time.to_le_bytes()),
-            Self::Time(EventTime::Idle) | Self::EndOfData => {}
+            Self::Time(EventTime::Idle) | Self::EndOfData | Self::End => {}
         }
     }
 
@@ -60,6 +61,7 @@ impl Control {
             Self::Time(EventTime::Watermark(_)) => Kind::Watermark,
             Self::Time(EventTime::Idle) => Kind::Idle,
             Self::EndOfData => Kind::EndOfData,
+            Self::End => Kind::End,
         }
     }
 
@@ -78,6 +80,7 @@ impl From<Control> for Element {
             Control::Barrier(barrier) => Self::Barrier(barrier),
             Control::Time(time) => Self::Watermark(time),
             Control::EndOfData => Self::EndOfData,
+            Control::End => Self::End,
         }
     }
 }

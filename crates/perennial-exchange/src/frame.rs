@@ -6,30 +6,35 @@
 //! ```text
 //! greeting   magic "PRNL", u32 version, 16 bytes job, u16 length and name of the sender, the same of the receiver
 //! welcome    u8 0, or u8 1 with u16 length and text of the refusal
-//! frame      u32 bytes of payload, u32 channel, u32 count, u8 kind, 3 bytes "prn", payload
-//! grant      u32 channel, u32 batches, u64 record limit                        (backwards)
+//! frame      u32 bytes of payload, u32 channel, u32 count, u32 credits, u8 kind, 3 bytes "prn", payload
+//! grant      u32 channel, u32 credits, u64 record limit                        (backwards)
 //! ```
+//!
+//! A barrier, watermark, idle or end frame applies to its channel and to the `count` channels with the next numbers.
 //!
 //! A heartbeat is an empty frame of its own kind, and backwards a grant for [`HEARTBEAT_CHANNEL`].
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 
 use perennial_types::JobId;
 
 /// Version of this layout.
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 
 const GREETING_MAGIC: &[u8; 4] = b"PRNL";
 const FRAME_MAGIC: &[u8; 3] = b"prn";
 
 /// Bytes of a frame before its payload.
-pub(crate) const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 20;
 
 /// Bytes of a grant.
 pub(crate) const GRANT_BYTES: usize = 16;
 
 /// The channel of heartbeats. No real channel has this number.
 pub(crate) const HEARTBEAT_CHANNEL: u32 = u32::MAX;
+
+/// In place of the credits of a grant: confirms a [`Kind::Reserve`].
+pub(crate) const RESERVED: u32 = u32::MAX;
 
 /// Largest payload. A batch is below the segment size unless single records are larger; beyond this it is corruption.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 256 << 20;
@@ -42,7 +47,7 @@ const NAME_BYTES_MAX: usize = 1024;
 pub(crate) enum Kind {
     /// Opens a channel; the payload says between whom.
     Open,
-    /// A batch of `count` records.
+    /// A batch of `count` records, which costs `credits`.
     Data,
     /// The channel has ended as it should.
     End,
@@ -58,6 +63,8 @@ pub(crate) enum Kind {
     EndOfData,
     /// The sender is alive.
     Heartbeat,
+    /// Asks for `count` bytes of the gate's reserve, for the next batch.
+    Reserve,
 }
 
 /// The fixed part of a frame.
@@ -66,10 +73,20 @@ pub(crate) struct Header {
     pub(crate) payload_bytes: usize,
     pub(crate) channel: u32,
     pub(crate) count: u32,
+    pub(crate) credits: u32,
     pub(crate) kind: Kind,
 }
 
 impl Header {
+    pub(crate) fn new(kind: Kind, channel: u32) -> Self {
+        Self { payload_bytes: 0, channel, count: 0, credits: 0, kind }
+    }
+
+    /// A whole frame with this payload.
+    pub(crate) fn frame(self, payload: &[u8]) -> Vec<u8> {
+        [&Self { payload_bytes: payload.len(), ..self }.encode(), payload].concat()
+    }
+
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let kind = match self.kind {
@@ -82,9 +99,17 @@ impl Header {
             Kind::Idle => 7,
             Kind::EndOfData => 8,
             Kind::Heartbeat => 9,
+            Kind::Reserve => 10,
         };
         let length = (self.payload_bytes as u32).to_le_bytes();
-        let parts: [&[u8]; 5] = [&length, &self.channel.to_le_bytes(), &self.count.to_le_bytes(), &[kind], FRAME_MAGIC];
+        let parts: [&[u8]; 6] = [
+            &length,
+            &self.channel.to_le_bytes(),
+            &self.count.to_le_bytes(),
+            &self.credits.to_le_bytes(),
+            &[kind],
+            FRAME_MAGIC,
+        ];
         for (to, from) in bytes.iter_mut().zip(parts.into_iter().flatten()) {
             *to = *from;
         }
@@ -92,7 +117,7 @@ impl Header {
     }
 
     pub(crate) fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, String> {
-        let [l0, l1, l2, l3, c0, c1, c2, c3, n0, n1, n2, n3, kind, magic @ ..] = *bytes;
+        let [l0, l1, l2, l3, c0, c1, c2, c3, n0, n1, n2, n3, w0, w1, w2, w3, kind, magic @ ..] = *bytes;
         let payload_bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         if magic != *FRAME_MAGIC {
             return Err("a frame does not begin like one".to_owned());
@@ -110,10 +135,11 @@ impl Header {
             7 => Kind::Idle,
             8 => Kind::EndOfData,
             9 => Kind::Heartbeat,
+            10 => Kind::Reserve,
             other => return Err(format!("a frame of unknown kind {other}")),
         };
         let (channel, count) = (u32::from_le_bytes([c0, c1, c2, c3]), u32::from_le_bytes([n0, n1, n2, n3]));
-        Ok(Self { payload_bytes, channel, count, kind })
+        Ok(Self { payload_bytes, channel, count, credits: u32::from_le_bytes([w0, w1, w2, w3]), kind })
     }
 }
 
@@ -169,13 +195,13 @@ pub(crate) struct Greeting {
 }
 
 impl Greeting {
-    pub(crate) fn write(&self, to: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = GREETING_MAGIC.to_vec();
         bytes.extend(VERSION.to_le_bytes());
         bytes.extend(self.job.as_bytes());
         put_text(&mut bytes, &self.from);
         put_text(&mut bytes, &self.to);
-        to.write_all(&bytes)
+        bytes
     }
 
     pub(crate) fn read(from: &mut impl Read) -> io::Result<Self> {
@@ -188,19 +214,19 @@ impl Greeting {
         from.read_exact(&mut job)?;
         let version = u32::from_le_bytes(version);
         if version != VERSION {
-            return Err(invalid(&format!("it speaks version {version} of the protocol, not {VERSION}")));
+            return Err(invalid(format!("it speaks version {version} of the protocol, not {VERSION}")));
         }
         Ok(Self { job: JobId::from_bytes(job), from: take_text(from)?, to: take_text(from)? })
     }
 }
 
 /// Answers a greeting.
-pub(crate) fn write_welcome(to: &mut impl Write, refusal: Option<&str>) -> io::Result<()> {
+pub(crate) fn encode_welcome(refusal: Option<&str>) -> Vec<u8> {
     let mut bytes = vec![u8::from(refusal.is_some())];
     if let Some(text) = refusal {
         put_text(&mut bytes, text);
     }
-    to.write_all(&bytes)
+    bytes
 }
 
 /// Reads the answer to a greeting; a refusal is an error.
@@ -209,13 +235,14 @@ pub(crate) fn read_welcome(from: &mut impl Read) -> io::Result<()> {
     from.read_exact(&mut answer)?;
     match answer {
         [0] => Ok(()),
-        [1] => Err(invalid(&format!("it refused: {}", take_text(from)?))),
+        [1] => Err(invalid(format!("it refused: {}", take_text(from)?))),
         _ => Err(invalid("it does not speak the protocol of executors")),
     }
 }
 
-fn invalid(reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+/// A violation of the protocol.
+pub(crate) fn invalid(reason: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
@@ -247,23 +274,22 @@ mod tests {
     #[test]
     fn headers_grants_keys_and_greetings_round_trip() {
         use Kind::*;
-        for kind in [Open, Data, End, Close, Barrier, Watermark, Idle, EndOfData, Heartbeat] {
-            let header = Header { payload_bytes: 65_536, channel: 7, count: 4096, kind };
+        for kind in [Open, Data, End, Close, Barrier, Watermark, Idle, EndOfData, Heartbeat, Reserve] {
+            let header = Header { payload_bytes: 65_536, channel: 7, count: 4096, credits: 3, kind };
             assert_eq!(Header::decode(&header.encode()), Ok(header));
         }
         assert_eq!(decode_grant(encode_grant(5, u32::MAX, 1 << 40)), (5, u32::MAX, 1 << 40));
         let key = ChannelKey { edge: 1, producer: (2, 3), consumer: (4, 5) };
         assert_eq!(ChannelKey::decode(&key.encode()), Ok(key));
         let greeting = Greeting { job: JobId::from_bytes([9; 16]), from: "tm-1".to_owned(), to: "tm-ß".to_owned() };
-        let mut bytes = Vec::new();
-        greeting.write(&mut bytes).unwrap();
+        let bytes = greeting.encode();
         assert_eq!(Greeting::read(&mut bytes.as_slice()).unwrap(), greeting);
     }
 
     #[test]
     fn foreign_bytes_are_refused() {
-        let good = Header { payload_bytes: 1, channel: 0, count: 1, kind: Kind::Data }.encode();
-        for (at, value) in [(3, 0xff), (12, 0), (12, 10), (13, b'x')] {
+        let good = Header { payload_bytes: 1, channel: 0, count: 1, credits: 1, kind: Kind::Data }.encode();
+        for (at, value) in [(3, 0xff), (16, 0), (16, 11), (17, b'x')] {
             let mut bad = good;
             bad[at] = value;
             assert!(Header::decode(&bad).is_err(), "byte {at} = {value}");

@@ -11,20 +11,27 @@
 //! Credit bounds memory. To bound time, a consumer also sets a limit on the records of each channel ([`Gate::set_limit`]). The writer
 //! does not enforce it: the task asks how much input fits ([`WriterControl::capacity`]) and reads no more than that.
 //!
-//! Executors speak TLS when their cluster does. Then the connection's writer thread encrypts, and the slot thread only
-//! queues.
+//! The channels of a gate share one memory budget: the more there are, the fewer bytes a credit stands for.
+//!
+//! One thread per executor connects, accepts and reads ([`Network`]). Slot threads write for themselves, once per connection and
+//! [`Cork`]. Executors speak TLS when their cluster does.
 //!
 //! The [`Barrier`] of a checkpoint travels in a channel among the batches. A channel whose batches have to wait behind
 //! it keeps them ([`Gate::block`]). The progress of [`EventTime`] travels in the channel too, behind everything that
 //! was pushed before it.
 
 mod barrier;
+mod budget;
+mod cork;
 mod credit;
+mod decoder;
 mod error;
 mod event_time;
 mod frame;
 mod gate;
 mod inbound;
+mod inputs;
+mod link;
 mod liveness;
 mod network;
 mod outbound;
@@ -32,11 +39,11 @@ mod partition;
 mod payload;
 mod signal;
 mod simd;
-mod stream;
 mod usage;
 mod writer;
 
 pub use barrier::{Barrier, Guarantee};
+pub use cork::Cork;
 pub use credit::{Counters, Credit, Room};
 pub use error::{ExchangeError, WriteError};
 pub use event_time::EventTime;

@@ -1,15 +1,12 @@
 //! Detects data connections that deliver nothing although they are open.
 //!
-//! The sending side writes a heartbeat whenever its writer thread has been idle for an interval, and the receiving side answers
-//! what it reads with heartbeats of its own. Back-pressure cannot be mistaken for silence: it withholds credit, and the reader threads
-//! never wait for a task. Heartbeats share the TCP stream with the data, so a link that drops only large packets stops them too.
+//! The sending side writes a heartbeat in each interval, and the receiving side answers
+//! what it reads with heartbeats of its own. Back-pressure cannot be mistaken for silence: it withholds credit, and the network thread
+//! never waits for a task. Heartbeats share the TCP stream with the data, so a link that drops only large packets stops them too.
 
-use std::io::{self, Read};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use perennial_types::planted::Bug;
-
-use crate::stream::Stream;
 
 /// Longest interval between heartbeats. With this limit, executors whose TaskManagers have different timeouts work together.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
@@ -17,7 +14,7 @@ const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The timing of heartbeats.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Liveness {
-    /// Time between two heartbeats, and the read timeout of the socket.
+    /// Time between two heartbeats.
     pub(crate) interval: Duration,
     /// Time after which a silent peer is unreachable.
     pub(crate) timeout: Duration,
@@ -30,18 +27,45 @@ impl Liveness {
         Self { interval: (timeout / 6).clamp(Duration::from_millis(1), INTERVAL_MAX), timeout }
     }
 
-    /// Reads from a stream whose read timeout is [`Self::interval`]. Fails with `TimedOut` if the peer stays silent.
-    pub(crate) fn read(self, mut stream: &Stream, into: &mut [u8]) -> io::Result<usize> {
-        // Counted in intervals and not on the clock: the time for which this process was paused says nothing about the peer.
-        let mut silence = Duration::ZERO;
-        while silence < self.timeout || Bug::DataLinkHasNoTimeout.is_planted() {
-            match stream.read(into) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => silence += self.interval,
-                result => return result,
-            }
-        }
-        let timeout = perennial_types::format_duration(self.timeout);
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("nothing was received for {timeout} (heartbeat.timeout)")))
+    /// When a peer that was last heard at `now` is unreachable.
+    pub(crate) fn deadline(self, now: Duration) -> Duration {
+        if Bug::DataLinkHasNoTimeout.is_planted() { Duration::MAX } else { now.saturating_add(self.timeout) }
+    }
+}
+
+/// The time for which the network thread has been running. A pause of this process says nothing about its peers, so at most one
+/// heartbeat interval counts between two readings.
+pub(crate) struct Clock {
+    step_max: Duration,
+    read_at: Instant,
+    elapsed: Duration,
+}
+
+impl Clock {
+    pub(crate) fn new(liveness: Liveness) -> Self {
+        Self { step_max: liveness.interval, read_at: Instant::now(), elapsed: Duration::ZERO }
+    }
+
+    pub(crate) fn now(&mut self) -> Duration {
+        self.advance_to(Instant::now())
+    }
+
+    fn advance_to(&mut self, instant: Instant) -> Duration {
+        self.elapsed += instant.saturating_duration_since(self.read_at).min(self.step_max);
+        self.read_at = instant;
+        self.elapsed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_of_this_process_counts_as_one_interval() {
+        let mut clock = Clock::new(Liveness::new(Duration::from_secs(5)));
+        let start = clock.read_at;
+        let readings = [100, 60_000, 60_200].map(|ms| clock.advance_to(start + Duration::from_millis(ms)).as_millis());
+        assert_eq!(readings, [100, 600, 800]);
     }
 }

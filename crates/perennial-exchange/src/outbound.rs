@@ -1,51 +1,18 @@
-//! A connection to another executor, from the side that sends data on it.
-//!
-//! The slot thread that has made a frame sends it itself, without waiting: in the usual case that is one system call, no
-//! other thread and no copy besides the kernel's. Only what the socket does not take at once goes to the
-//! connection's writer thread, which waits in its stead. What bounds that queue is credit: a data frame comes only where
-//! credit was taken, and other frames are few.
+//! A connection to another executor, from the side that sends data on it: its channels and their credit.
 
-use std::collections::{HashMap, VecDeque};
-use std::io::{self, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
-
-use perennial_security::Members;
-use perennial_types::Record;
-use rustix::net::SendFlags;
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crate::event_time::Control;
-use crate::frame::{
-    self, ChannelKey, GRANT_BYTES, Greeting, HEADER_BYTES, HEARTBEAT_CHANNEL, Header, Kind, PAYLOAD_BYTES_MAX,
-};
-use crate::liveness::Liveness;
-use crate::stream::Stream;
-use crate::{Credit, ExchangeError, Room};
-
-/// How long the name of a peer may take to resolve: name servers learn of a new machine with a delay.
-const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
-
-/// Longest single attempt, and longest wait for the answer to the greeting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Pause before the second attempt; it doubles up to [`RETRY_PAUSE_MAX`].
-const RETRY_PAUSE: Duration = Duration::from_millis(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
-
-/// Emptied frame buffers kept for the next frames: as many as slots and some in the queue.
-const SPARE_BUFFERS_MAX: usize = 16;
-
-/// Socket buffers on both sides, in bytes.
-pub(crate) const SOCKET_BUFFER_BYTES: usize = 1 << 20;
+use crate::frame::{self, ChannelKey, GRANT_BYTES, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX, RESERVED};
+use crate::link::Link;
+use crate::network::Handle;
+use crate::{Credit, ExchangeError, Peer, Room};
 
 #[derive(Default)]
 struct State {
-    stream: Option<Arc<Stream>>,
-    /// Frames that wait for the socket, the first one sent up to `sent`.
-    queue: VecDeque<Vec<u8>>,
-    sent: usize,
-    spare: Vec<Vec<u8>>,
     /// Channels that have neither ended nor been closed.
     channels: HashMap<u32, Arc<Credit>>,
     next_channel: u32,
@@ -58,31 +25,15 @@ struct State {
 pub(crate) struct Outbound {
     /// This executor's name.
     own: String,
-    peer: String,
-    liveness: Liveness,
+    pub(crate) peer: Peer,
+    pub(crate) link: Arc<Link>,
+    network: Arc<Handle>,
     state: Mutex<State>,
-    /// Tells the writer thread that the queue has something.
-    queued: Condvar,
 }
 
 impl Outbound {
-    /// Begins to connect.
-    pub(crate) fn connect(
-        greeting: Greeting,
-        address: String,
-        members: Option<Arc<Members>>,
-        liveness: Liveness,
-    ) -> io::Result<Arc<Self>> {
-        let peer = format!("{} at {address}", greeting.to);
-        let own = greeting.from.clone();
-        let outbound = Arc::new(Self { own, peer, liveness, state: Mutex::default(), queued: Condvar::new() });
-        let writer = Arc::clone(&outbound);
-        std::thread::Builder::new().name(format!("to-{}", greeting.to)).spawn(move || {
-            if let Err(error) = writer.run(&greeting, &address, members.as_deref()) {
-                writer.fail(&error);
-            }
-        })?;
-        Ok(outbound)
+    pub(crate) fn new(own: String, peer: Peer, network: Arc<Handle>) -> Self {
+        Self { own, peer, link: Arc::default(), network, state: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -92,6 +43,11 @@ impl Outbound {
     /// Whether new channels can still be opened on it.
     pub(crate) fn is_usable(&self) -> bool {
         self.lock().failure.is_none()
+    }
+
+    pub(crate) fn has_only_ended_channels(&self) -> bool {
+        let state = self.lock();
+        state.has_ended_channel && state.channels.is_empty()
     }
 
     /// Opens a channel. It has no credit until the consumer grants some.
@@ -107,220 +63,42 @@ impl Outbound {
             }
         }
         drop(state);
-        self.send(channel, 0, Kind::Open, &mut |frame| frame.extend(key.encode()));
+        self.link.send(&Header::new(Kind::Open, channel).frame(&key.encode()));
         RemoteSender { outbound: Arc::clone(self), channel, credit, open: true }
     }
 
-    /// Makes a frame and sends it, or leaves it to the writer thread. Returns its size.
-    fn send(&self, channel: u32, count: u32, kind: Kind, payload: &mut dyn FnMut(&mut Vec<u8>)) -> usize {
-        let mut frame = self.lock().spare.pop().unwrap_or_default();
-        frame.clear();
-        frame.extend([0; HEADER_BYTES]);
-        payload(&mut frame);
-        let payload_bytes = frame.len() - HEADER_BYTES;
-        if payload_bytes > PAYLOAD_BYTES_MAX {
-            let reason = format!("a batch takes {payload_bytes} bytes encoded, at most {PAYLOAD_BYTES_MAX} travel");
-            self.fail(&io::Error::other(reason));
-            return 0;
-        }
-        let header = Header { payload_bytes, channel, count, kind }.encode();
-        if let Some(space) = frame.first_chunk_mut::<HEADER_BYTES>() {
-            *space = header;
-        }
-        let bytes = frame.len();
-        let mut state = self.lock();
-        if state.failure.is_some() {
-            return bytes;
-        }
-        let mut sent = 0;
-        // What is encrypted is left to the writer thread.
-        if let Some(Stream::Clear(stream)) = state.stream.as_deref()
-            && state.queue.is_empty()
-        {
-            match rustix::net::send(stream, &frame, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
-                Ok(count) => sent = count,
-                Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
-                Err(error) => {
-                    drop(state);
-                    self.fail(&error.into());
-                    return bytes;
-                }
+    /// Applies the complete grants in `received`, and returns the rest.
+    pub(crate) fn receive<'a>(&self, received: &'a [u8]) -> &'a [u8] {
+        let (grants, rest) = received.as_chunks::<GRANT_BYTES>();
+        let state = self.lock();
+        for grant in grants {
+            let (channel, count, limit) = frame::decode_grant(*grant);
+            // A channel that has ended needs none, and a heartbeat has no channel.
+            let Some(credit) = state.channels.get(&channel) else { continue };
+            if count == RESERVED {
+                credit.confirm_reservation();
+            } else {
+                credit.set_limit(limit);
+                credit.give(count);
             }
         }
-        if sent == frame.len() {
-            state.keep(frame);
-        } else {
-            if state.queue.is_empty() {
-                state.sent = sent;
-            }
-            state.queue.push_back(frame);
-            self.queued.notify_one();
-        }
-        bytes
-    }
-
-    /// The writer thread.
-    fn run(self: &Arc<Self>, greeting: &Greeting, address: &str, members: Option<&Members>) -> io::Result<()> {
-        let stream = loop {
-            match connect(greeting, address, members, self.liveness) {
-                // No task would report the failure, and the consumers would wait for the queued ends forever.
-                Err(error) if error.kind() == io::ErrorKind::TimedOut && self.lock().has_only_ended_channels() => {}
-                connected => break Arc::new(connected?),
-            }
-        };
-        let reading = (Arc::clone(self), Arc::clone(&stream));
-        std::thread::Builder::new().name(format!("credit-{}", greeting.to)).spawn(move || {
-            let (outbound, stream) = reading;
-            let error = outbound.read_grants(&stream);
-            outbound.fail(&error);
-        })?;
-        let mut state = self.lock();
-        state.stream = Some(Arc::clone(&stream));
-        loop {
-            if state.failure.is_some() {
-                return Ok(());
-            }
-            let Some(frame) = state.queue.front_mut().map(std::mem::take) else {
-                let waited;
-                (state, waited) =
-                    self.queued.wait_timeout(state, self.liveness.interval).unwrap_or_else(PoisonError::into_inner);
-                if waited.timed_out() && state.queue.is_empty() {
-                    let heartbeat =
-                        Header { payload_bytes: 0, channel: HEARTBEAT_CHANNEL, count: 0, kind: Kind::Heartbeat };
-                    state.queue.push_back(heartbeat.encode().to_vec());
-                }
-                continue;
-            };
-            // The emptied first place keeps slot threads from overtaking.
-            let sent = std::mem::take(&mut state.sent);
-            drop(state);
-            (&*stream).write_all(frame.get(sent..).unwrap_or_default())?;
-            state = self.lock();
-            state.queue.pop_front();
-            state.keep(frame);
-        }
-    }
-
-    fn read_grants(&self, stream: &Stream) -> io::Error {
-        let mut buffer = [0; 512 * GRANT_BYTES];
-        let mut filled = 0;
-        loop {
-            let Some(space) = buffer.get_mut(filled..) else { return io::ErrorKind::InvalidData.into() };
-            match self.liveness.read(stream, space) {
-                Ok(0) => return io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"),
-                Ok(count) => filled += count,
-                Err(error) => return error,
-            }
-            let (grants, rest) = buffer.get(..filled).unwrap_or_default().as_chunks::<GRANT_BYTES>();
-            let state = self.lock();
-            for grant in grants {
-                let (channel, count, limit) = frame::decode_grant(*grant);
-                // A channel that has ended needs none, and a heartbeat has no channel.
-                if let Some(credit) = state.channels.get(&channel) {
-                    credit.set_limit(limit);
-                    credit.give(count);
-                }
-            }
-            drop(state);
-            let rest = rest.len();
-            buffer.copy_within(filled - rest..filled, 0);
-            filled = rest;
-        }
+        rest
     }
 
     /// Ends the connection. Tasks with open channels on it fail.
-    fn fail(&self, error: &io::Error) {
+    pub(crate) fn fail(&self, error: &io::Error) {
         let mut state = self.lock();
         if state.failure.is_some() {
             return;
         }
-        let error = ExchangeError::of_connection(&self.own, &self.peer, error);
-        state.failure = Some(error.clone());
-        state.queue.clear();
-        if let Some(stream) = state.stream.take() {
-            stream.shutdown();
-        }
+        let Peer { name, address } = &self.peer;
+        let error = ExchangeError::of_connection(&self.own, &format!("{name} at {address}"), error);
         for (_, credit) in state.channels.drain() {
             credit.room().fail(error.clone());
         }
-        self.queued.notify_one();
+        state.failure = Some(error);
+        self.link.close();
     }
-}
-
-impl State {
-    fn has_only_ended_channels(&self) -> bool {
-        self.has_ended_channel && self.channels.is_empty()
-    }
-
-    fn keep(&mut self, frame: Vec<u8>) {
-        if self.spare.len() < SPARE_BUFFERS_MAX {
-            self.spare.push(frame);
-        }
-    }
-}
-
-/// Tries until the peer counts as unreachable. Its port is open before any task is deployed that sends to it.
-fn connect(greeting: &Greeting, address: &str, members: Option<&Members>, liveness: Liveness) -> io::Result<Stream> {
-    let start = Instant::now();
-    let mut pause = RETRY_PAUSE;
-    loop {
-        let timeout = liveness.timeout.saturating_sub(start.elapsed()).clamp(liveness.interval, CONNECT_TIMEOUT);
-        let (connected, deadline) = match address.to_socket_addrs() {
-            Ok(addresses) => (try_connect(greeting, addresses, members, timeout), liveness.timeout),
-            Err(error) => (Err(error), liveness.timeout.max(RESOLVE_DEADLINE)),
-        };
-        match connected {
-            Ok(stream) => {
-                stream.socket().set_read_timeout(Some(liveness.interval))?;
-                return Ok(stream);
-            }
-            // What was understood and refused is refused the next time too.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(error),
-            Err(error) if start.elapsed() >= deadline => {
-                let cause = match error.kind() {
-                    io::ErrorKind::WouldBlock => "it does not answer".to_owned(),
-                    _ => error.to_string(),
-                };
-                let waited = perennial_types::format_duration(deadline);
-                return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {waited}: {cause}")));
-            }
-            Err(_) => {
-                std::thread::sleep(pause);
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
-            }
-        }
-    }
-}
-
-fn try_connect(
-    greeting: &Greeting,
-    addresses: impl Iterator<Item = SocketAddr>,
-    members: Option<&Members>,
-    timeout: Duration,
-) -> io::Result<Stream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, timeout) {
-            Ok(socket) => {
-                prepare(&socket)?;
-                socket.set_read_timeout(Some(timeout))?;
-                let stream = Stream::connect(socket, members)?;
-                greeting.write(&mut &stream)?;
-                frame::read_welcome(&mut &stream)?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-/// Options of a data connection, on both sides.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    rustix::net::sockopt::set_socket_send_buffer_size(stream, SOCKET_BUFFER_BYTES)?;
-    rustix::net::sockopt::set_socket_recv_buffer_size(stream, SOCKET_BUFFER_BYTES)?;
-    Ok(())
 }
 
 /// A channel to a task of another process, seen from its producer.
@@ -336,14 +114,42 @@ impl RemoteSender {
         &self.credit
     }
 
-    /// Sends a batch for which credit was taken. Returns the bytes it took.
-    pub(crate) fn send<T: Record>(&self, batch: &[T]) -> usize {
-        self.outbound.send(self.channel, batch.len() as u32, Kind::Data, &mut |frame| T::encode_batch(batch, frame))
+    /// Identifies the connection, and the channel within it.
+    pub(crate) fn position(&self) -> (usize, u32) {
+        (Arc::as_ptr(&self.outbound).addr(), self.channel)
     }
 
-    /// Sends what needs no credit. Returns the bytes it took.
-    pub(crate) fn send_control(&self, control: Control) -> usize {
-        self.outbound.send(self.channel, 0, control.kind(), &mut |frame| control.encode(frame))
+    /// Sends a batch for which `credits` were taken. `frame` begins with space for the header.
+    pub(crate) fn send_batch(&self, frame: &mut [u8], records: usize, credits: u32) {
+        let Some((header, payload)) = frame.split_first_chunk_mut::<HEADER_BYTES>() else { return };
+        let payload_bytes = payload.len();
+        if payload_bytes > PAYLOAD_BYTES_MAX {
+            let reason = format!("a batch takes {payload_bytes} bytes encoded, at most {PAYLOAD_BYTES_MAX} travel");
+            return self.outbound.fail(&io::Error::other(reason));
+        }
+        *header =
+            Header { payload_bytes, channel: self.channel, count: records as u32, credits, kind: Kind::Data }.encode();
+        self.outbound.link.send(frame);
+    }
+
+    pub(crate) fn request_reservation(&self, bytes: usize) {
+        let count = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.outbound.link.send(&Header { count, ..Header::new(Kind::Reserve, self.channel) }.encode());
+    }
+
+    /// Sends one frame for this channel and the `following` ones of its connection. It may wait for `linger` to share a packet with
+    /// other frames. Returns its size.
+    pub(crate) fn send_control(&self, control: Control, following: usize, linger: Duration) -> usize {
+        let mut payload = Vec::new();
+        control.encode(&mut payload);
+        let frame = Header { count: following as u32, ..Header::new(control.kind(), self.channel) }.frame(&payload);
+        if linger.is_zero() {
+            self.outbound.link.send(&frame);
+        } else {
+            self.outbound.link.enqueue(&frame);
+            self.outbound.network.flush_after(linger);
+        }
+        frame.len()
     }
 
     /// Sends the end of the channel.
@@ -353,10 +159,11 @@ impl RemoteSender {
 
     fn close(&mut self, kind: Kind) {
         if std::mem::take(&mut self.open) {
-            self.outbound.send(self.channel, 0, kind, &mut |_| {});
+            self.outbound.link.send(&Header::new(kind, self.channel).encode());
             let mut state = self.outbound.lock();
             state.channels.remove(&self.channel);
             state.has_ended_channel |= kind == Kind::End;
+            self.credit.close();
         }
     }
 }

@@ -1,15 +1,20 @@
 //! The writing side of an exchange: spreads the records of one task over its channels.
 
-use std::collections::VecDeque;
+mod lane;
+mod throttle;
+
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use perennial_types::{MaxParallelism, Record};
 
+use self::lane::{Lane, Shared};
+use self::throttle::Throttle;
+use crate::budget::{FULL_CHANNELS, Share};
 use crate::event_time::Control;
 use crate::partition::Partitioner;
 use crate::{
-    Barrier, Counters, Credit, Element, Encoded, EventTime, ExchangeError, Gate, LocalChannel, Payload, RemoteSender,
-    Route, Usage, WriteError,
+    Barrier, Counters, Credit, Element, EventTime, ExchangeError, Gate, LocalChannel, RemoteSender, Route, WriteError,
 };
 
 /// Most records in a batch, whatever their size: 64 KiB of pairs of numbers. Measured with the running count of 1,000 keys
@@ -22,8 +27,15 @@ const GATHER_LANES_MAX: usize = 4;
 /// Most records that are gathered at once. A power of two.
 const GATHER_RECORDS: usize = 512;
 
-/// Most bytes for each text of a record that is [`Encoded`] for another thread. Longer texts take more time to copy than to free.
+/// Most bytes for each text of a record that is [`Encoded`](crate::Encoded) for another thread. Longer texts take more time to copy than to free.
 const ENCODED_TEXT_BYTES_MAX: usize = 512;
+
+/// Up to this many channels, holding watermarks back would cost latency and save few packets.
+const UNTHROTTLED_LANES_MAX: usize = 4;
+
+/// How long the watermark frames of a wide exchange wait for those of the executor's other tasks.
+const LINGER_PER_LANE: Duration = Duration::from_micros(200);
+const LINGER_MAX: Duration = Duration::from_millis(50);
 
 /// One channel, seen from its producer.
 pub enum OutChannel {
@@ -48,9 +60,12 @@ impl OutChannel {
         }
     }
 
-    /// Whether the other end is in this process.
-    fn is_local(&self) -> bool {
-        matches!(self, Self::Local { .. })
+    /// The connection of a remote channel, and its number there.
+    fn position(&self) -> Option<(usize, u32)> {
+        match self {
+            Self::Local { .. } => None,
+            Self::Remote(channel) => Some(channel.position()),
+        }
     }
 
     /// Sees the channel's credit.
@@ -61,52 +76,28 @@ impl OutChannel {
         }
     }
 
-    /// Sends a batch for which credit was taken and leaves it empty. Returns its bytes: within this process those of the records
-    /// as they lie in memory, else those that leave it.
-    fn send<T: Record>(&self, batch: &mut Vec<T>, has_short_texts: bool) -> usize {
+    fn request_reservation(&self, bytes: usize) {
+        self.credit().await_reservation();
         match self {
-            Self::Local { gate, index, channel }
-                if has_short_texts && gate.has_other_reader(channel.credit().room().signal()) =>
-            {
-                let mut encoded: Box<Encoded> = channel.spare().unwrap_or_default();
-                encoded.bytes.clear();
-                encoded.count = batch.len();
-                T::encode_batch(batch, &mut encoded.bytes);
-                let bytes = size_of_val(batch.as_slice());
-                gate.put(*index, Element::Data(Payload::Local(encoded)));
-                batch.clear();
-                bytes
-            }
-            Self::Local { gate, index, channel } => {
-                let mut boxed = channel.spare().unwrap_or_else(|| Box::new(Vec::with_capacity(batch.capacity())));
-                std::mem::swap(&mut *boxed, batch);
-                batch.clear();
-                let bytes = size_of_val(boxed.as_slice());
-                gate.put(*index, Element::Data(Payload::Local(boxed)));
-                bytes
-            }
-            Self::Remote(channel) => {
-                let bytes = channel.send(batch);
-                batch.clear();
-                bytes
-            }
+            Self::Local { gate, index, .. } => gate.request_reservation(*index, bytes),
+            Self::Remote(channel) => channel.request_reservation(bytes),
         }
     }
 
-    /// Sends what needs no credit. Returns the bytes that leave this process.
-    fn send_control(&self, control: Control) -> usize {
+    /// Sends what needs no credit, also for the `following` channels of its group. Returns the bytes that leave this process.
+    fn send_control(&self, control: Control, following: usize, linger: Duration) -> usize {
         match self {
             Self::Local { gate, index, .. } => {
                 gate.put(*index, control.into());
                 0
             }
-            Self::Remote(channel) => channel.send_control(control),
+            Self::Remote(channel) => channel.send_control(control, following, linger),
         }
     }
 
     /// Sends the end of the data and of the channel: nothing was sent, and nothing will be.
     pub fn end(mut self) {
-        self.send_control(Control::EndOfData);
+        self.send_control(Control::EndOfData, 0, Duration::ZERO);
         self.send_end();
     }
 
@@ -117,6 +108,16 @@ impl OutChannel {
             Self::Remote(channel) => channel.send_end(),
         }
     }
+}
+
+/// Groups the indices of channels that one frame can address: those with consecutive numbers on one connection.
+fn groups(channels: &[OutChannel]) -> Vec<Vec<usize>> {
+    let mut positions: Vec<_> = channels.iter().map(OutChannel::position).zip(0..).collect();
+    positions.sort_unstable();
+    positions
+        .chunk_by(|(a, _), (b, _)| a.is_some_and(|(connection, number)| *b == Some((connection, number + 1))))
+        .map(|group| group.iter().map(|(_, index)| *index).collect())
+        .collect()
 }
 
 /// Sees how much credit a channel has, and does not keep the channel.
@@ -152,8 +153,11 @@ pub trait WriterControl: Send {
     /// Sends what has waited for room as far as there is some; true when nothing waits any more.
     fn drain(&mut self) -> Result<bool, WriteError>;
 
-    /// Sends batches that are not full, on channels that have room; true when no record is left here.
+    /// Sends batches that are not full, on channels that have room, and a held watermark that is due; true when neither is left.
     fn flush(&mut self) -> Result<bool, WriteError>;
+
+    /// When [`Self::flush`] has to be called for a held watermark.
+    fn watermark_due(&self) -> Option<Instant>;
 
     /// How many more input records of the task fit the record limits of all channels; 0 when a channel is at its limit. `inputs` is the
     /// number of input records since the last call.
@@ -174,73 +178,6 @@ pub trait WriterControl: Send {
     fn end(&mut self) -> Result<(), WriteError>;
 }
 
-/// What has found no room in a channel, or comes behind what has not.
-enum Waiting<T> {
-    Batch(Vec<T>),
-    Control(Control),
-}
-
-struct Lane<T> {
-    channel: OutChannel,
-    /// The batch being filled.
-    open: Vec<T>,
-    /// Batches that found no room, oldest first, and barriers and times behind them. No more than one input batch of the
-    /// task has made, the open batch in front of each barrier, and one with a time behind it.
-    waiting: VecDeque<Waiting<T>>,
-    /// Records that make a batch.
-    full: usize,
-    /// Whether records are to be [`Encoded`] for another thread.
-    has_short_texts: bool,
-    /// Bytes sent and not counted yet.
-    bytes: usize,
-    /// Records that have left the open batch.
-    shipped: u64,
-    usage: Usage,
-}
-
-impl<T: Record> Lane<T> {
-    /// Sends the open batch, or puts it behind those that wait.
-    fn ship(&mut self) {
-        self.shipped += self.open.len() as u64;
-        if self.waiting.is_empty() && self.channel.credit().take() {
-            self.bytes += self.channel.send(&mut self.open, self.has_short_texts);
-        } else {
-            let capacity = self.open.capacity();
-            let batch = std::mem::replace(&mut self.open, Vec::with_capacity(capacity));
-            self.waiting.push_back(Waiting::Batch(batch));
-        }
-    }
-
-    /// Sends what waits as far as there is credit.
-    fn drain(&mut self) {
-        while let Some(first) = self.waiting.front() {
-            if matches!(first, Waiting::Batch(_)) && !self.channel.credit().take() {
-                return;
-            }
-            match self.waiting.pop_front() {
-                Some(Waiting::Batch(mut batch)) => self.bytes += self.channel.send(&mut batch, self.has_short_texts),
-                Some(Waiting::Control(control)) => self.bytes += self.channel.send_control(control),
-                None => return,
-            }
-        }
-    }
-
-    /// Sends what needs no credit behind all records pushed so far.
-    fn control(&mut self, control: Control) {
-        if !self.open.is_empty() {
-            self.ship();
-        }
-        if self.waiting.is_empty() {
-            self.bytes += self.channel.send_control(control);
-            return;
-        }
-        while matches!(self.waiting.back(), Some(Waiting::Control(last)) if control.replaces(*last)) {
-            self.waiting.pop_back();
-        }
-        self.waiting.push_back(Waiting::Control(control));
-    }
-}
-
 /// Spreads the records of one task over the channels of one exchange, in batches.
 ///
 /// Never blocks: a batch that finds no room waits here. The grammar of calls is `push* finish end`, with barriers, drains and
@@ -248,9 +185,14 @@ impl<T: Record> Lane<T> {
 pub struct Writer<T> {
     lanes: Vec<Lane<T>>,
     partitioner: Partitioner<T>,
-    segment_bytes: usize,
-    /// Records that fit into a segment, and the most that a batch may have.
-    fit: usize,
+    shared: Shared,
+    groups: Vec<Vec<usize>>,
+    settings: WriterSettings,
+    /// How long a watermark frame may wait for others.
+    linger: Duration,
+    /// The count of limit changes, and the capacity that was computed at it. A push clears it.
+    capacity: Option<(u64, usize)>,
+    /// The most records that a batch may have.
     records_max: usize,
     /// Channels of the records of one input batch.
     targets: Vec<u32>,
@@ -259,6 +201,7 @@ pub struct Writer<T> {
     /// Encoding of a sample record.
     sample: Vec<u8>,
     counters: Arc<Counters>,
+    is_idle: bool,
     ending: bool,
     ends_sent: bool,
 }
@@ -275,45 +218,63 @@ impl<T: Record> Writer<T> {
         counters: Arc<Counters>,
     ) -> Self {
         let partitioner = Partitioner::new(route, channels.len(), max_parallelism);
-        let lane = |channel| Lane {
-            channel,
-            open: Vec::new(),
-            waiting: VecDeque::new(),
-            full: 1,
-            has_short_texts: false,
-            bytes: 0,
-            shipped: 0,
-            usage: Usage::default(),
-        };
-        let mut writer = Self {
-            lanes: channels.into_iter().map(lane).collect(),
+        let writer = Self {
+            groups: groups(&channels),
+            shared: Shared::new(Share::new(settings, channels.len())),
+            lanes: channels.into_iter().enumerate().map(|(index, channel)| Lane::new(index, channel)).collect(),
             partitioner,
-            segment_bytes: settings.segment_bytes,
-            fit: 1,
+            settings,
+            linger: Duration::ZERO,
+            capacity: None,
             records_max: BATCH_RECORDS_MAX,
             targets: Vec::new(),
             order: Box::new([0; GATHER_RECORDS]),
             sample: Vec::new(),
             counters,
+            is_idle: false,
             ending: false,
             ends_sent: false,
         };
-        writer.set_record_bytes(size_of::<T>());
-        writer
+        writer.with_gate_channels(1)
+    }
+
+    /// For consumers whose gates divide their memory budget among so many channels.
+    #[must_use]
+    pub fn with_gate_channels(mut self, channels: usize) -> Self {
+        // The same budget bounds a writer with many consumers.
+        let width = channels.max(self.lanes.len());
+        self.shared.share = Share::new(self.settings, width);
+        self.shared.is_wide = width > FULL_CHANNELS;
+        self.set_record_bytes(size_of::<T>());
+        self
+    }
+
+    /// Lets a writer with many channels delay watermarks for a part of this interval. Its owner has to follow
+    /// [`WriterControl::watermark_due`].
+    #[must_use]
+    pub fn with_watermark_interval(mut self, interval: Duration) -> Self {
+        let lanes = self.lanes.len();
+        let is_remote = self.lanes.iter().any(|lane| lane.channel.position().is_some());
+        if lanes > FULL_CHANNELS || (is_remote && lanes > UNTHROTTLED_LANES_MAX) {
+            self.shared.throttle = Throttle::new(interval);
+        }
+        if lanes > FULL_CHANNELS {
+            self.linger = LINGER_PER_LANE.saturating_mul(lanes as u32).min(interval / 4).min(LINGER_MAX);
+        }
+        self
     }
 
     fn set_record_bytes(&mut self, bytes: usize) {
-        self.fit = self.segment_bytes / bytes.max(1);
-        for lane in &mut self.lanes {
-            lane.full = self.fit.clamp(1, self.records_max);
-            lane.has_short_texts = T::OWNED_TEXTS.is_some_and(|texts| bytes < texts * ENCODED_TEXT_BYTES_MAX);
-        }
+        self.shared.record_bytes = bytes;
+        self.shared.full = (self.shared.share.batch_bytes() / bytes.max(1)).clamp(1, self.records_max);
+        self.shared.has_short_texts = T::OWNED_TEXTS.is_some_and(|texts| bytes < texts * ENCODED_TEXT_BYTES_MAX);
     }
 
     /// Takes all records of `batch` and leaves it empty, its capacity kept.
     pub fn push(&mut self, batch: &mut Vec<T>) -> Result<(), WriteError> {
         self.check()?;
         Counters::add(&self.counters.records_out, batch.len() as u64);
+        self.capacity = None;
         self.adapt_to_size(batch);
         match &mut self.partitioner {
             Partitioner::One(channel) => {
@@ -341,11 +302,8 @@ impl<T: Record> Writer<T> {
     }
 
     fn count_bytes(&mut self) {
-        let (mut local, mut remote) = (0, 0);
-        for lane in &mut self.lanes {
-            let bytes = std::mem::take(&mut lane.bytes) as u64;
-            *if lane.channel.is_local() { &mut local } else { &mut remote } += bytes;
-        }
+        let local = std::mem::take(&mut self.shared.local_bytes) as u64;
+        let remote = std::mem::take(&mut self.shared.remote_bytes) as u64;
         for (counter, bytes) in [(&self.counters.local_bytes_out, local), (&self.counters.remote_bytes_out, remote)] {
             if bytes > 0 {
                 Counters::add(counter, bytes);
@@ -373,24 +331,21 @@ impl<T: Record> Writer<T> {
 
     fn push_to(&mut self, channel: usize, batch: &mut Vec<T>) {
         let Some(lane) = self.lanes.get_mut(channel) else { return };
-        let full = lane.full;
-        if lane.open.is_empty() && (full / 2..=2 * full).contains(&batch.len()) {
+        let full = self.shared.full;
+        if !self.shared.is_wide && lane.open.is_empty() && (full / 2..=2 * full).contains(&batch.len()) {
             // A batch of the right size goes as it is.
             if lane.open.capacity() == 0 {
                 lane.open.reserve(batch.len());
             }
             std::mem::swap(&mut lane.open, batch);
-            lane.ship();
+            lane.ship(&mut self.shared);
             return;
         }
         let mut records = batch.drain(..);
-        loop {
+        while records.len() > 0 {
             let room = full.saturating_sub(lane.open.len()).max(1);
             lane.open.extend(records.by_ref().take(room));
-            if lane.open.len() < full {
-                return;
-            }
-            lane.ship();
+            lane.ship_if_full(&mut self.shared);
         }
     }
 
@@ -404,39 +359,42 @@ impl<T: Record> Writer<T> {
             let Some(lane) = self.lanes.get_mut((first + step) % lanes) else { return };
             let mut left = share + usize::from(step < remainder);
             while left > 0 {
-                let piece = left.min(lane.full.saturating_sub(lane.open.len()).max(1));
+                let piece = left.min(self.shared.full.saturating_sub(lane.open.len()).max(1));
                 lane.open.extend(records.by_ref().take(piece));
                 left -= piece;
-                if lane.open.len() >= lane.full {
-                    lane.ship();
-                }
+                lane.ship_if_full(&mut self.shared);
             }
         }
     }
 
     fn push_to_all(&mut self, batch: &mut Vec<T>) {
         for lane in &mut self.lanes {
-            for piece in batch.chunks(lane.full) {
+            for piece in batch.chunks(self.shared.full) {
                 lane.open.extend_from_slice(piece);
-                if lane.open.len() >= lane.full {
-                    lane.ship();
-                }
+                lane.ship_if_full(&mut self.shared);
             }
         }
         batch.clear();
     }
 
     fn push_to_targets(&mut self, batch: &mut Vec<T>) {
-        if !std::mem::needs_drop::<T>() && self.lanes.len() <= GATHER_LANES_MAX {
+        if self.shared.is_wide {
+            self.scatter_wide(batch);
+        } else if !std::mem::needs_drop::<T>() && self.lanes.len() <= GATHER_LANES_MAX {
             self.gather(batch);
         } else {
             self.scatter(batch);
         }
     }
 
-    /// Records to look at between two looks at the lanes, so that none grows beyond twice its batches.
-    fn piece(&self) -> usize {
-        self.lanes.iter().map(|lane| lane.full).min().unwrap_or(1)
+    /// Touches only the lanes that get a record.
+    fn scatter_wide(&mut self, batch: &mut Vec<T>) {
+        for (target, record) in self.targets.iter().zip(batch.drain(..)) {
+            if let Some(lane) = self.lanes.get_mut(*target as usize) {
+                lane.open.push(record);
+                lane.ship_if_full(&mut self.shared);
+            }
+        }
     }
 
     /// Plain data for few lanes: notes without a branch which records a lane gets, then copies them in one go.
@@ -445,7 +403,7 @@ impl<T: Record> Writer<T> {
     #[expect(clippy::indexing_slicing, reason = "measured loops; positions are masked, records as many as targets")]
     fn gather(&mut self, batch: &mut Vec<T>) {
         let records = batch.as_slice();
-        let piece = self.piece().min(GATHER_RECORDS);
+        let piece = self.shared.full.min(GATHER_RECORDS);
         for (number, targets) in self.targets.chunks(piece).enumerate() {
             let records = &records[number * piece..];
             for (number, lane) in (0..).zip(&mut self.lanes) {
@@ -455,9 +413,7 @@ impl<T: Record> Writer<T> {
                     count += usize::from(*target == number);
                 }
                 lane.open.extend(self.order[..count].iter().map(|i| records[usize::from(*i)].clone()));
-                if lane.open.len() >= lane.full {
-                    lane.ship();
-                }
+                lane.ship_if_full(&mut self.shared);
             }
         }
         batch.clear();
@@ -465,7 +421,7 @@ impl<T: Record> Writer<T> {
 
     fn scatter(&mut self, batch: &mut Vec<T>) {
         let mut records = batch.drain(..);
-        let piece = self.piece();
+        let piece = self.shared.full;
         for targets in self.targets.chunks(piece) {
             for lane in &mut self.lanes {
                 lane.open.reserve(targets.len());
@@ -476,46 +432,107 @@ impl<T: Record> Writer<T> {
                 lanes[*target as usize].open.push(record);
             }
             for lane in lanes {
-                if lane.open.len() >= lane.full {
-                    lane.ship();
-                }
+                lane.ship_if_full(&mut self.shared);
             }
         }
     }
 
     /// Says on every channel how far event time is, behind all records pushed so far. It takes no credit, but overtakes nothing.
     pub fn watermark(&mut self, time: EventTime) -> Result<(), WriteError> {
-        self.control(Control::Time(time))
+        let EventTime::Watermark(watermark) = time else { return self.control(Control::Time(time)) };
+        self.check()?;
+        self.ship_open(|_| true);
+        self.shared.throttle.hold(watermark);
+        self.send_due_watermark();
+        self.count_bytes();
+        Ok(())
+    }
+
+    fn send_due_watermark(&mut self) {
+        if let Some(watermark) = self.shared.throttle.take_due(Instant::now) {
+            // Until the end of idleness arrives, consumers do not wait for this producer.
+            let linger = if std::mem::take(&mut self.is_idle) { Duration::ZERO } else { self.linger };
+            self.broadcast(Control::Time(EventTime::Watermark(watermark)), linger);
+        }
     }
 
     fn control(&mut self, control: Control) -> Result<(), WriteError> {
         self.check()?;
-        self.lanes.iter_mut().for_each(|lane| lane.control(control));
+        if let Some(watermark) = self.shared.throttle.reset() {
+            self.broadcast(Control::Time(EventTime::Watermark(watermark)), Duration::ZERO);
+        }
+        self.ship_open(|_| true);
+        self.broadcast(control, Duration::ZERO);
+        self.is_idle |= control == Control::Time(EventTime::Idle);
+        if !self.shared.is_wide {
+            self.lanes.iter_mut().for_each(Lane::trim);
+        }
         self.count_bytes();
         Ok(())
+    }
+
+    /// Ships the open batches of the lanes that are ready.
+    fn ship_open(&mut self, is_ready: fn(&Lane<T>) -> bool) {
+        let mut listed = std::mem::take(&mut self.shared.open);
+        listed.retain(|index| {
+            let Some(lane) = self.lanes.get_mut(*index) else { return false };
+            if !lane.open.is_empty() && is_ready(lane) {
+                lane.ship(&mut self.shared);
+            }
+            lane.is_listed = !lane.open.is_empty();
+            lane.is_listed
+        });
+        self.shared.open = listed;
+    }
+
+    /// Sends a control element behind the shipped batches of all lanes: one frame for each run of channels in which nothing waits.
+    fn broadcast(&mut self, control: Control, linger: Duration) {
+        for group in &self.groups {
+            let mut rest = group.as_slice();
+            while let Some(first) = rest.first() {
+                let is_free = |index: &&usize| self.lanes.get(**index).is_some_and(|lane| !lane.is_waiting());
+                let free =
+                    if self.shared.waiting.is_empty() { rest.len() } else { rest.iter().take_while(is_free).count() };
+                let Some(lane) = self.lanes.get_mut(*first) else { break };
+                match free.checked_sub(1) {
+                    Some(following) => {
+                        self.shared.remote_bytes += lane.channel.send_control(control, following, linger)
+                    }
+                    None => lane.control(control, &mut self.shared),
+                }
+                rest = rest.get(free.max(1)..).unwrap_or_default();
+            }
+        }
     }
 }
 
 impl<T: Record> WriterControl for Writer<T> {
     fn capacity(&mut self, inputs: u64) -> usize {
-        let capacity = |lane: &mut Lane<T>| {
-            lane.usage.capacity(lane.shipped + lane.open.len() as u64, lane.channel.credit().limit(), inputs)
-        };
-        self.lanes.iter_mut().map(capacity).min().unwrap_or(usize::MAX)
+        let changes = self.lanes.first().map_or(0, |lane| lane.channel.credit().room().limit_changes());
+        // Most polls of a wide job are for a watermark or a barrier. A task that is about to wait always reads the limits.
+        if let Some((_, capacity @ 1..)) = self.capacity.filter(|(seen, _)| *seen == changes && inputs == 0) {
+            return capacity;
+        }
+        let capacity = self.lanes.iter_mut().map(|lane| lane.capacity(inputs)).min().unwrap_or(usize::MAX);
+        self.capacity = Some((changes, capacity));
+        capacity
     }
 
     fn limit_batches(&mut self, records: usize) {
         self.records_max = records.clamp(1, BATCH_RECORDS_MAX);
-        self.lanes.iter_mut().for_each(|lane| lane.full = self.fit.clamp(1, self.records_max));
+        self.set_record_bytes(self.shared.record_bytes);
     }
 
     fn drain(&mut self) -> Result<bool, WriteError> {
         self.check()?;
-        let mut empty = true;
-        for lane in &mut self.lanes {
-            lane.drain();
-            empty &= lane.waiting.is_empty();
-        }
+        let mut waiting = std::mem::take(&mut self.shared.waiting);
+        waiting.retain(|index| {
+            let Some(lane) = self.lanes.get_mut(*index) else { return false };
+            lane.drain(&mut self.shared);
+            lane.is_waiting()
+        });
+        let empty = waiting.is_empty();
+        self.shared.waiting = waiting;
         if empty && self.ending && !self.ends_sent {
             self.ends_sent = true;
             self.lanes.iter_mut().for_each(|lane| lane.channel.send_end());
@@ -526,20 +543,14 @@ impl<T: Record> WriterControl for Writer<T> {
 
     fn flush(&mut self) -> Result<bool, WriteError> {
         self.check()?;
-        let mut empty = true;
-        for lane in &mut self.lanes {
-            if lane.open.is_empty() {
-                continue;
-            }
-            if lane.waiting.is_empty() && lane.channel.credit().take() {
-                lane.shipped += lane.open.len() as u64;
-                lane.bytes += lane.channel.send(&mut lane.open, lane.has_short_texts);
-            } else {
-                empty = false;
-            }
-        }
+        self.send_due_watermark();
+        self.ship_open(|lane| !lane.is_waiting() && lane.channel.credit().is_available());
         self.count_bytes();
-        Ok(empty)
+        Ok(self.shared.open.is_empty() && self.shared.throttle.held().is_none())
+    }
+
+    fn watermark_due(&self) -> Option<Instant> {
+        self.shared.throttle.due()
     }
 
     fn barrier(&mut self, barrier: Barrier) -> Result<(), WriteError> {

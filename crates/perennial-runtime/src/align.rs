@@ -157,7 +157,11 @@ impl Aligner {
 
     /// Cuts for every checkpoint of which nothing is missing, oldest first.
     fn cut_complete(&mut self, steps: &mut Vec<Step>) {
-        let is_complete = |at: &Alignment| at.arrived.union(&self.ended).count() >= self.channels;
+        // The sum spares all but the last barrier a scan of the channels.
+        let is_complete = |at: &Alignment| {
+            at.arrived.len() + self.ended.len() >= self.channels
+                && at.arrived.union(&self.ended).count() >= self.channels
+        };
         let complete = self.pending.iter().filter(|(_, pending)| is_complete(pending));
         for checkpoint in complete.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(pending) = self.pending.remove(&checkpoint) else { continue };

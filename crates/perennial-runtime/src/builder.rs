@@ -3,16 +3,16 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use perennial_exchange::{
-    Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl, WriterSettings,
-};
+use perennial_exchange::{Cork, Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl};
 use perennial_state::{Budget, Places, SpillDirectory, StateHome};
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
 use crate::batch::BatchLimit;
 use crate::chain_thread::ChainThread;
 use crate::event_time::{PausedSplits, StartingTask, WatermarkGroups};
+use crate::settings::TaskSettings;
 use crate::{
     ChainEvent, OperatorMeters, OperatorState, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskContext,
     TaskError, TaskMeters, Waker, pacing,
@@ -48,6 +48,8 @@ pub(crate) struct OutEdge {
     pub(crate) channels: Vec<OutChannel>,
     /// Key groups of the consumer.
     pub(crate) max_parallelism: MaxParallelism,
+    /// Channels in the gate of a consuming subtask, over all its in-edges.
+    pub(crate) gate_channels: usize,
 }
 
 /// Gives the chain of one subtask what it needs of its surroundings.
@@ -55,7 +57,7 @@ pub struct TaskBuilder {
     /// Which subtask is built.
     pub context: TaskContext,
     edges: Vec<OutEdge>,
-    settings: WriterSettings,
+    settings: TaskSettings,
     meters: Arc<TaskMeters>,
     /// The checkpoint to go on from.
     restore: Option<Arc<TaskRestore>>,
@@ -80,7 +82,7 @@ impl TaskBuilder {
     pub(crate) fn new(
         context: TaskContext,
         edges: Vec<OutEdge>,
-        settings: WriterSettings,
+        settings: TaskSettings,
         meters: Arc<TaskMeters>,
         restore: Option<Arc<TaskRestore>>,
         room: Arc<Room>,
@@ -138,8 +140,11 @@ impl TaskBuilder {
     /// Called once for each out-edge of the vertex; a second time, or for an edge of another vertex, is
     /// [`TaskError::WrongJob`].
     pub fn exchange<T: Record>(&mut self, edge: usize, route: Route<T>) -> Result<Box<dyn Output<T>>, TaskError> {
-        let OutEdge { channels, max_parallelism, .. } = self.take_edge(edge)?;
-        let writer = Writer::new(channels, route, max_parallelism, self.settings, self.counters());
+        let OutEdge { channels, max_parallelism, gate_channels, .. } = self.take_edge(edge)?;
+        let writer = Writer::new(channels, route, max_parallelism, self.settings.writer, self.counters());
+        // A test with a standing clock takes the same course each time.
+        let interval = if self.clock.stands() { Duration::ZERO } else { self.settings.watermark_interval };
+        let writer = writer.with_gate_channels(gate_channels).with_watermark_interval(interval);
         let writer = Arc::new(Mutex::new(writer));
         self.writers.push(Arc::clone(&writer) as SharedWriter);
         Ok(Box::new(ExchangeOutput {
@@ -269,6 +274,7 @@ impl TaskBuilder {
 
     /// Tells the consumers of a chain that is not built that nothing comes.
     pub(crate) fn end_outputs(self) {
+        let _cork = Cork::begin();
         self.edges.into_iter().flat_map(|edge| edge.channels).for_each(OutChannel::end);
     }
 

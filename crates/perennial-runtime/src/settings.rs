@@ -12,6 +12,7 @@ pub(crate) struct TaskSettings {
     pub(crate) writer: WriterSettings,
     /// Longest time a record waits in a batch that is not full.
     pub(crate) buffer_timeout: Duration,
+    pub(crate) watermark_interval: Duration,
     /// Whether a checkpoint has what has changed in keyed state, rather than all of it.
     pub(crate) incremental: bool,
     /// Whether a task whose input has ended stays until a checkpoint has all that it has done.
@@ -36,6 +37,7 @@ impl TaskSettings {
                 credit: config.get(&options::NETWORK_BUFFERS_PER_CHANNEL).get(),
             },
             buffer_timeout: config.get(&options::BUFFER_TIMEOUT),
+            watermark_interval: config.get(&options::AUTO_WATERMARK_INTERVAL),
             incremental: config.get(&options::CHECKPOINTING_INCREMENTAL),
             last_checkpoint: config.checkpointing_interval().is_some()
                 && config.get(&options::CHECKPOINTS_AFTER_TASKS_FINISH),

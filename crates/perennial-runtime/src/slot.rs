@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_exchange::Signal;
+use perennial_exchange::{Cork, Signal};
 use perennial_types::{ExecutionAttemptId, ExecutionState};
 
 use crate::builder::TaskBuilder;
@@ -220,6 +220,7 @@ impl SlotThread {
             for checkpoint in task.checkpointing.declined.drain(..) {
                 (self.tell_declined)(Uploaded::leaderless(*attempt, checkpoint));
             }
+            wake_at = wake_at.into_iter().chain(task.watermark_due).min();
             let end = match result {
                 Ok(Some(Polled::Worked)) => {
                     any_worked = true;
@@ -285,6 +286,7 @@ impl SlotThread {
         let threads = std::mem::take(&mut task.threads);
         let undecided = std::mem::take(&mut task.checkpointing.undecided);
         let dropped = panics::catch(|| {
+            let _cork = Cork::begin();
             drop(task);
             Ok(())
         });
@@ -366,6 +368,7 @@ impl SlotThread {
                         end_is_told: false,
                         last_checkpoint,
                         unflushed,
+                        watermark_due: None,
                         pacer,
                         is_unfinished: false,
                         reads_owed: 0,
@@ -390,6 +393,7 @@ impl SlotThread {
 
 /// Polls a task and has it send what it emits. `None` when it is cancelled.
 fn poll_or_cancel(task: &mut Task, now: Instant, must_flush: bool) -> Result<Option<Polled>, TaskError> {
+    let _cork = Cork::begin();
     let cancellation = Arc::clone(&task.cancelled);
     let polled = if cancellation.is_requested() { None } else { cancellation.interruptible(|| task.poll(now)) };
     let Some(polled) = polled.transpose()? else { return task.obey_last().map(|()| None) };

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use perennial_exchange::{EventTime, Room};
+use perennial_exchange::{Cork, EventTime, Room};
 use perennial_types::CheckpointId;
 
 pub(crate) use self::checkpoints::Checkpointing;
@@ -112,6 +112,8 @@ pub(crate) struct Task {
     pub(crate) last_checkpoint: bool,
     /// Batches may be open in the exchanges.
     pub(crate) unflushed: bool,
+    /// When it has to flush again, for a watermark that an exchange holds.
+    pub(crate) watermark_due: Option<Instant>,
     pub(crate) pacer: Pacer,
     /// An operator has stopped at the end of a slice, and waits for [`ChainEvent::Resume`].
     pub(crate) is_unfinished: bool,
@@ -243,6 +245,10 @@ impl Task {
         if self.clock.stands() {
             return Ok((call(&mut *self.head)?, Took::default()));
         }
+        // Frames and credit must not wait for slow user code.
+        if self.pacer.last_slice() > POLL_TIME {
+            Cork::flush();
+        }
         let slice = Slice::begin(*now, self.pacer.is_timed());
         let result = call(&mut *self.head)?;
         let end = slice.end();
@@ -272,6 +278,8 @@ impl Task {
             self.head.control(&mut ChainEvent::InputPaused)?;
         }
         self.tell(ChainEvent::Time(now_ms), now)?;
+        // A source may block in the read that follows.
+        Cork::flush();
         if self.is_unfinished && !was_unfinished {
             self.reads_owed = SLICES_PER_POLL;
         }

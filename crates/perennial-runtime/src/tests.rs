@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use perennial_exchange::{Barrier, Counters, Guarantee, Room};
+use perennial_exchange::{Barrier, Counters, Guarantee, Network, Peer, Room};
 use perennial_types::config::Configuration;
 use perennial_types::{
     CheckpointId, DEFAULT_SLOT_SHARING_GROUP, Declined, ExecutionAttemptId, ExecutionState, JobEdge, JobGraph, JobId,
@@ -31,6 +31,7 @@ mod blocking_sink;
 mod incremental;
 mod splits;
 mod stop;
+mod wide;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const PARALLELISM: u32 = 2;
@@ -184,15 +185,40 @@ fn start_with(
     restore: &BTreeMap<ExecutionAttemptId, TaskRestore>,
     last_checkpoint: bool,
 ) -> Running {
+    start_on(1, job, restore, last_checkpoint)
+}
+
+/// The wirings of executors that are connected over loopback, if there are several.
+fn wirings(executors: usize, job: &ExecutableJob, settings: TaskSettings) -> (Vec<Wiring>, Vec<Peer>) {
+    let executor = |index: usize| {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let peer = Peer { name: index.to_string(), address: listener.local_addr().unwrap().to_string() };
+        let id = JobId::from_bytes([7; 16]);
+        let start = || Network::start(listener, id, index.to_string(), settings.writer.credit, None, PATIENCE).unwrap();
+        (Wiring::new(Arc::clone(&job.graph), settings.writer, (executors > 1).then(start)), peer)
+    };
+    (0..executors).map(executor).unzip()
+}
+
+fn start_on(
+    executors: usize,
+    job: &ExecutableJob,
+    restore: &BTreeMap<ExecutionAttemptId, TaskRestore>,
+    last_checkpoint: bool,
+) -> Running {
     let settings = TaskSettings::new(&Configuration::new());
-    let wiring = Wiring::new(Arc::clone(&job.graph), settings.writer, None);
+    let parallelism = job.graph.vertices[0].parallelism;
+    let (wirings, peers) = wirings(executors, job, settings);
     let attempt = |vertex: &JobVertex, subtask| ExecutionAttemptId { vertex: vertex.id, subtask, attempt: 0 };
-    let place = |vertex: &JobVertex, subtask| Place { attempt: attempt(vertex, subtask), executor: 0 };
-    let places = job.graph.vertices.iter().map(|vertex| (0..PARALLELISM).map(|n| place(vertex, n)).collect());
-    let placement = Placement { places: places.collect(), executors: Vec::new(), here: 0 };
+    let place = |vertex: &JobVertex, subtask| Place {
+        attempt: attempt(vertex, subtask),
+        executor: subtask as usize % executors,
+    };
+    let places = job.graph.vertices.iter().map(|vertex| (0..parallelism).map(|n| place(vertex, n)).collect());
+    let mut placement = Placement { places: places.collect(), executors: peers, here: 0 };
     let (events, heard) = channel();
     let slots: Vec<Slot> =
-        (0..PARALLELISM).map(|slot| Slot::start(&format!("slot-{slot}"), settings, events.clone()).unwrap()).collect();
+        (0..parallelism).map(|slot| Slot::start(&format!("slot-{slot}"), settings, events.clone()).unwrap()).collect();
     let cancelled = Arc::default();
     let mut tasks = Vec::new();
     let mut mailboxes = BTreeMap::new();
@@ -200,6 +226,8 @@ fn start_with(
         for (subtask, slot) in (0..).zip(&slots) {
             let attempt = attempt(vertex, subtask);
             let room = Arc::new(Room::new(Arc::clone(slot.signal())));
+            placement.here = subtask as usize % executors;
+            let wiring = &wirings[placement.here];
             let input = wiring.input(index, attempt, &placement);
             input.attach(slot.signal());
             let outputs = wiring.outputs(index, attempt, &placement, &room).unwrap();
@@ -208,12 +236,12 @@ fn start_with(
                 cluster: None,
                 vertex_name: vertex.name.clone(),
                 attempt,
-                parallelism: PARALLELISM,
+                parallelism,
                 max_parallelism: vertex.max_parallelism,
                 config: Arc::default(),
             };
             let restore = restore.get(&attempt).cloned().map(Arc::new);
-            let builder = TaskBuilder::new(context, outputs, settings.writer, Arc::default(), restore, room);
+            let builder = TaskBuilder::new(context, outputs, settings, Arc::default(), restore, room);
             let (factory, cancelled, mailbox) = (Arc::clone(factory), Arc::clone(&cancelled), Arc::default());
             mailboxes.insert(attempt, Arc::clone(&mailbox));
             let task = NewTask { attempt, builder, factory, input, cancelled, mailbox, last_checkpoint };

@@ -7,6 +7,8 @@
 //! the last channels become idle the task goes to the largest of their watermarks, since nothing is known to hold it back. The time
 //! after the last record, `i64::MAX`, is not told here: the task tells it when all its channels have ended.
 
+use std::collections::BTreeSet;
+
 use perennial_exchange::EventTime;
 
 /// Before any watermark.
@@ -29,6 +31,9 @@ struct Channel {
 #[derive(Debug, Clone)]
 pub(crate) struct Valve {
     channels: Vec<Channel>,
+    /// Watermark and number of the channels of each status. Unlike a heap, an ordered set can skip those that are catching up.
+    active: BTreeSet<(i64, usize)>,
+    idle_channels: BTreeSet<(i64, usize)>,
     /// What was told last.
     watermark: i64,
     idle: bool,
@@ -38,48 +43,53 @@ impl Valve {
     /// For a task with so many channels.
     pub(crate) fn new(channels: usize) -> Self {
         let channel = Channel { watermark: NONE, status: Status::Active };
-        Self { channels: vec![channel; channels], watermark: NONE, idle: false }
+        let active = (0..channels).map(|channel| (NONE, channel)).collect();
+        Self { channels: vec![channel; channels], active, idle_channels: BTreeSet::new(), watermark: NONE, idle: false }
     }
 
     /// A channel has said how far it is. Returns what the task has to tell: a watermark, idleness, or both, in this order.
     pub(crate) fn time(&mut self, channel: usize, time: EventTime) -> [Option<EventTime>; 2] {
-        if let Some(channel) = self.channels.get_mut(channel).filter(|channel| channel.status != Status::Ended) {
-            match time {
-                EventTime::Watermark(watermark) => {
-                    channel.watermark = watermark.max(channel.watermark);
-                    channel.status = Status::Active;
-                }
-                EventTime::Idle => channel.status = Status::Idle,
-            }
+        match time {
+            EventTime::Watermark(watermark) => self.update(channel, Status::Active, watermark),
+            EventTime::Idle => self.update(channel, Status::Idle, NONE),
         }
         self.told()
     }
 
     /// A channel has ended. It holds nothing back any more.
     pub(crate) fn ended(&mut self, channel: usize) -> [Option<EventTime>; 2] {
-        if let Some(channel) = self.channels.get_mut(channel) {
-            channel.status = Status::Ended;
-        }
+        self.update(channel, Status::Ended, NONE);
         self.told()
     }
 
-    fn with(&self, status: Status) -> impl Iterator<Item = i64> {
-        self.channels.iter().filter(move |channel| channel.status == status).map(|channel| channel.watermark)
+    fn update(&mut self, number: usize, status: Status, watermark: i64) {
+        let Some(channel) = self.channels.get_mut(number) else { return };
+        match channel.status {
+            Status::Active => self.active.remove(&(channel.watermark, number)),
+            Status::Idle => self.idle_channels.remove(&(channel.watermark, number)),
+            Status::Ended => return,
+        };
+        *channel = Channel { watermark: watermark.max(channel.watermark), status };
+        match status {
+            Status::Active => _ = self.active.insert((channel.watermark, number)),
+            Status::Idle => _ = self.idle_channels.insert((channel.watermark, number)),
+            Status::Ended => {}
+        }
     }
 
     fn told(&mut self) -> [Option<EventTime>; 2] {
         let told = self.watermark;
-        let (idle, target) = if self.with(Status::Active).next().is_some() {
-            (false, self.with(Status::Active).filter(|watermark| *watermark >= told).min())
+        let (idle, target) = if !self.active.is_empty() {
+            (false, self.active.range((told, 0)..).next())
         } else {
             // Nobody is left of whom a watermark would come. If all have ended, it is not for here to say so.
-            (self.with(Status::Idle).next().is_some(), self.with(Status::Idle).max())
+            (!self.idle_channels.is_empty(), self.idle_channels.last())
         };
-        let risen = target.filter(|target| *target > told);
+        let risen = target.map(|(watermark, _)| *watermark).filter(|target| *target > told);
         self.watermark = risen.unwrap_or(told);
         let was_idle = std::mem::replace(&mut self.idle, idle);
         // A watermark ends idleness, be it the one that was told before.
-        let watermark = risen.or((was_idle && !idle && self.with(Status::Active).next().is_some()).then_some(told));
+        let watermark = risen.or((was_idle && !idle && !self.active.is_empty()).then_some(told));
         [watermark.map(EventTime::Watermark), (idle && (!was_idle || risen.is_some())).then_some(EventTime::Idle)]
     }
 }

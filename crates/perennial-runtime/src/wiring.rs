@@ -106,19 +106,25 @@ impl Wiring {
     fn gate(&self, vertex: usize, attempt: ExecutionAttemptId) -> Arc<WiredGate> {
         let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(gates.entry(attempt).or_insert_with(|| {
-            let mut edges = Vec::new();
-            let mut channels = 0;
-            for (edge, job_edge) in self.graph.edges.iter().enumerate().filter(|(_, edge)| edge.target == vertex) {
-                let parallelism = |vertex: usize| self.graph.vertices.get(vertex).map_or(0, |v| v.parallelism);
-                let (producers, consumers) = (parallelism(job_edge.source), parallelism(vertex));
-                let mine = |p: &u32| job_edge.ship.targets(*p, producers, consumers).contains(&attempt.subtask);
-                let first = (0..producers).find(mine).unwrap_or(0);
-                let count = (first..producers).take_while(mine).count();
-                edges.push(GateEdge { edge, first_channel: channels, first_producer: first, producers: count as u32 });
-                channels += count;
-            }
+            let (edges, channels) = self.gate_edges(vertex, attempt.subtask);
             Arc::new(WiredGate { gate: Arc::new(Gate::new(channels)), edges, channels })
         }))
+    }
+
+    /// The in-edges of a subtask, and the number of its channels.
+    fn gate_edges(&self, vertex: usize, subtask: u32) -> (Vec<GateEdge>, usize) {
+        let mut edges = Vec::new();
+        let mut channels = 0;
+        for (edge, job_edge) in self.graph.edges.iter().enumerate().filter(|(_, edge)| edge.target == vertex) {
+            let parallelism = |vertex: usize| self.graph.vertices.get(vertex).map_or(0, |v| v.parallelism);
+            let (producers, consumers) = (parallelism(job_edge.source), parallelism(vertex));
+            let mine = |p: &u32| job_edge.ship.targets(*p, producers, consumers).contains(&subtask);
+            let first = (0..producers).find(mine).unwrap_or(0);
+            let count = (first..producers).take_while(mine).count();
+            edges.push(GateEdge { edge, first_channel: channels, first_producer: first, producers: count as u32 });
+            channels += count;
+        }
+        (edges, channels)
     }
 
     /// What the subtask reads: its gate, or nothing for a source.
@@ -161,7 +167,9 @@ impl Wiring {
                 return Err(TaskError::WrongJob { reason: format!("edge {index} leads nowhere") });
             };
             let mut channels = Vec::new();
-            for consumer in edge.ship.targets(attempt.subtask, source.parallelism, target.parallelism) {
+            let consumers = edge.ship.targets(attempt.subtask, source.parallelism, target.parallelism);
+            let (_, gate_channels) = self.gate_edges(edge.target, consumers.start);
+            for consumer in consumers {
                 let place = placement.of(edge.target, consumer).ok_or_else(|| TaskError::WrongJob {
                     reason: format!("subtask {consumer} of `{}` has no place", target.name),
                 })?;
@@ -172,7 +180,7 @@ impl Wiring {
                     self.remote_channel(&key, placement.executors.get(place.executor), room)?
                 });
             }
-            outputs.push(OutEdge { index, channels, max_parallelism: target.max_parallelism });
+            outputs.push(OutEdge { index, channels, max_parallelism: target.max_parallelism, gate_channels });
         }
         Ok(outputs)
     }
@@ -198,10 +206,9 @@ impl Wiring {
             return Err(TaskError::WrongJob { reason: format!("the consumer of channel {key:?} runs nowhere") });
         };
         let channel = network.open(peer, key, Arc::clone(room));
-        channel.map(OutChannel::Remote).map_err(|error| TaskError::Exchange {
-            peer: peer.name.clone(),
-            reason: format!("no thread can be started: {error}"),
-        })
+        channel
+            .map(OutChannel::Remote)
+            .map_err(|error| TaskError::Exchange { peer: peer.name.clone(), reason: error.to_string() })
     }
 
     /// Forgets the gate of a consumer that has ended.

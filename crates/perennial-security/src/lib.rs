@@ -6,7 +6,7 @@
 //! Files that have changed are read again, so a renewed certificate holds from the next connection on, without a
 //! restart ([`Watched`]).
 //!
-//! The only socket here is [`BlockingStream`], for the data plane, which has no tokio. Where nothing is configured,
+//! There are no sockets here. [`TlsSession`] encrypts for the data plane, which has no tokio. Where nothing is configured,
 //! nothing is read or made.
 
 mod check;
@@ -16,9 +16,9 @@ mod elliptic;
 mod explain;
 mod files;
 mod service;
+mod session;
 #[cfg(feature = "dates")]
 mod shown;
-mod stream;
 mod tokens;
 #[cfg(feature = "pkcs12")]
 mod unmarked;
@@ -30,8 +30,8 @@ pub use explain::{Refused, explain, is_tls};
 pub use files::SecurityError;
 pub use rustls;
 pub use service::{ServiceTls, StoreFile};
+pub use session::TlsSession;
 #[cfg(feature = "dates")]
 pub use shown::ShownCertificates;
-pub use stream::BlockingStream;
 pub use tokens::{Role, TOKEN_COOKIE, TokenEntry, Tokens};
 pub use watched::Watched;

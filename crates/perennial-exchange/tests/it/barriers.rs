@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Two records make a batch.
 const SETTINGS: WriterSettings = WriterSettings { segment_bytes: 16, credit: 1 };
 
-fn barrier(checkpoint: u64) -> Barrier {
+pub(super) fn barrier(checkpoint: u64) -> Barrier {
     let (kind, guarantee) = (SnapshotKind::Checkpoint, Guarantee::ExactlyOnce);
     Barrier { checkpoint: CheckpointId(checkpoint), kind, guarantee, triggered_ms: 7 }
 }

@@ -275,7 +275,7 @@ fn network(job: JobId, name: &str, credit: u32) -> (Network, Peer) {
     network_with(job, name, credit, None)
 }
 
-fn network_with(job: JobId, name: &str, credit: u32, members: Option<Arc<Members>>) -> (Network, Peer) {
+pub(super) fn network_with(job: JobId, name: &str, credit: u32, members: Option<Arc<Members>>) -> (Network, Peer) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (
@@ -289,7 +289,7 @@ fn key(producer: u32) -> ChannelKey {
 }
 
 /// Waits for something, at most [`PATIENCE`].
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+pub(super) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
@@ -416,7 +416,7 @@ fn a_lost_producer_fails_its_consumer_and_an_ended_one_does_not() {
 }
 
 fn greeting(job: JobId, from: &str, to: &str) -> Vec<u8> {
-    let mut bytes = b"PRNL\x06\0\0\0".to_vec();
+    let mut bytes = b"PRNL\x07\0\0\0".to_vec();
     bytes.extend(job.as_bytes());
     for name in [from, to] {
         bytes.extend((name.len() as u16).to_le_bytes());
@@ -429,6 +429,7 @@ fn frame(payload_bytes: u32, channel: u32, count: u32, kind: u8) -> Vec<u8> {
     let mut bytes = payload_bytes.to_le_bytes().to_vec();
     bytes.extend(channel.to_le_bytes());
     bytes.extend(count.to_le_bytes());
+    bytes.extend(1u32.to_le_bytes());
     bytes.push(kind);
     bytes.extend(b"prn");
     bytes
@@ -478,4 +479,22 @@ fn executors_of_another_job_are_refused() {
     wait_for("the refusal", || room.failure().is_some());
     assert!(room.failure().unwrap().reason.contains("this executor runs job"), "{:?}", room.failure());
     assert!(matches!(writer.push(&mut vec![1]), Err(WriteError::Exchange(_))));
+}
+
+#[test]
+fn idle_channels_keep_no_buffers() {
+    // A wide exchange keeps none at all, and a narrow one frees them after a checkpoint interval without records.
+    for (gate_channels, barriers, is_kept) in [(256, 0, false), (2, 1, true), (2, 2, false)] {
+        let gate = Arc::new(Gate::new(1));
+        let channel = Arc::new(LocalChannel::new(Credit::new(4, Arc::new(Room::new(Arc::default())))));
+        gate.connect(0, Arc::clone(&channel) as Arc<dyn CreditReturn>);
+        let channels = vec![OutChannel::Local { gate: Arc::clone(&gate), index: 0, channel: Arc::clone(&channel) }];
+        let writer = Writer::<Numbered>::new(channels, Route::Forward, max(), settings(4), Arc::default());
+        let mut writer = writer.with_gate_channels(gate_channels);
+        writer.push(&mut vec![(0, 0, String::new())]).unwrap();
+        writer.flush().unwrap();
+        assert!(take_one(&gate, &mut Vec::new(), &mut 0, &mut 0));
+        (0..barriers).for_each(|number| writer.barrier(crate::barriers::barrier(number)).unwrap());
+        assert_eq!(channel.spare::<Vec<Numbered>>().is_some(), is_kept);
+    }
 }

@@ -2,4 +2,6 @@
 
 mod barriers;
 mod exchange;
+mod frames;
 mod liveness;
+mod ordering;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use perennial_exchange::{OutChannel, Room};
+use perennial_exchange::{Cork, OutChannel, Room};
 use perennial_rpc::taskmanager::{CommandError, Deploy, TaskDeployment};
 use perennial_types::{SlotIndex, error_chain};
 
@@ -27,6 +27,7 @@ impl TaskExecutor {
         self.wiring.reshape(&deploy.vertices);
         let placement =
             placement_of(self.wiring.graph(), deploy, &self.about.taskmanager).map_err(CommandError::Failed)?;
+        let _cork = Cork::begin();
         let mut ready = Vec::new();
         for task in &deploy.tasks {
             if self.executions.knows(task.attempt) {
@@ -80,7 +81,7 @@ impl TaskExecutor {
             config: Arc::clone(&self.about.config),
         };
         let restore = task.restore.clone().map(Arc::new);
-        let builder = TaskBuilder::new(context, outputs, self.settings.writer, meters, restore, room);
+        let builder = TaskBuilder::new(context, outputs, self.settings, meters, restore, room);
         let builder = builder.with_places(self.about.places.clone()).with_memory(self.about.memory.of(task.slot));
         let builder = builder.with_watermark_groups(&self.watermark_groups, input.gate().is_some());
         let builder = match &self.clock {

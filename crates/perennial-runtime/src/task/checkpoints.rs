@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_exchange::Barrier;
+use perennial_exchange::{Barrier, Cork};
 use perennial_state::Freeze;
 use perennial_types::{CheckpointId, SnapshotKind};
 
@@ -100,6 +100,8 @@ impl Task {
             self.obey(command)?;
             any = true;
         }
+        // An operator may emit when it hears of a checkpoint.
+        self.unflushed |= any;
         Ok(any)
     }
 
@@ -222,6 +224,7 @@ impl Task {
         };
         self.head.control(&mut ChainEvent::Snapshot(&mut writer))?;
         self.write(|exchange| exchange.barrier(barrier))?;
+        Cork::flush();
         if barrier.kind.ends_job() && self.stage == Stage::Working {
             self.stage = Stage::Suspended(barrier.checkpoint);
         }

@@ -13,7 +13,8 @@ use crate::meters::Wait;
 impl Task {
     /// What has no credit for another batch, if anything. Sends what has waited for credit.
     pub(super) fn lacks_credit(&mut self) -> Result<Option<Wait>, TaskError> {
-        if self.room.is_free() && self.drain()? {
+        // Also while another channel is blocked: a reserved batch that is not sent keeps other producers waiting.
+        if self.drain()? && self.room.is_free() {
             return Ok(None);
         }
         Ok(Some(if self.threads.iter().any(ChainThread::is_full) { Wait::Sink } else { Wait::Channel }))
@@ -63,13 +64,15 @@ impl Task {
         Ok(empty)
     }
 
-    /// Sends batches that are not full.
+    /// Sends batches that are not full, and held watermarks that are due.
     pub(crate) fn flush(&mut self) -> Result<(), TaskError> {
         if self.unflushed {
+            self.watermark_due = None;
             let mut empty = true;
             for writer in &self.writers {
                 let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
                 empty &= writer.flush().map_err(|error| write_error(&self.vertex_name, error))?;
+                self.watermark_due = self.watermark_due.into_iter().chain(writer.watermark_due()).min();
             }
             self.unflushed = !empty;
         }
