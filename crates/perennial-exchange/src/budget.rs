@@ -13,7 +13,7 @@ pub(crate) const FULL_CHANNELS: usize = 24;
 /// Size of a gate's reserve. A larger batch is admitted alone.
 const RESERVE_BYTES: usize = 4 << 20;
 
-/// The bytes that one channel may have in flight. Its last batch may overdraw them by less than the same amount.
+/// The bytes that one channel may have in flight. Its last batch may overdraw them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Share {
     /// Bytes that one credit stands for.
@@ -34,7 +34,10 @@ impl Share {
 
     /// The credits that a batch costs; `None` if it needs a reservation.
     pub(crate) fn credits(self, bytes: usize) -> Option<u32> {
-        u32::try_from(bytes.div_ceil(self.credit_bytes).max(1)).ok().filter(|credits| *credits <= self.settings.credit)
+        // Batches are sized by a sample, so ordinary ones may cost two.
+        u32::try_from(bytes.div_ceil(self.credit_bytes).max(1))
+            .ok()
+            .filter(|credits| *credits <= self.settings.credit.max(2))
     }
 }
 

@@ -201,7 +201,9 @@ pub struct Writer<T> {
     /// Encoding of a sample record.
     sample: Vec<u8>,
     counters: Arc<Counters>,
-    is_idle: bool,
+    /// Watermarks to send without delay after idleness. Consumers ignore this producer until it has caught up, and the first
+    /// watermark may only repeat an old one.
+    urgent_watermarks: u8,
     ending: bool,
     ends_sent: bool,
 }
@@ -218,9 +220,9 @@ impl<T: Record> Writer<T> {
         counters: Arc<Counters>,
     ) -> Self {
         let partitioner = Partitioner::new(route, channels.len(), max_parallelism);
-        let writer = Self {
+        let mut writer = Self {
             groups: groups(&channels),
-            shared: Shared::new(Share::new(settings, channels.len())),
+            shared: Shared::new(Share::new(settings, 1)),
             lanes: channels.into_iter().enumerate().map(|(index, channel)| Lane::new(index, channel)).collect(),
             partitioner,
             settings,
@@ -231,14 +233,15 @@ impl<T: Record> Writer<T> {
             order: Box::new([0; GATHER_RECORDS]),
             sample: Vec::new(),
             counters,
-            is_idle: false,
+            urgent_watermarks: 0,
             ending: false,
             ends_sent: false,
         };
-        writer.with_gate_channels(1)
+        writer.set_record_bytes(size_of::<T>());
+        writer
     }
 
-    /// For consumers whose gates divide their memory budget among so many channels.
+    /// Limits each channel to one of so many equal shares of its gate's memory budget.
     #[must_use]
     pub fn with_gate_channels(mut self, channels: usize) -> Self {
         // The same budget bounds a writer with many consumers.
@@ -325,7 +328,8 @@ impl<T: Record> Writer<T> {
         {
             self.sample.clear();
             record.encode(&mut self.sample);
-            self.set_record_bytes(self.sample.len().max(size_of::<T>()));
+            let heap_bytes = if self.shared.is_wide { record.heap_bytes() } else { 0 };
+            self.set_record_bytes(self.sample.len().max(size_of::<T>() + heap_bytes));
         }
     }
 
@@ -391,6 +395,9 @@ impl<T: Record> Writer<T> {
     fn scatter_wide(&mut self, batch: &mut Vec<T>) {
         for (target, record) in self.targets.iter().zip(batch.drain(..)) {
             if let Some(lane) = self.lanes.get_mut(*target as usize) {
+                if lane.open.is_empty() {
+                    lane.open.reserve_exact(lane.last_records);
+                }
                 lane.open.push(record);
                 lane.ship_if_full(&mut self.shared);
             }
@@ -450,8 +457,12 @@ impl<T: Record> Writer<T> {
 
     fn send_due_watermark(&mut self) {
         if let Some(watermark) = self.shared.throttle.take_due(Instant::now) {
-            // Until the end of idleness arrives, consumers do not wait for this producer.
-            let linger = if std::mem::take(&mut self.is_idle) { Duration::ZERO } else { self.linger };
+            let mut linger = self.linger;
+            if self.urgent_watermarks > 0 {
+                self.urgent_watermarks -= 1;
+                self.shared.throttle.reset();
+                linger = Duration::ZERO;
+            }
             self.broadcast(Control::Time(EventTime::Watermark(watermark)), linger);
         }
     }
@@ -463,7 +474,9 @@ impl<T: Record> Writer<T> {
         }
         self.ship_open(|_| true);
         self.broadcast(control, Duration::ZERO);
-        self.is_idle |= control == Control::Time(EventTime::Idle);
+        if control == Control::Time(EventTime::Idle) {
+            self.urgent_watermarks = 2;
+        }
         if !self.shared.is_wide {
             self.lanes.iter_mut().for_each(Lane::trim);
         }

@@ -55,7 +55,7 @@ fn shuffle(from: &Network, (to, peer): &(Network, Peer), edge: u32, width: u32) 
     let writer = Writer::new(channels.collect(), route, MaxParallelism::default_for(1), SETTINGS, Arc::default());
     drop(cork);
     wait_for("credit", || room.is_free());
-    Shuffle { writer, gate, room }
+    Shuffle { writer: writer.with_gate_channels(width as usize), gate, room }
 }
 
 fn an_executor_has_one_network_thread() {

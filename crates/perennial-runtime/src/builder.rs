@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use perennial_exchange::{Cork, Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl};
 use perennial_state::{Budget, Places, SpillDirectory, StateHome};
@@ -48,7 +47,7 @@ pub(crate) struct OutEdge {
     pub(crate) channels: Vec<OutChannel>,
     /// Key groups of the consumer.
     pub(crate) max_parallelism: MaxParallelism,
-    /// Channels in the gate of a consuming subtask, over all its in-edges.
+    /// Each channel gets one of so many equal shares of its gate's memory budget.
     pub(crate) gate_channels: usize,
 }
 
@@ -141,10 +140,11 @@ impl TaskBuilder {
     /// [`TaskError::WrongJob`].
     pub fn exchange<T: Record>(&mut self, edge: usize, route: Route<T>) -> Result<Box<dyn Output<T>>, TaskError> {
         let OutEdge { channels, max_parallelism, gate_channels, .. } = self.take_edge(edge)?;
-        let writer = Writer::new(channels, route, max_parallelism, self.settings.writer, self.counters());
+        let mut writer = Writer::new(channels, route, max_parallelism, self.settings.writer, self.counters());
         // A test with a standing clock takes the same course each time.
-        let interval = if self.clock.stands() { Duration::ZERO } else { self.settings.watermark_interval };
-        let writer = writer.with_gate_channels(gate_channels).with_watermark_interval(interval);
+        if !self.clock.stands() {
+            writer = writer.with_gate_channels(gate_channels).with_watermark_interval(self.settings.watermark_interval);
+        }
         let writer = Arc::new(Mutex::new(writer));
         self.writers.push(Arc::clone(&writer) as SharedWriter);
         Ok(Box::new(ExchangeOutput {

@@ -168,7 +168,10 @@ impl Wiring {
             };
             let mut channels = Vec::new();
             let consumers = edge.ship.targets(attempt.subtask, source.parallelism, target.parallelism);
-            let (_, gate_channels) = self.gate_edges(edge.target, consumers.start);
+            // By in-edge first, so that a wide side input does not take the budget of a narrow main input.
+            let (in_edges, _) = self.gate_edges(edge.target, consumers.start);
+            let producers = in_edges.iter().find(|at| at.edge == index).map_or(1, |at| at.producers);
+            let gate_channels = producers as usize * in_edges.len();
             for consumer in consumers {
                 let place = placement.of(edge.target, consumer).ok_or_else(|| TaskError::WrongJob {
                     reason: format!("subtask {consumer} of `{}` has no place", target.name),

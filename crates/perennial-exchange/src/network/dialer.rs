@@ -85,6 +85,8 @@ impl Dialer {
         while self.lookups < LOOKUPS_MAX
             && let Some(dial) = self.unresolved.pop_front()
         {
+            // Waiting for the lookups of other peers is no failure of this one.
+            let dial = Dial { started: dial.started + (now - dial.due), ..dial };
             match self.start_lookup(dial.clone()) {
                 Ok(()) => self.lookups += 1,
                 Err(error) => self.failed(dial, &error, now),

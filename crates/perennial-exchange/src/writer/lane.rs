@@ -78,6 +78,8 @@ pub(super) struct Lane<T> {
     /// Records that have left the open batch.
     shipped: u64,
     shipped_at_trim: u64,
+    /// Length of the last batch.
+    pub(super) last_records: usize,
     usage: Usage,
 }
 
@@ -93,6 +95,7 @@ impl<T: Record> Lane<T> {
             watermark: None,
             shipped: 0,
             shipped_at_trim: 0,
+            last_records: 0,
             usage: Usage::default(),
         }
     }
@@ -123,6 +126,7 @@ impl<T: Record> Lane<T> {
             self.control(Control::Time(EventTime::Watermark(held)), shared);
         }
         let mut batch = std::mem::take(&mut self.open);
+        self.last_records = batch.len();
         self.shipped += batch.len() as u64;
         if self.is_waiting() || !self.try_send(&mut batch, shared) {
             if !self.is_waiting() {
@@ -181,10 +185,10 @@ impl<T: Record> Lane<T> {
         }
         let bytes = match self.channel {
             OutChannel::Local { .. } if shared.is_wide => {
-                batch.shrink_to_fit();
                 size_of_val(batch.as_slice()) + batch.iter().map(T::heap_bytes).sum::<usize>()
             }
-            OutChannel::Local { .. } => batch.len().saturating_mul(shared.record_bytes),
+            // Few channels hold little, so their records are not measured.
+            OutChannel::Local { .. } => 0,
             OutChannel::Remote(_) => {
                 shared.frame.resize(HEADER_BYTES, 0);
                 T::encode_batch(batch, &mut shared.frame);
@@ -230,6 +234,7 @@ fn local_payload<T: Record>(batch: &mut Vec<T>, gate: &Gate, channel: &LocalChan
         return Payload::Local(encoded);
     }
     if shared.is_wide {
+        batch.shrink_to_fit();
         return Payload::Local(Box::new(std::mem::take(batch)));
     }
     let mut boxed = channel.spare().unwrap_or_else(|| Box::new(Vec::with_capacity(batch.capacity())));

@@ -498,3 +498,14 @@ fn idle_channels_keep_no_buffers() {
         assert_eq!(channel.spare::<Vec<Numbered>>().is_some(), is_kept);
     }
 }
+
+#[test]
+fn a_full_batch_of_a_wide_exchange_needs_no_reservation() {
+    let gate = Arc::new(Gate::new(1));
+    let channel = Arc::new(LocalChannel::new(Credit::new(1, Arc::new(Room::new(Arc::default())))));
+    let channels = vec![OutChannel::Local { gate: Arc::clone(&gate), index: 0, channel }];
+    let settings = WriterSettings { segment_bytes: 64 << 10, credit: 1 };
+    let mut writer = Writer::new(channels, Route::Forward, max(), settings, Arc::default()).with_gate_channels(256);
+    writer.push(&mut vec![vec!["abc".to_owned(); 20]; 1000]).unwrap();
+    assert!(matches!(gate.take(), Some((_, Element::Data(_)))));
+}

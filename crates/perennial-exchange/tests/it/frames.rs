@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use perennial_exchange::EventTime::Watermark;
+use perennial_exchange::EventTime::{Idle, Watermark};
 use perennial_exchange::{
     ChannelKey, Counters, Element, Gate, OutChannel, Peer, Room, Route, Writer, WriterControl, WriterSettings,
 };
@@ -63,5 +63,14 @@ fn a_burst_of_watermarks_is_merged_and_its_last_one_arrives() {
     assert!(counters.remote_bytes_out.load(Ordering::Relaxed) <= allowed * 2 * WATERMARK_FRAME);
     for gate in gates {
         wait_for("the last watermark", || matches!(gate.take(), Some((_, Element::Watermark(Watermark(1000))))));
+    }
+}
+
+#[test]
+fn the_watermark_that_catches_up_after_idleness_is_not_held() {
+    let mut writer = writer(8).0.with_watermark_interval(Duration::from_secs(1));
+    for time in [Watermark(1), Idle, Watermark(1), Watermark(9)] {
+        writer.watermark(time).unwrap();
+        assert_eq!(writer.watermark_due(), None);
     }
 }

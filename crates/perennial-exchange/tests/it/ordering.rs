@@ -169,7 +169,7 @@ fn run(executors: &[(Network, Peer)], scripts: Vec<Vec<Step>>, width: usize, int
         let route = Route::Custom(Box::new(|row: &Row, _| row.0));
         let settings = WriterSettings { segment_bytes: 200, credit: CREDIT };
         let writer = Writer::new(channels.collect(), route, MaxParallelism::default_for(1), settings, Arc::default());
-        let writer = writer.with_watermark_interval(interval);
+        let writer = writer.with_gate_channels(PRODUCERS).with_watermark_interval(interval);
         Producer {
             writer,
             room,

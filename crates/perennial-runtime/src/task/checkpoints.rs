@@ -100,8 +100,6 @@ impl Task {
             self.obey(command)?;
             any = true;
         }
-        // An operator may emit when it hears of a checkpoint.
-        self.unflushed |= any;
         Ok(any)
     }
 
