@@ -43,6 +43,11 @@ enum Seen {
 
 /// Appends to the history of a channel. Times with nothing between them may be merged.
 fn note(history: &mut Vec<Seen>, seen: Seen) {
+    // The frame for all channels repeats a held watermark where it has preceded records. The valve ignores that.
+    let last_control = history.iter().rfind(|earlier| !matches!(earlier, Seen::Record(_)));
+    if matches!(seen, Seen::Time(EventTime::Watermark(_))) && last_control == Some(&seen) {
+        return;
+    }
     while let (Seen::Time(new), Some(Seen::Time(last))) = (seen, history.last())
         && (new != EventTime::Idle || *last == EventTime::Idle)
     {
