@@ -8,10 +8,11 @@ import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.apache.flink.streaming.api.functions.sink.v2.DiscardingSink;
 
 /**
- * The keyed count in Flink's local cluster with one slot and RocksDB. Gives each key a count, then prints the records a second for each
- * share of hot records.
+ * The keyed count in Flink's local cluster with one slot and RocksDB. Gives each key a count and warms the cache, then prints the records
+ * a second of two windows for each share of hot records.
  *
- * <p>Arguments: MiB of memory, keys, hot keys, seconds of each measurement, and the percents of the records that go to the hot keys.
+ * <p>Arguments: MiB of memory, keys, hot keys, records of the warm-up, seconds of a window, and the percents of the records that go to the
+ * hot keys.
  */
 public final class Peer {
     /** Records that the count has seen. Only its thread writes the number. */
@@ -19,8 +20,12 @@ public final class Peer {
     private static volatile long hotRecords;
 
     public static void main(String[] args) throws Exception {
-        long keys = Long.parseLong(args[1]), hotKeys = Long.parseLong(args[2]), millis = Long.parseLong(args[3]) * 1000;
+        long keys = Long.parseLong(args[1]), hotKeys = Long.parseLong(args[2]);
+        long warmUpRecords = Long.parseLong(args[3]), millis = Long.parseLong(args[4]) * 1000;
+        hotRecords = Long.parseLong(args[5]);
         Configuration options = new Configuration();
+        options.setString("rest.bind-address", "127.0.0.1");
+        options.setString("rest.address", "127.0.0.1");
         options.setString("state.backend.type", "rocksdb");
         // Without these two, the indexes do not fit into RocksDB's cache, and it counts some hundred records a second.
         options.setString("state.backend.rocksdb.memory.partitioned-index-filters", "true");
@@ -32,16 +37,18 @@ public final class Peer {
             return index < keys ? index : random / 100 % (random % 100 < hotRecords ? hotKeys : keys);
         }).returns(Types.LONG).keyBy(key -> key, Types.LONG).map(new Count(keys)).sinkTo(new DiscardingSink<>());
         var job = env.executeAsync();
-        while (counted < keys && !job.getJobExecutionResult().isDone()) {
+        while (counted < keys + warmUpRecords && !job.getJobExecutionResult().isDone()) {
             Thread.sleep(500);
         }
-        for (int at = 4; at < args.length; at++) {
+        for (int at = 5; at < args.length; at++) {
             hotRecords = Long.parseLong(args[at]);
-            // The hot keys come into the cache meanwhile.
+            // Records of the previous load are still in the network buffers.
             Thread.sleep(millis);
-            long before = counted, start = System.nanoTime();
-            Thread.sleep(millis);
-            System.out.println((counted - before) * 1e9 / (System.nanoTime() - start));
+            for (int window = 0; window < 2; window++) {
+                long before = counted, start = System.nanoTime();
+                Thread.sleep(millis);
+                System.out.println((counted - before) * 1e9 / (System.nanoTime() - start));
+            }
         }
         job.cancel().get();
         // The local cluster leaves threads behind.

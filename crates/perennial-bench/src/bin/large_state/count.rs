@@ -24,6 +24,8 @@ pub(crate) struct Plan {
     pub(crate) budget: Option<u64>,
     pub(crate) keys: u64,
     pub(crate) hot_keys: u64,
+    /// Records of the first load before its window begins.
+    pub(crate) warm_up_records: u64,
     /// The job puts its numbers into maps of so many entries, and counts nothing.
     pub(crate) map_entries: Option<u64>,
     pub(crate) checkpoint_interval: Option<Duration>,
@@ -114,7 +116,8 @@ fn look(index: u64, plan: &Plan) {
         eprintln!("a pause of {pause:.1?} before record {index}, in window {}", seen.rates.len());
     }
     seen.longest_pause = pause.max(seen.longest_pause);
-    if index < plan.keys {
+    HOT_RECORDS.store(plan.loads.get(seen.rates.len()).copied().unwrap_or_default(), Relaxed);
+    if index < plan.keys + plan.warm_up_records {
         return;
     }
     let (since, first) = *window.get_or_insert((now, index));
@@ -122,5 +125,4 @@ fn look(index: u64, plan: &Plan) {
         seen.rates.push((index - first) as f64 / (now - since).as_secs_f64());
         *window = Some((now, index));
     }
-    HOT_RECORDS.store(plan.loads.get(seen.rates.len()).copied().unwrap_or_default(), Relaxed);
 }

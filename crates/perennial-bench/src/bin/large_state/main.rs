@@ -27,6 +27,10 @@ const BARS: [(u64, f64); 3] = [(99, 0.5), (90, 0.12), (0, 0.015)];
 /// Records a second, as a multiple of Flink's with RocksDB in as much memory.
 const TIMES_MIN: f64 = 5.0;
 
+/// Records for each hot key before anything is measured, after which 99 % of these keys have been read. A fixed time would warm only the
+/// faster engine's cache.
+const WARM_UP_PER_HOT_KEY: u64 = 5;
+
 /// Entries of a small map and of a large one, and how many times as long a `put` into the large one may take.
 const MAP_ENTRIES: [u64; 2] = [10, 1_000_000];
 const PUT_TIMES_MAX: f64 = 3.0;
@@ -94,12 +98,14 @@ impl Cli {
         (self.budget << 20) * self.times / KEY_BYTES
     }
 
-    /// The count within the budget. Each load has two windows, and the hot keys come into memory during the first.
+    /// The count within the budget. Each load has two windows, and the cache adapts to it during the first.
     fn plan(&self) -> Plan {
+        let hot_keys = self.keys() * self.hot_keys / 100;
         Plan {
             budget: Some(self.budget),
             keys: self.keys(),
-            hot_keys: self.keys() * self.hot_keys / 100,
+            hot_keys,
+            warm_up_records: WARM_UP_PER_HOT_KEY * hot_keys,
             map_entries: None,
             checkpoint_interval: None,
             loads: BARS.into_iter().flat_map(|(hot_records, _)| [hot_records; 2]).collect(),
@@ -145,9 +151,10 @@ fn compare(cli: &Cli) -> Result<Report> {
         };
         let seen = format!("{:.1} % ({:.2} of {:.1} M records/s)", 100.0 * rate / whole, rate / 1e6, whole / 1e6);
         report.row(format!("{what}: speed"), format!("≥ {} %", bar * 100.0), seen, rate / whole >= bar);
-        if let Some(flink) = flink.next() {
+        if let Some([first, second]) = flink.next() {
+            let flink = first.max(second);
             let (bar, times) = (format!("≥ {TIMES_MIN} times"), rate / flink);
-            let seen = format!("{times:.1} times (Flink {:.3} M records/s)", flink / 1e6);
+            let seen = format!("{times:.1} times (Flink {:.3}, then {:.3} M records/s)", first / 1e6, second / 1e6);
             report.row(format!("{what}: beside Flink with RocksDB"), bar, seen, times >= TIMES_MIN);
         }
     }
@@ -155,7 +162,7 @@ fn compare(cli: &Cli) -> Result<Report> {
     judge_pauses(&mut report, "on disk", &on_disk);
     judge_pauses(&mut report, "in memory", &in_memory);
     let [small, large] = MAP_ENTRIES.map(|entries| {
-        let seen = measure(&Plan { map_entries: Some(entries), loads: vec![0], ..cli.plan() })?;
+        let seen = measure(&Plan { map_entries: Some(entries), loads: vec![0], warm_up_records: 0, ..cli.plan() })?;
         seen.rates.first().copied().context("the job has measured nothing")
     });
     let (small, large) = (small?, large?);
@@ -187,16 +194,16 @@ fn judge_pauses(report: &mut Report, how: &str, seen: &Seen) {
     report.information(format!("longer pauses with state {how}"), format!("{} of {}", seen.long_pauses, seen.pauses));
 }
 
-/// Flink's records a second, for each of the bars.
-fn flink(cli: &Cli) -> Result<Vec<f64>> {
+/// Flink's records a second in two successive windows, for each of the bars. With a warm cache they are about equal.
+fn flink(cli: &Cli) -> Result<Vec<[f64; 2]>> {
     let jobs = Jobs::fetch(&[("Peer.java", include_str!("Peer.java"))])?;
-    let numbers = [cli.budget, cli.keys(), cli.plan().hot_keys, cli.seconds];
+    let numbers = [cli.budget, cli.keys(), cli.plan().hot_keys, cli.plan().warm_up_records, cli.seconds];
     let numbers = numbers.into_iter().chain(BARS.map(|(hot_records, _)| hot_records));
     let done = jobs.java("1g").arg("Peer").args(numbers.map(|number| number.to_string())).output()?;
     let printed = String::from_utf8_lossy(&done.stdout);
     let rates: Vec<f64> = printed.lines().filter_map(|line| line.parse().ok()).filter(|rate| *rate > 0.0).collect();
-    ensure!(rates.len() == BARS.len(), "Flink's job has failed: {printed}");
-    Ok(rates)
+    ensure!(rates.len() == 2 * BARS.len(), "Flink's job has failed: {printed}");
+    Ok(rates.as_chunks().0.to_vec())
 }
 
 fn measure(plan: &Plan) -> Result<Seen> {
