@@ -18,8 +18,8 @@ use crate::query::Query;
 const SHARE_MIN: f64 = 0.75;
 
 /// The same as a multiple of Flink's: of each query, and their geometric mean.
-const TIMES_MIN: f64 = 1.5;
-const MEAN_MIN: f64 = 3.0;
+const TIMES_MIN: f64 = 2.0;
+const MEAN_MIN: f64 = 5.0;
 
 /// Runs a query in this process.
 pub(crate) fn job(query: &str, events: u64, slots: u32) -> Result<()> {
