@@ -2,18 +2,25 @@
 //!
 //! An allocator keeps freed memory for a while, and a budget does not count it. So large blocks are mappings of their own.
 //!
-//! A look-up in a table of a million keys misses the processor's caches, and with pages of 4 KiB its page tables, too. Linux gives huge pages
-//! to those who ask for them, which is its default, so large blocks ask. glibc can ask for all memory of a process (`glibc.malloc.hugetlb=1`), but
-//! in version 2.36 it depends on what happens to lie on its stack whether it does: it compares a text that it has read and not ended.
+//! Lookups in a very large table miss the TLB, so such blocks ask for transparent huge pages. Smaller blocks do not: a fault on a huge page
+//! can occupy a core for milliseconds, which shows in the latency of the tasks on that core.
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 /// Bytes of a huge page wherever it matters; others round more off.
 const HUGE_PAGE: usize = 2 << 20;
+
+/// Smaller blocks use ordinary pages.
+const HUGE_PAGES_MIN: usize = 64 << 20;
+
+/// Bytes that one system call populates. The process cannot map other memory meanwhile.
+const POPULATE_STEP: usize = 256 << 10;
 
 /// No page is smaller, so a mapping has this alignment.
 const PAGE_MIN: usize = 4 << 10;
@@ -27,7 +34,26 @@ const RELEASED_MIN: u64 = 1 << 20;
 pub(crate) struct Memory<const MAPPED_MIN: usize>;
 
 /// Small tables come and go with windows, and are quicker in memory that was used before.
-pub(crate) type TableMemory = Memory<HUGE_PAGE>;
+type TableBlocks = Memory<HUGE_PAGE>;
+
+/// The memory of a hash table, and where its allocation is reported.
+#[derive(Debug, Default)]
+pub(crate) struct TableMemory(pub(crate) Option<Arc<Progress>>);
+
+/// How much of a block is populated, for another thread to read.
+#[derive(Debug, Default)]
+pub(crate) struct Progress(AtomicU64);
+
+impl Progress {
+    /// From 0 to 1.
+    pub(crate) fn fraction(&self) -> f64 {
+        f64::from_bits(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set(&self, fraction: f64) {
+        self.0.store(fraction.to_bits(), Ordering::Relaxed);
+    }
+}
 
 /// A list that lives as long as a run, or as the work on a run.
 pub(crate) type MappedVec<T> = allocator_api2::vec::Vec<T, Memory<{ 32 * PAGE_MIN }>>;
@@ -51,7 +77,9 @@ unsafe impl<const MAPPED_MIN: usize> Allocator for Memory<MAPPED_MIN> {
         let first = unsafe { mmap_anonymous(anywhere, layout.size(), access, MapFlags::PRIVATE) };
         let first = first.ok().and_then(|first| NonNull::new(first.cast())).ok_or(AllocError)?;
         let memory = NonNull::slice_from_raw_parts(first, layout.size());
-        ask_for_huge_pages(memory);
+        if memory.len() >= HUGE_PAGES_MIN {
+            ask_for_huge_pages(memory);
+        }
         Ok(memory)
     }
 
@@ -66,25 +94,40 @@ unsafe impl<const MAPPED_MIN: usize> Allocator for Memory<MAPPED_MIN> {
     }
 }
 
-/// Only for huge pages that lie in it whole. They are had at once: else the first records of a table would wait for all of its pages.
-fn ask_for_huge_pages(memory: NonNull<[u8]>) {
-    let to_first = memory.cast::<u8>().align_offset(HUGE_PAGE);
-    let whole = memory.len().saturating_sub(to_first) / HUGE_PAGE * HUGE_PAGE;
-    if whole == 0 {
-        return;
+#[expect(unsafe_code, reason = "collections get their memory by an unsafe trait")]
+// SAFETY: all blocks come from `TableBlocks`, and return there.
+unsafe impl Allocator for TableMemory {
+    fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
+        let memory = TableBlocks::default().allocate(layout)?;
+        if !TableBlocks::maps(layout) {
+            return Ok(memory);
+        }
+        // Otherwise each of a table's first records would wait for a page fault.
+        for start in (0..memory.len()).step_by(POPULATE_STEP) {
+            let end = memory.len().min(start + POPULATE_STEP);
+            // SAFETY: the range is within the new mapping, and the advice changes no content.
+            let _refused_by_old_kernels =
+                unsafe { madvise(memory.byte_add(start).as_ptr().cast(), end - start, Advice::LinuxPopulateWrite) };
+            if let Some(progress) = &self.0 {
+                progress.set(end as f64 / memory.len() as f64);
+            }
+        }
+        Ok(memory)
     }
+
+    unsafe fn deallocate(&self, memory: NonNull<u8>, layout: Layout) {
+        // SAFETY: the caller promises the same.
+        unsafe { TableBlocks::default().deallocate(memory, layout) }
+    }
+}
+
+fn ask_for_huge_pages(mapping: NonNull<[u8]>) {
     // To keep its own memory out of huge pages, mimalloc has disabled them for the whole process.
     #[cfg(feature = "mimalloc")]
     let _refused_by_old_kernels = rustix::thread::disable_transparent_huge_pages(false);
     #[expect(unsafe_code, reason = "advice may in general take memory away")]
-    // SAFETY: the range lies in `memory`, which was allocated just now, and neither advice changes any content.
-    let _refused_by_old_kernels = unsafe {
-        let first = memory.cast::<u8>().add(to_first);
-        let advise = |at: usize, bytes, advice| madvise(first.add(at).as_ptr().cast(), bytes, advice);
-        _ = advise(0, whole, Advice::LinuxHugepage);
-        // One at a time, because the process cannot map other memory meanwhile.
-        (0..whole).step_by(HUGE_PAGE).try_for_each(|at| advise(at, HUGE_PAGE, Advice::LinuxPopulateWrite))
-    };
+    // SAFETY: this advice changes no content.
+    let _refused_by_old_kernels = unsafe { madvise(mapping.as_ptr().cast(), mapping.len(), Advice::LinuxHugepage) };
 }
 
 /// Has an x86 processor load an address into its second cache, without waiting. Stable Rust has no such call for other processors.
@@ -141,21 +184,23 @@ mod tests {
     }
 
     #[test]
-    fn large_memory_is_in_huge_pages_where_linux_has_them() {
+    fn only_very_large_memory_is_in_huge_pages_where_linux_has_them() {
         if !fs::exists("/sys/kernel/mm/transparent_hugepage/enabled").unwrap() {
             return;
         }
-        let mut memory = allocator_api2::vec::Vec::<u8, TableMemory>::with_capacity_in(5 * HUGE_PAGE, Memory);
+        let is_huge = |at: *const u8| flags_of(at.wrapping_add(2 * HUGE_PAGE)).split(' ').any(|flag| flag == "hg");
+        let mut memory = allocator_api2::vec::Vec::with_capacity_in(5 * HUGE_PAGE, TableMemory::default());
         memory.push(1);
-        let inside = memory.as_ptr().wrapping_add(2 * HUGE_PAGE);
-        assert!(flags_of(inside).split(' ').any(|flag| flag == "hg"), "{}", flags_of(inside));
+        assert!(!is_huge(memory.as_ptr()));
+        memory.reserve(HUGE_PAGES_MIN);
+        assert!(is_huge(memory.as_ptr()));
         memory.extend(std::iter::repeat_n(2, 6 * HUGE_PAGE));
         assert_eq!((memory.first(), memory.last(), memory.len()), (Some(&1), Some(&2), 6 * HUGE_PAGE + 1));
     }
 
     #[test]
     fn small_memory_is_as_it_always_is() {
-        let mut memory = allocator_api2::vec::Vec::<u64, TableMemory>::new_in(Memory);
+        let mut memory = allocator_api2::vec::Vec::<u64, _>::new_in(TableMemory::default());
         memory.extend(0..1000);
         assert_eq!(memory.iter().sum::<u64>(), 499_500);
     }

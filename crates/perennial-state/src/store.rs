@@ -10,6 +10,7 @@
 
 mod garbage;
 mod generation;
+mod next_table;
 mod peek;
 mod runs;
 mod scan;
@@ -24,9 +25,10 @@ use std::time::Instant;
 
 use perennial_types::{Key, Record, murmur};
 
-use crate::background::{Background, Patience, drop_aside};
+use crate::background::drop_aside;
 use crate::budget::Account;
 use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
+use next_table::NextTable;
 pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge};
 pub use scan::ScanCursor;
 use sizes::{Sizes, is_large};
@@ -96,7 +98,7 @@ pub struct KeyedStore<K, V> {
 enum Behind<K, V> {
     Nothing,
     /// Nothing, and the next table is being made.
-    Larger(Background<KeyedTable<K, V>>),
+    Larger(NextTable<K, V>),
     /// The table before. Its buckets from this number on are still to move.
     Smaller(Box<KeyedTable<K, V>>, usize),
     Spilled(Box<Spilled<K, V>>),
@@ -502,17 +504,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                     // The table is used up before state goes to disk.
                     return Ok((room >= wanted + len / 32).then_some(room));
                 }
-                let larger = Background::start(len, self.table.successor(entries));
+                let larger = NextTable::start(&self.table, entries);
                 self.behind = Behind::Larger(larger.map_err(StateFileError::Write)?);
                 return self.grow(wanted, share);
             }
             Behind::Larger(larger) => {
-                let patience = match wanted {
-                    0 => Patience::NONE,
-                    _ if room < wanted => Patience::Endless,
-                    _ => Patience::with_room(room.saturating_sub(last_part / 2), last_part / 2),
-                };
-                if let Some(larger) = larger.take(patience) {
+                if let Some(larger) = larger.take(room, wanted) {
                     self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);
                 }
             }

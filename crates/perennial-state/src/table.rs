@@ -13,6 +13,7 @@ use std::borrow::Borrow;
 use std::hash::BuildHasher;
 use std::mem::needs_drop;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Instant;
 
 use foldhash::fast::RandomState;
@@ -21,7 +22,7 @@ use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
-use crate::memory::{Memory, TableMemory, prefetch};
+use crate::memory::{Progress, TableMemory, prefetch};
 use crate::sweep::Marks;
 use crate::{Freeze, Frozen, KeySelector};
 
@@ -48,7 +49,7 @@ impl<K: Key, V: Record> Default for KeyedTable<K, V> {
 impl<K: Key, V: Record> KeyedTable<K, V> {
     /// An empty table.
     pub fn new() -> Self {
-        Self { hasher: RandomState::default(), entries: HashTable::new_in(Memory), marks: None }
+        Self { hasher: RandomState::default(), entries: HashTable::new_in(TableMemory::default()), marks: None }
     }
 
     /// Memory of a bucket, with its control byte.
@@ -56,13 +57,17 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// An empty table with room for so many entries.
     pub(crate) fn with_capacity(entries: usize) -> Self {
-        Self { entries: HashTable::with_capacity_in(entries, Memory), ..Self::new() }
+        Self { entries: HashTable::with_capacity_in(entries, TableMemory::default()), ..Self::new() }
     }
 
     /// Makes the table that takes the place of this one. Both hash alike, so entries that move in the order of their buckets arrive in order.
-    pub(crate) fn successor(&self, entries: usize) -> impl FnOnce() -> Self + Send + use<K, V> {
+    pub(crate) fn successor(
+        &self,
+        entries: usize,
+        progress: Arc<Progress>,
+    ) -> impl FnOnce() -> Self + Send + use<K, V> {
         let hasher = self.hasher.clone();
-        move || Self { hasher, ..Self::with_capacity(entries) }
+        move || Self { hasher, entries: HashTable::with_capacity_in(entries, TableMemory(Some(progress))), marks: None }
     }
 
     /// Memory of a table with room for so many entries.
@@ -120,7 +125,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// and a process that ends does not go on with it.
     pub fn retire(&mut self) {
         self.marks = None;
-        let entries = std::mem::replace(&mut self.entries, HashTable::new_in(Memory));
+        let entries = std::mem::replace(&mut self.entries, HashTable::new_in(TableMemory::default()));
         if needs_drop::<(K, V)>() {
             drop_aside(entries.len(), entries);
         }
