@@ -66,8 +66,8 @@ fn will_page<V: Record>(owned_bytes: u64) -> bool {
     V::STATE_PARTS > 0 && owned_bytes > 2 << 10
 }
 
-/// New keys are many when one in so many records has one.
-const MANY_NEW_KEYS: usize = 8;
+/// New keys are many when one in so many records has one. Each misses the caches, which costs as much as dozens of prefetches.
+const MANY_NEW_KEYS: usize = 32;
 
 /// The generations get what the largest value leaves, but at least half of the share.
 fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>) -> Means<'a> {

@@ -29,6 +29,9 @@ use crate::{Freeze, Frozen, KeySelector};
 /// A table whose entries together have fewer bytes stays in the cache of a core.
 const PREFETCHED_BYTES_MIN: usize = 1 << 20;
 
+/// The same if values own heap memory, which competes for that cache.
+const PREFETCHED_BYTES_MIN_WITH_HEAP: usize = 128 << 10;
+
 /// Bytes that an x86 processor loads at once.
 const CACHE_LINE: usize = 64;
 
@@ -138,7 +141,8 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     #[inline]
     pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S, has_new_keys: bool) {
         let is_dear = needs_drop::<K>() || needs_drop::<T>() && !has_new_keys;
-        if is_dear || self.len() * Self::BUCKET_BYTES < PREFETCHED_BYTES_MIN {
+        let bytes_min = if needs_drop::<V>() { PREFETCHED_BYTES_MIN_WITH_HEAP } else { PREFETCHED_BYTES_MIN };
+        if is_dear || self.len() * Self::BUCKET_BYTES < bytes_min {
             return;
         }
         let Some(addresses) = self.addresses() else { return };
@@ -150,7 +154,11 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
             prefetch(control);
             prefetch(bucket);
             // A new entry takes the first free bucket, which is often in the next cache line.
-            prefetch(bucket.wrapping_byte_sub(CACHE_LINE));
+            prefetch(bucket.wrapping_byte_sub(CACHE_LINE.max(size_of::<(K, V)>())));
+            // A wide entry usually ends in another cache line.
+            if size_of::<(K, V)>() > CACHE_LINE / 2 {
+                prefetch(bucket.wrapping_add(1).wrapping_byte_sub(1));
+            }
         }
     }
 
