@@ -169,7 +169,15 @@ impl Timeline<i64> {
     /// Returns whether the time is new.
     #[inline]
     pub(crate) fn insert_unique(&mut self, time: i64) -> bool {
-        self.edit(time, |chunk| chunk.binary_search(&time).map_err(|at| chunk.insert(at, time)).is_err())
+        // A window's trigger registers the same timer for each record, or the only one after a session has grown.
+        match self {
+            Self::Short(times) if times.last() == Some(&time) => false,
+            Self::Short(times) if times.is_empty() => {
+                times.push(time);
+                true
+            }
+            _ => self.edit(time, |chunk| chunk.binary_search(&time).map_err(|at| chunk.insert(at, time)).is_err()),
+        }
     }
 
     /// Returns whether the time was there.

@@ -114,7 +114,7 @@ impl<A, S> KeyWindows<A, S> {
     }
 
     /// When the next timer is due, or the next window is over.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next_looks(&self, ends: Ends) -> Both<i64> {
         let first = |looks: &BTreeSet<(i64, u64)>| looks.first().map_or(i64::MAX, |(time, _)| *time);
         let parked = self.parked.as_deref().map_or(NEVER, |Parked { by_look, .. }| Both {

@@ -277,6 +277,10 @@ where
     {
         let at = of_key.open.iter().position(|open| open.window == window).unwrap_or_else(|| {
             let (contents, trigger, timers) = (None, Tr::State::default(), Timers::default());
+            if of_key.open.is_empty() {
+                // Most keys have one window, and a `Vec` would allocate for four.
+                of_key.open.reserve_exact(1);
+            }
             of_key.open.push(Open { window, contents, trigger, timers });
             of_key.open.len() - 1
         });
@@ -298,7 +302,7 @@ where
         let mut context = TriggerContext { watermark: self.watermark, now_ms: self.now_ms, timers: &mut open.timers };
         let result = self.trigger.on_element(&record, time, &open.window, &mut open.trigger, &mut context);
         self.aggregate.add(open.contents.get_or_insert_with(|| self.aggregate.create_accumulator()), record);
-        self.obey(result, key, open)
+        if result == TriggerResult::Continue { Ok(()) } else { self.obey(result, key, open) }
     }
 
     /// Adds a record to the session around it, which may join several.
@@ -426,6 +430,7 @@ where
     }
 
     /// Sees to it that a key is looked at when its next timer is due or its next window is over, unless it is `queued` by then.
+    #[inline(always)]
     fn look_again<K: Key>(
         &self,
         key: &K,

@@ -122,11 +122,13 @@ impl TriggerContext<'_> {
     }
 
     /// Has [`Trigger::on_event_time`] called when the watermark reaches this time. Asked for twice it is called once.
+    #[inline]
     pub fn register_event_time_timer(&mut self, time: i64) {
         self.timers.event.insert_unique(time);
     }
 
     /// Has [`Trigger::on_processing_time`] called when the clock reaches this time. Asked for twice it is called once.
+    #[inline]
     pub fn register_processing_time_timer(&mut self, time: i64) {
         self.timers.processing.insert_unique(time);
     }
