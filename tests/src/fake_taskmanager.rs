@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use perennial_base::unix_ms;
 use perennial_rpc::taskmanager::{
-    Action, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport, FromTaskManager,
-    Hardware, Incoming, Registration, TaskProgress, ToTaskManager, attach,
+    Action, CheckpointReport, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport,
+    FromTaskManager, Hardware, Incoming, Registration, TaskProgress, ToTaskManager, attach,
 };
 use perennial_types::{
     ClusterId, ExecutionAttemptId, ExecutionState, Fence, Incarnation, JobId, TaskCounts, TaskManagerId, TaskMetrics,
+    TaskSnapshot,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -28,6 +30,9 @@ pub enum Manner {
 /// How often it says that it lives: well below any `heartbeat.timeout`.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 
+/// How often an executor reports the metrics of its tasks.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 struct State {
     executors: BTreeMap<JobId, BTreeMap<ExecutionAttemptId, ExecutionState>>,
@@ -45,6 +50,8 @@ pub struct FakeTaskManager {
     slots: u32,
     manner: Manner,
     heartbeats: bool,
+    reports_metrics: bool,
+    snapshots: Option<Arc<dyn Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync>>,
     carries_checkpoints: bool,
     /// Where its executors say that they listen.
     data_address: String,
@@ -76,6 +83,8 @@ impl FakeTaskManager {
             slots,
             manner: Manner::Runs,
             heartbeats: false,
+            reports_metrics: false,
+            snapshots: None,
             carries_checkpoints: true,
             data_address: format!("{name}:4000"),
             cluster: None,
@@ -93,6 +102,16 @@ impl FakeTaskManager {
     /// The same, saying that it lives. Without this it is silent between reports, and is given up for it.
     pub fn with_heartbeats(self) -> Self {
         Self { heartbeats: true, ..self }
+    }
+
+    /// The same, reporting the metrics of its tasks as often as an executor does.
+    pub fn with_metrics(self) -> Self {
+        Self { reports_metrics: true, ..self }
+    }
+
+    /// The same with tasks that acknowledge checkpoints with these snapshots. Without this they do not answer.
+    pub fn with_snapshots(self, snapshot: impl Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync + 'static) -> Self {
+        Self { snapshots: Some(Arc::new(snapshot)), ..self }
     }
 
     /// The same as the releases have it that write checkpoints to directories only.
@@ -215,6 +234,9 @@ impl FakeTaskManager {
 
     async fn converse(&self, sender: mpsc::Sender<FromTaskManager>, mut incoming: Incoming<ToTaskManager>) {
         let mut heartbeat = tokio::time::interval(HEARTBEAT_EVERY);
+        let mut metrics = tokio::time::interval(PROGRESS_EVERY);
+        metrics.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        let mut is_leader = false;
         loop {
             let message = tokio::select! {
                 message = incoming.next() => message,
@@ -224,11 +246,19 @@ impl FakeTaskManager {
                     _ = sender.send(FromTaskManager::Heartbeat { from, stale_commands: 0, process, epoch }).await;
                     continue;
                 }
+                _ = metrics.tick(), if self.reports_metrics && is_leader => {
+                    for job in self.executors() {
+                        let tasks = self.running(job).into_iter().map(|attempt| progress(job, attempt, unix_ms()));
+                        _ = sender.send(FromTaskManager::Progress(tasks.collect())).await;
+                    }
+                    continue;
+                }
             };
             let Some(Ok(message)) = message else { return };
             match message {
                 ToTaskManager::Leadership(leadership) => {
-                    if leadership.leader == Some(leadership.from) {
+                    is_leader = leadership.leader == Some(leadership.from);
+                    if is_leader {
                         _ = sender.send(FromTaskManager::Register(self.registration())).await;
                     }
                 }
@@ -311,7 +341,21 @@ impl FakeTaskManager {
                     said.push(FromTaskManager::Execution(report(job, attempt, ExecutionState::Canceled)));
                 }
             }
-            (Action::TriggerCheckpoint(_) | Action::NotifyCheckpoint(_), _) => said.push(answer(Ok(CommandDone::Done))),
+            (Action::TriggerCheckpoint(trigger), _) => {
+                said.push(answer(Ok(CommandDone::Done)));
+                let Some(snapshot) = &self.snapshots else { return said };
+                let executions = state.executors.get(&job).into_iter().flatten();
+                said.extend(executions.filter(|(_, state)| !state.is_terminal()).map(|(attempt, _)| {
+                    let result = Ok(snapshot(*attempt));
+                    FromTaskManager::Checkpoint(CheckpointReport {
+                        job,
+                        attempt: *attempt,
+                        checkpoint: trigger.checkpoint,
+                        result,
+                    })
+                }));
+            }
+            (Action::NotifyCheckpoint(_), _) => said.push(answer(Ok(CommandDone::Done))),
             (Action::StopExecutor, _) => {
                 state.executors.remove(&job);
                 said.push(answer(Ok(CommandDone::Done)));

@@ -22,6 +22,8 @@ pub struct Process {
 pub struct Usage {
     /// Resident memory in KiB.
     pub rss_kib: u64,
+    /// Resident anonymous memory in KiB: heap and stacks, without the program and other mapped files.
+    pub anonymous_kib: u64,
     /// Highest resident memory so far in KiB.
     pub peak_rss_kib: u64,
     /// Seconds of processor time, user and system.
@@ -164,6 +166,7 @@ pub fn usage_of(pid: u32) -> Result<Usage> {
     let ticks = |index: usize| fields.get(index).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
     Ok(Usage {
         rss_kib: number("VmRSS"),
+        anonymous_kib: number("RssAnon"),
         peak_rss_kib: number("VmHWM"),
         cpu_seconds: (ticks(11) + ticks(12)) / rustix::param::clock_ticks_per_second() as f64,
         open_files: fs::read_dir(proc.join("fd"))?.count(),
