@@ -23,6 +23,7 @@ mod history_server;
 mod jars;
 mod jobs;
 mod kept_by_cluster;
+mod large_clusters;
 mod large_packets;
 mod layout;
 mod logs;

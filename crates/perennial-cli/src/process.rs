@@ -7,6 +7,7 @@ mod checkpoints;
 mod history_server;
 mod jobmanager;
 mod listener;
+mod open_files;
 mod probes;
 mod reporter;
 mod service;
@@ -20,8 +21,10 @@ use perennial_base::telemetry;
 use perennial_cluster::PARENT_VARIABLE;
 use perennial_commands::args::{Global, Process};
 use perennial_commands::{Exit, Failure, settings};
+use perennial_rpc::transport;
 use perennial_security::Usage;
 use perennial_types::Configuration;
+use perennial_types::config::options;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 /// Threads that run the tasks of a JobManager or TaskManager. They wait for the network most of the time; what blocks
@@ -60,6 +63,8 @@ fn serve(
 ) -> Result<Exit, Failure> {
     settings::log(role, config)?;
     settings::identify_server(config, usages)?;
+    transport::set_heartbeat_timeout(config.get(&options::HEARTBEAT_TIMEOUT));
+    open_files::raise_limit();
     end_with_parent()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(SERVER_THREADS)

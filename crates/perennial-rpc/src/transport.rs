@@ -7,6 +7,7 @@ mod greet;
 mod rest;
 mod serve;
 mod stream;
+mod timeouts;
 mod web;
 
 use perennial_security::Refused;
@@ -24,6 +25,7 @@ pub use dial::{Bearer, Identity, certificate_end, identify, members, token};
 pub(crate) use dial::{Whom, connect, connect_lazy, show_token};
 pub use rest::{GetError, get};
 pub use serve::{Port, serve};
+pub use timeouts::{peer_timeout, set_heartbeat_timeout};
 pub(crate) use web::HeldBack;
 
 /// An address that is none.

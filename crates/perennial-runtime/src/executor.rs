@@ -52,7 +52,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// Most tasks in one message about their metrics: it shares a stream with heartbeats, which are not to wait for it.
 const PROGRESS_TASKS_MAX: usize = 128;
 
-/// Longest write to a TaskManager; one that does not read for so long is given up, the next is told all again.
+/// Longest write to a TaskManager, unless `heartbeat.timeout` is longer; one that does not read for so long is given up, the next is told all again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Data ports tried from a fixed first one, for the executors of as many jobs on one TaskManager.
@@ -184,6 +184,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         peer: None,
         leadership: Leadership::default(),
         last_contact: Instant::now(),
+        write_timeout: timeout.max(WRITE_TIMEOUT),
         orphan_timeout: config.get(&options::EXECUTOR_ORPHAN_TIMEOUT),
         socket,
         abandoned: None,
@@ -225,6 +226,7 @@ struct Executor<'a> {
     leadership: Leadership,
     last_contact: Instant,
     orphan_timeout: Duration,
+    write_timeout: Duration,
     /// The file that TaskManagers connect to.
     socket: Option<u64>,
     /// Why it ends though nobody said so.
@@ -305,7 +307,7 @@ impl Executor<'_> {
 
     fn on_connected(&mut self, connection: u64, stream: UnixStream) {
         self.last_contact = Instant::now();
-        if let Err(error) = stream.set_write_timeout(Some(WRITE_TIMEOUT)) {
+        if let Err(error) = stream.set_write_timeout(Some(self.write_timeout)) {
             tracing::warn!("a connection was refused: {error}");
             return;
         }

@@ -17,7 +17,7 @@ use crate::grpc;
 use crate::grpc::client::Caller;
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
-use crate::transport::{Whom, connect};
+use crate::transport::{Whom, connect, peer_timeout};
 use crate::wire::{WireError, pb};
 use pb::task_manager_gateway_client::TaskManagerGatewayClient;
 use pb::task_manager_gateway_server as server;
@@ -137,7 +137,7 @@ pub type Attached = (mpsc::Sender<FromTaskManager>, Incoming<ToTaskManager>);
 /// Opens a TaskManager's stream to the JobManager at `address` (`host:port`).
 ///
 /// Dropping the sender ends the conversation in an orderly way. A peer that vanishes without a word is noticed within
-/// four seconds.
+/// four seconds. These times grow with `heartbeat.timeout`.
 ///
 /// # Errors
 /// [`AttachError::Unreachable`] with the exact cause, at the latest after a second for the connection and another for
@@ -155,9 +155,10 @@ pub fn attach(address: &str) -> BoxFuture<'_, Result<Attached, AttachError>> {
             let answer = client.attach(outgoing).await.map_err(|status| grpc::causes(&status))?;
             Ok::<_, String>((sender, incoming(answer.into_inner())))
         };
-        match tokio::time::timeout(2 * grpc::CONNECT_TIMEOUT, dial).await {
+        let timeout = peer_timeout(2 * grpc::CONNECT_TIMEOUT);
+        match tokio::time::timeout(timeout, dial).await {
             Ok(attached) => attached.map_err(unreachable),
-            Err(_) => Err(unreachable("no answer within 2 s".to_owned())),
+            Err(_) => Err(unreachable(format!("no answer within {} s", timeout.as_secs()))),
         }
     })
 }

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
+use super::peer_timeout;
 use super::stream::Secured;
 
 /// Time a peer has for its handshake.
@@ -29,14 +30,15 @@ const INADEQUATE_SECURITY: u32 = 0xc;
 
 /// A connection whose handshake is done. A refused one is told in the log.
 pub(super) async fn greet(socket: TcpStream, peer: SocketAddr, config: Arc<ServerConfig>) -> Option<Secured> {
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket, config)).await {
+    let timeout = peer_timeout(HANDSHAKE_TIMEOUT);
+    match tokio::time::timeout(timeout, handshake(socket, config)).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
             warn!(%peer, %error, "a connection was refused");
             None
         }
         Err(_) => {
-            warn!(%peer, "a connection was given up: no handshake within {} s", HANDSHAKE_TIMEOUT.as_secs());
+            warn!(%peer, "a connection was given up: no handshake within {} s", timeout.as_secs());
             None
         }
     }

@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 use super::clients::{Clients, Connected};
 use super::greet::greet;
 use super::stream::Connection;
-use super::{members, web};
+use super::{members, peer_timeout, web};
 use crate::grpc::KEEP_ALIVE;
 
 /// Pause after a failed accept, so that a process out of descriptors does not spin, and until there may be room for one more client.
@@ -78,7 +78,7 @@ impl Server {
                 http.http2()
                     .timer(TokioTimer::new())
                     .keep_alive_interval(KEEP_ALIVE)
-                    .keep_alive_timeout(KEEP_ALIVE)
+                    .keep_alive_timeout(peer_timeout(KEEP_ALIVE))
                     .max_concurrent_streams(STREAMS_MAX);
                 members().map(|members| -> Box<dyn Fn() -> _ + Send + Sync> { Box::new(move || members.server()) })
             }

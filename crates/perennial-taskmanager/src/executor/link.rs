@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use perennial_rpc::executor::{FromExecutor, Hello, ReadError, ToExecutor, receive_from_executor, send_to_executor};
+use perennial_rpc::transport::peer_timeout;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
@@ -82,9 +83,10 @@ impl Link {
 
     /// Sends a message. After an error, or when the call was dropped, the link is of no use any more.
     pub(crate) async fn send(&mut self, message: ToExecutor) -> Result<(), LinkError> {
-        match timeout(SEND_TIMEOUT, send_to_executor(&mut self.to, message)).await {
+        let limit = peer_timeout(SEND_TIMEOUT);
+        match timeout(limit, send_to_executor(&mut self.to, message)).await {
             Ok(sent) => sent.map_err(LinkError::Io),
-            Err(_) => Err(LinkError::Timeout(SEND_TIMEOUT)),
+            Err(_) => Err(LinkError::Timeout(limit)),
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use perennial_rpc::executor::{ExecutorAction, FromExecutor, Hello, ToExecutor};
 use perennial_rpc::taskmanager::{CommandError, ExecutionReport};
+use perennial_rpc::transport::peer_timeout;
 use perennial_types::{ExecutionAttemptId, Fence, format_duration};
 use tokio::time::{Instant, Interval, MissedTickBehavior, sleep_until, timeout};
 use tracing::{debug, info, warn};
@@ -317,7 +318,7 @@ impl Running {
                 Err(error) => {
                     debug!(job = %self.record.job, %error, "executor takes no messages");
                     self.link = None;
-                    self.relink_by.get_or_insert(Instant::now() + ADOPT_TIMEOUT);
+                    self.relink_by.get_or_insert(Instant::now() + peer_timeout(ADOPT_TIMEOUT));
                 }
             }
         }
@@ -370,7 +371,7 @@ async fn until(deadline: Option<Instant>) {
 
 /// Connects again to the executor that was started.
 async fn relink(record: &Record, by: Option<Instant>) -> Result<(Link, Hello), LinkError> {
-    let limit = by.map_or(ADOPT_TIMEOUT, |by| by.saturating_duration_since(Instant::now()));
+    let limit = by.map_or(peer_timeout(ADOPT_TIMEOUT), |by| by.saturating_duration_since(Instant::now()));
     let (link, hello) = Link::open(&record.socket, limit).await?;
     check(&hello, record).map_err(LinkError::Protocol)?;
     Ok((link, hello))
