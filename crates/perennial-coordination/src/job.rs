@@ -336,7 +336,13 @@ impl Job {
                 self.on_command_failed(&taskmanager, command, &reason, now_ms, out);
             }
             Event::Execution { taskmanager, update } => self.on_report(&taskmanager, update, now_ms, out),
-            Event::Progress { attempt, metrics } => self.executions.measure(attempt, *metrics),
+            Event::Progress { attempt, metrics } => {
+                self.executions.measure(attempt, *metrics);
+                // Metrics decide nothing. Every task reports them each second, and settling may visit every task.
+                if self.touched.is_empty() {
+                    return effects;
+                }
+            }
             Event::ExecutorLost { taskmanager, cause, own_doing } => {
                 self.on_executor_lost(&taskmanager, &cause, own_doing, now_ms, out);
             }

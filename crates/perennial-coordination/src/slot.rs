@@ -64,6 +64,10 @@ pub struct Bin {
 /// Each goes to the bin with the smallest `used / total` so far, the first one among equals. The result never overfills
 /// a bin and differs between equal bins by at most one.
 pub fn spread(need: u32, bins: &[Bin]) -> Option<Vec<usize>> {
+    // A job that waits asks again whenever a TaskManager registers.
+    if bins.iter().map(|bin| u64::from(bin.total.saturating_sub(bin.used))).sum::<u64>() < u64::from(need) {
+        return None;
+    }
     let mut bins = bins.to_vec();
     (0..need)
         .map(|_| {

@@ -182,8 +182,8 @@ impl Job {
                 let Some((attempt, execution)) = self.executions.at(*task) else { continue };
                 if execution.state() == ExecutionState::Reconciling {
                     missing.push(attempt);
-                    let stage = execution.assignment().and_then(|at| self.stage(&at.taskmanager));
-                    absent |= stage == Some(&Stage::Unknown);
+                    let stage = || execution.assignment().and_then(|at| self.stage(&at.taskmanager));
+                    absent = absent || stage() == Some(&Stage::Unknown);
                 } else if execution.state() == ExecutionState::Failed {
                     gone.push(attempt);
                 }

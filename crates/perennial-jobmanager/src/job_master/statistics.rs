@@ -96,9 +96,10 @@ impl Statistics {
             Event::Snapshot { attempt, checkpoint, result: Ok(snapshot), .. } => {
                 let Some(pending) = self.pending.get_mut(checkpoint) else { return };
                 let mut vertices = pending.stats.vertices.iter_mut();
-                let vertex = vertices.find(|vertex| vertex.vertex == attempt.vertex);
-                let subtasks = vertex.map(|vertex| vertex.subtasks.iter_mut()).into_iter().flatten();
-                for (_, said) in subtasks.filter(|(index, said)| *index == attempt.subtask && said.is_none()) {
+                let Some(vertex) = vertices.find(|vertex| vertex.vertex == attempt.vertex) else { return };
+                if let Ok(position) = vertex.subtasks.binary_search_by_key(&attempt.subtask, |(index, _)| *index)
+                    && let Some((_, said @ None)) = vertex.subtasks.get_mut(position)
+                {
                     *said = Some(ack(now_ms, snapshot));
                     self.stale = true;
                 }

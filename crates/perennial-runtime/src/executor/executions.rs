@@ -172,13 +172,15 @@ impl Executions {
 
 /// Where every subtask runs, or what is missing.
 pub(super) fn placement_of(graph: &JobGraph, deploy: &Deploy, me: &str) -> Result<Placement, String> {
+    let mut by_subtask = BTreeMap::<_, Vec<_>>::new();
+    for at in &deploy.placement {
+        by_subtask.entry((at.attempt.vertex, at.attempt.subtask)).or_default().push(at);
+    }
     let mut vertices = Vec::new();
     for vertex in &graph.vertices {
         let mut places = Vec::new();
         for subtask in 0..vertex.parallelism {
-            let mut candidates =
-                deploy.placement.iter().filter(|at| at.attempt.vertex == vertex.id && at.attempt.subtask == subtask);
-            let (Some(at), None) = (candidates.next(), candidates.next()) else {
+            let Some([at]) = by_subtask.get(&(vertex.id, subtask)).map(Vec::as_slice) else {
                 return Err(format!("subtask {subtask} of `{}` does not have exactly one place", vertex.name));
             };
             let executor = at.executor as usize;
