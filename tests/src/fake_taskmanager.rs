@@ -52,7 +52,7 @@ pub struct FakeTaskManager {
     heartbeats: bool,
     reports_metrics: bool,
     snapshots: Option<Arc<dyn Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync>>,
-    carries_checkpoints: bool,
+    is_released: bool,
     /// Where its executors say that they listen.
     data_address: String,
     /// The cluster it says it belongs to.
@@ -85,7 +85,7 @@ impl FakeTaskManager {
             heartbeats: false,
             reports_metrics: false,
             snapshots: None,
-            carries_checkpoints: true,
+            is_released: false,
             data_address: format!("{name}:4000"),
             cluster: None,
             incarnation: Incarnation::random(),
@@ -116,7 +116,7 @@ impl FakeTaskManager {
 
     /// The same as the releases have it that write checkpoints to directories only.
     pub fn of_a_release(self) -> Self {
-        Self { carries_checkpoints: false, ..self }
+        Self { is_released: true, ..self }
     }
 
     /// The same with executors that say that they listen there.
@@ -303,7 +303,8 @@ impl FakeTaskManager {
             hardware: Hardware::default(),
             drained: false,
             unfit: None,
-            carries_checkpoints: self.carries_checkpoints,
+            carries_checkpoints: !self.is_released,
+            reads_compact_deploy: !self.is_released,
         }
     }
 

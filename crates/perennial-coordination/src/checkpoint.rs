@@ -48,7 +48,7 @@ use perennial_types::{
     CheckpointId, Configuration, Declined, ExecutionAttemptId, RequestId, SnapshotKind, SnapshotRequest, TaskManagerId,
 };
 
-pub use assign::assign;
+pub use assign::StateAssigner;
 pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::unix_ms;
 use perennial_base::{Backoff, boxed};
-use perennial_coordination::checkpoint::Snapshot;
+use perennial_coordination::checkpoint::{Snapshot, StateAssigner};
 use perennial_coordination::execution_graph::{Assignment, Placement};
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Intent, IntentKind, Job, Timer};
 use perennial_meta::{ArtifactRecord, Command, ExecutionRecord, MetaStore, Outcome, WriteError};
@@ -113,6 +113,7 @@ impl Place {
 pub(crate) struct JobMaster {
     about: Arc<About>,
     job: Job,
+    assigner: StateAssigner,
     inbox: mpsc::Receiver<Mail>,
     /// Both ends: what is granted is taken out here, so that no grant replaces another.
     offers: watch::Receiver<Offer>,
@@ -178,6 +179,7 @@ impl JobMaster {
         let this = Self {
             about: Arc::clone(&about),
             job,
+            assigner: StateAssigner::default(),
             inbox,
             offers,
             offered,
@@ -238,6 +240,10 @@ impl JobMaster {
                 for effect in effects {
                     self.perform(effect).await;
                 }
+            }
+            if self.job.status() == JobStatus::Running {
+                // Frees its copy of the state.
+                self.assigner = StateAssigner::default();
             }
             self.show();
             if self.closed {
@@ -427,7 +433,7 @@ impl JobMaster {
     /// with what it should, and would be older than the command.
     fn send(&mut self, taskmanager: &TaskManagerId, index: u64, command: JobCommand) {
         let command_kind = command.kind();
-        match wire::action(&self.about, &self.claim.directory, self.job.graph(), command) {
+        match wire::action(&self.about, &self.claim.directory, self.job.graph(), &mut self.assigner, command) {
             Ok(action) => {
                 let Some(session) = self.sessions.get(taskmanager) else { return };
                 if *self.heard.entry(taskmanager.clone()).or_insert(session.number) == session.number {

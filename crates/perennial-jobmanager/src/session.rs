@@ -46,6 +46,7 @@ pub(crate) struct Session {
     pub(crate) unfit: Option<String>,
     /// Whether it carries checkpoints that the cluster keeps itself.
     pub(crate) carries_checkpoints: bool,
+    reads_compact_deploy: bool,
     pub(crate) pid: u32,
     pub(crate) hardware: Hardware,
     /// Cancelled when the stream must not be used any more.
@@ -91,6 +92,7 @@ impl Session {
             slots: if registration.drained || registration.unfit.is_some() { 0 } else { registration.slots },
             unfit: registration.unfit.clone(),
             carries_checkpoints: registration.carries_checkpoints,
+            reads_compact_deploy: registration.reads_compact_deploy,
             pid: registration.pid,
             hardware: registration.hardware,
             broken: CancellationToken::new(),
@@ -291,11 +293,14 @@ impl Sessions {
         index: u64,
         job: JobId,
         kind: Option<CommandKind>,
-        action: Action,
+        mut action: Action,
         guard: Option<DropGuard>,
     ) {
         if to.is_superseded() {
             return;
+        }
+        if let Action::Deploy(deploy) = &mut action {
+            deploy.compact = to.reads_compact_deploy;
         }
         let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
         let pending = Pending {
@@ -312,13 +317,12 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use perennial_rpc::taskmanager::Registration;
+    use perennial_rpc::taskmanager::{Deploy, Registration};
 
     use super::*;
 
-    #[test]
-    fn an_answer_from_before_a_new_registration_matches_no_command() {
-        let registration = Registration {
+    fn registration() -> Registration {
+        Registration {
             cluster: None,
             id: TaskManagerId("tm-1".to_owned()),
             incarnation: Incarnation::random(),
@@ -331,7 +335,28 @@ mod tests {
             drained: false,
             unfit: None,
             carries_checkpoints: true,
+            reads_compact_deploy: true,
+        }
+    }
+
+    #[test]
+    fn deployments_are_compact_only_for_taskmanagers_that_announce_it() {
+        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30));
+        let deploy = |compact| {
+            Action::Deploy(Deploy { tasks: vec![], placement: vec![], executors: vec![], vertices: vec![], compact })
         };
+        for reads_compact_deploy in [false, true] {
+            let (stream, mut sent) = mpsc::channel(1);
+            let session = Session::new(1, &Registration { reads_compact_deploy, ..registration() }, stream);
+            sessions.command(&session, 1, JobId::random(), None, deploy(false));
+            let Ok(ToTaskManager::Command(command)) = sent.try_recv() else { panic!("no command was sent") };
+            assert_eq!(command.action, deploy(reads_compact_deploy));
+        }
+    }
+
+    #[test]
+    fn an_answer_from_before_a_new_registration_matches_no_command() {
+        let registration = registration();
         let (stream, mut sent) = mpsc::channel(2);
         let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30));
         let [old, new] = [1, 2].map(|number| Session::new(number, &registration, stream.clone()));

@@ -68,6 +68,8 @@ pub struct Hello {
     pub beats: bool,
     /// Whether it reads runs through the [`relay`]. Any other executor needs all files on its machine before a task begins.
     pub uses_relay: bool,
+    /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
+    pub reads_compact_deploy: bool,
 }
 
 /// What people call a job and its parts.

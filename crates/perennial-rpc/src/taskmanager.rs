@@ -106,6 +106,8 @@ pub struct Registration {
     pub unfit: Option<String>,
     /// Whether it carries checkpoints between its executors and the JobManagers, who keep them.
     pub carries_checkpoints: bool,
+    /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
+    pub reads_compact_deploy: bool,
 }
 
 /// The machine a TaskManager runs on, for people. All zero when it did not say.
@@ -299,6 +301,9 @@ pub struct Deploy {
     /// How many subtasks and key groups the vertices have; those not named as planned. Another number comes from a savepoint,
     /// or from a change of the parallelism of a running job.
     pub vertices: Vec<VertexShape>,
+    /// Whether to send it in the compact encoding, which has shared state only once. The sender sets it if the receiver has announced
+    /// that encoding. False in a received deployment.
+    pub compact: bool,
 }
 
 /// How finely a vertex is divided.

@@ -326,6 +326,7 @@ impl Executor<'_> {
             names: JobNames::from(&*self.tasks.about.job.graph),
             beats: true,
             uses_relay: self.spec.relay.is_some(),
+            reads_compact_deploy: true,
         }));
     }
 

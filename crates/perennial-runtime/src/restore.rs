@@ -77,7 +77,9 @@ impl OperatorState {
             let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
             files.push(StateFileReader::open(storage, name, file.bytes).map_err(hint_if_missing)?);
         }
-        let (list, union_list, broadcast) = (of.list.clone(), of.union_list.clone(), of.broadcast.clone());
+        let list = of.list.clone();
+        let union_list = of.union_list.to_vec();
+        let broadcast = of.broadcast.as_deref().map(<[u8]>::to_vec);
         let taken = of.taken.clone().unwrap_or_else(|| OperatorInfo { id: of.operator, ..OperatorInfo::new("", "") });
         let taken = Box::new(taken);
         let (job_went_on, origin, places) = (false, None, places.clone());

@@ -332,8 +332,8 @@ fn restore_of(snapshot: &TaskSnapshot, directory: &str) -> TaskRestore {
         taken: None,
         keyed: one.keyed.iter().map(|file| (file.location(directory), file.clone())).collect(),
         list: one.list.clone(),
-        union_list: one.union_list.clone(),
-        broadcast: one.broadcast.clone(),
+        union_list: one.union_list.clone().into(),
+        broadcast: one.broadcast.clone().map(Into::into),
     });
     let (checkpoint, job_went_on, finished) = (CheckpointId(1), false, false);
     TaskRestore { checkpoint, job_went_on, origin: None, operators: operators.collect(), finished }
@@ -581,7 +581,7 @@ fn transactions_are_committed_in_order_by_the_checkpoint_that_has_them() {
         taken: None,
         keyed: Vec::new(),
         list,
-        union_list: Vec::new(),
+        union_list: [].into(),
         broadcast: None,
     };
     let groups = perennial_types::KeyGroupRange { first: 0, last: 127 };

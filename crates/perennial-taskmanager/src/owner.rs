@@ -426,6 +426,7 @@ impl Owner {
             drained: self.is_drained,
             unfit: self.fitness.problem().map(str::to_owned),
             carries_checkpoints: true,
+            reads_compact_deploy: true,
         };
         if let Some(peer) = self.peers.get_mut(&stream) {
             peer.heard = Instant::now();

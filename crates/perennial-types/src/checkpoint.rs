@@ -4,6 +4,7 @@
 //! what says which they are is [`CheckpointMetadata`]. A checkpoint exists when its entry is committed, and not before.
 
 use std::str::FromStr;
+use std::sync::Arc;
 use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
@@ -253,15 +254,13 @@ pub struct JobOrigin {
 }
 
 /// What a subtask begins with.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskRestore {
     /// The checkpoint it is from.
     pub checkpoint: CheckpointId,
     /// Whether that is a savepoint that did not stop its job.
-    #[serde(default)]
     pub job_went_on: bool,
     /// What the job was started from, if this is it. None when the job has a checkpoint of its own, or a released leader does not say it.
-    #[serde(default)]
     pub origin: Option<JobOrigin>,
     /// State of the operators of its chain.
     pub operators: Vec<OperatorRestore>,
@@ -270,12 +269,11 @@ pub struct TaskRestore {
 }
 
 /// What an operator of a subtask begins with.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperatorRestore {
     /// Whose.
     pub operator: OperatorId,
     /// The operator as the checkpoint knows it, if it does: its keyed state lies under that id.
-    #[serde(default)]
     pub taken: Option<OperatorInfo>,
     /// Files with keyed state, each with its absolute location. Several after a change of the parallelism, one subtask after the
     /// other, and several of each when checkpoints are incremental.
@@ -283,11 +281,9 @@ pub struct OperatorRestore {
     /// Its share of the elements.
     pub list: Vec<Vec<u8>>,
     /// Elements of all subtasks that each is to have.
-    #[serde(default)]
-    pub union_list: Vec<Vec<u8>>,
+    pub union_list: Arc<[Vec<u8>]>,
     /// What all subtasks have alike.
-    #[serde(default)]
-    pub broadcast: Option<Vec<u8>>,
+    pub broadcast: Option<Arc<[u8]>>,
 }
 
 /// A whole checkpoint.

@@ -4,9 +4,12 @@
 //! where its key groups go now; the elements of lists are dealt out in turn, unless there are as many subtasks as before:
 //! then each gets its own.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use perennial_types::{
-    CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, OperatorId, OperatorRestore,
-    OperatorSnapshot, StateFile, TaskRestore, VertexSnapshot,
+    CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, MaxParallelism, OperatorId,
+    OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
 };
 
 use super::StoredCheckpoint;
@@ -23,78 +26,128 @@ fn snapshots(vertex: &VertexSnapshot, operator: OperatorId) -> impl Iterator<Ite
     subtasks.filter_map(move |(subtask, of)| Some((subtask, of.operators.iter().find(|at| at.operator == operator)?)))
 }
 
-/// What an execution starts from, operator by operator.
+/// Assigns the state of a checkpoint to the executions of one job.
 ///
-/// Every operator that the checkpoint knows gets a state, be it an empty one, so that nothing ever starts anew in place of going
-/// on. Fails when the checkpoint does not fit the graph.
-pub fn assign(
-    of: &StoredCheckpoint,
-    graph: &JobGraph,
-    attempt: ExecutionAttemptId,
-) -> Result<TaskRestore, CannotRestore> {
-    let StoredCheckpoint { metadata, location, .. } = of;
-    let checkpoint = metadata.checkpoint;
-    let vertex = graph.vertices.iter().find(|vertex| vertex.id == attempt.vertex);
-    let vertex = vertex.filter(|vertex| attempt.subtask < vertex.parallelism);
-    let vertex = vertex.ok_or(CannotRestore::UnknownTask { checkpoint, attempt })?;
-    adapt_vertex(metadata, &mut JobVertex { max_parallelism_is_set: true, ..vertex.clone() })?;
-    let operators = vertex.operators.iter().filter_map(|operator| {
-        let id = taken_as(metadata, operator);
-        let taken = taken_with(metadata, id)?;
-        Some(OperatorRestore {
-            operator: operator.id,
-            taken: taken.operators.iter().find(|info| info.id == id).cloned(),
-            keyed: keyed(taken, id, vertex, attempt.subtask, location),
-            list: list(taken, id, vertex.parallelism, attempt.subtask),
-            union_list: union_list(taken, id),
-            broadcast: broadcast(taken, id, attempt.subtask),
-        })
-    });
-    Ok(TaskRestore {
-        checkpoint,
-        job_went_on: !metadata.kind.is_recovery_point(),
-        origin: None,
-        operators: operators.collect(),
-        // A job that was stopped has nothing to do but to commit what it has written.
-        finished: of.kind.ends_job() || had_finished(metadata, vertex, attempt.subtask),
-    })
+/// It divides the state of a vertex once for all its subtasks, which share their union and broadcast state. It holds a copy of that
+/// state, so it should be dropped when the job is deployed.
+#[derive(Debug, Default)]
+pub struct StateAssigner {
+    vertices: BTreeMap<VertexId, Divided>,
 }
 
-/// The files with key groups of this subtask, each with its place.
-fn keyed(
+/// The state of a vertex by subtask.
+#[derive(Debug)]
+struct Divided {
+    checkpoint: Arc<StoredCheckpoint>,
+    max_parallelism: MaxParallelism,
+    subtasks: Vec<TaskRestore>,
+}
+
+impl StateAssigner {
+    /// What an execution starts from, operator by operator.
+    ///
+    /// Every operator that the checkpoint knows gets a state, be it an empty one, so that none starts from scratch when it should
+    /// resume. Fails when the checkpoint does not fit the graph.
+    pub fn assign(
+        &mut self,
+        of: &Arc<StoredCheckpoint>,
+        graph: &JobGraph,
+        attempt: ExecutionAttemptId,
+    ) -> Result<TaskRestore, CannotRestore> {
+        let unknown = || CannotRestore::UnknownTask { checkpoint: of.metadata.checkpoint, attempt };
+        let vertex = graph.vertices.iter().find(|vertex| vertex.id == attempt.vertex).ok_or_else(unknown)?;
+        let max_parallelism = vertex.max_parallelism;
+        let is_current = |divided: &Divided| {
+            Arc::ptr_eq(&divided.checkpoint, of)
+                && divided.subtasks.len() == vertex.parallelism as usize
+                && divided.max_parallelism == max_parallelism
+        };
+        if !self.vertices.get(&vertex.id).is_some_and(is_current) {
+            let subtasks = divide(of, vertex)?;
+            self.vertices.insert(vertex.id, Divided { checkpoint: Arc::clone(of), max_parallelism, subtasks });
+        }
+        let divided = self.vertices.get(&vertex.id);
+        divided.and_then(|divided| divided.subtasks.get(attempt.subtask as usize)).cloned().ok_or_else(unknown)
+    }
+}
+
+/// What each subtask of a vertex starts from.
+fn divide(of: &StoredCheckpoint, vertex: &JobVertex) -> Result<Vec<TaskRestore>, CannotRestore> {
+    let StoredCheckpoint { metadata, location, .. } = of;
+    adapt_vertex(metadata, &mut JobVertex { max_parallelism_is_set: true, ..vertex.clone() })?;
+    let stateless = |subtask| TaskRestore {
+        checkpoint: metadata.checkpoint,
+        job_went_on: !metadata.kind.is_recovery_point(),
+        origin: None,
+        operators: Vec::new(),
+        // A job that was stopped has nothing to do but to commit what it has written.
+        finished: of.kind.ends_job() || had_finished(metadata, vertex, subtask),
+    };
+    let mut tasks: Vec<TaskRestore> = (0..vertex.parallelism).map(stateless).collect();
+    for operator in &vertex.operators {
+        let id = taken_as(metadata, operator);
+        let Some(taken) = taken_with(metadata, id) else { continue };
+        let common = OperatorRestore {
+            operator: operator.id,
+            taken: taken.operators.iter().find(|info| info.id == id).cloned(),
+            keyed: Vec::new(),
+            list: Vec::new(),
+            union_list: snapshots(taken, id).flat_map(|(_, snapshot)| &snapshot.union_list).cloned().collect(),
+            broadcast: snapshots(taken, id).find_map(|(_, snapshot)| snapshot.broadcast.as_deref()).map(Arc::from),
+        };
+        let mut shares = vec![common; tasks.len()];
+        divide_keyed(taken, id, vertex, location, &mut shares);
+        divide_list(taken, id, &mut shares);
+        keep_own_broadcast(taken, id, &mut shares);
+        for (task, share) in tasks.iter_mut().zip(shares) {
+            task.operators.push(share);
+        }
+    }
+    Ok(tasks)
+}
+
+/// Gives each subtask the files with its key groups, each with its location.
+fn divide_keyed(
     taken: &VertexSnapshot,
     operator: OperatorId,
     vertex: &JobVertex,
-    subtask: u32,
     location: &str,
-) -> Vec<(String, StateFile)> {
-    let mine = KeyGroupRange::of_subtask(subtask, vertex.max_parallelism, vertex.parallelism);
-    let meets =
-        |file: &&StateFile| file.key_groups.is_none_or(|groups| groups.first <= mine.last && mine.first <= groups.last);
-    let files = snapshots(taken, operator).flat_map(|(_, snapshot)| &snapshot.keyed);
-    files.filter(meets).map(|file| (file.location(location), file.clone())).collect()
-}
-
-/// The elements of this subtask: its own, or every so many-th of all when there were more or fewer subtasks.
-fn list(taken: &VertexSnapshot, operator: OperatorId, parallelism: u32, subtask: u32) -> Vec<Vec<u8>> {
-    if taken.subtasks.len() == parallelism as usize {
-        let own = snapshots(taken, operator).find(|(at, _)| *at == subtask as usize);
-        return own.map(|(_, snapshot)| snapshot.list.clone()).unwrap_or_default();
+    shares: &mut [OperatorRestore],
+) {
+    let range_of = |subtask| KeyGroupRange::of_subtask(subtask, vertex.max_parallelism, vertex.parallelism);
+    let ranges: Vec<KeyGroupRange> = (0..vertex.parallelism).map(range_of).collect();
+    for file in snapshots(taken, operator).flat_map(|(_, snapshot)| &snapshot.keyed) {
+        let owners = file.key_groups.map_or(0..ranges.len(), |groups| {
+            ranges.partition_point(|range| range.last < groups.first)
+                ..ranges.partition_point(|range| range.first <= groups.last)
+        });
+        for share in shares.get_mut(owners).unwrap_or_default() {
+            share.keyed.push((file.location(location), file.clone()));
+        }
     }
-    let all = snapshots(taken, operator).flat_map(|(_, snapshot)| &snapshot.list);
-    all.skip(subtask as usize).step_by(parallelism as usize).cloned().collect()
 }
 
-/// The elements of all subtasks.
-fn union_list(taken: &VertexSnapshot, operator: OperatorId) -> Vec<Vec<u8>> {
-    snapshots(taken, operator).flat_map(|(_, snapshot)| &snapshot.union_list).cloned().collect()
+/// Gives each subtask its own elements, or distributes all round-robin when there were more or fewer subtasks.
+fn divide_list(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
+    let is_rescaled = taken.subtasks.len() != shares.len();
+    let elements = snapshots(taken, operator)
+        .flat_map(|(owner, snapshot)| snapshot.list.iter().map(move |element| (owner, element)));
+    for ((owner, element), next) in elements.zip((0..shares.len()).cycle()) {
+        if let Some(share) = shares.get_mut(if is_rescaled { next } else { owner }) {
+            share.list.push(element.clone());
+        }
+    }
 }
 
-/// What all subtasks had alike, from the subtask of the same number if it had it, else from any.
-fn broadcast(taken: &VertexSnapshot, operator: OperatorId, subtask: u32) -> Option<Vec<u8>> {
-    let having = || snapshots(taken, operator).filter_map(|(at, snapshot)| Some((at, snapshot.broadcast.as_ref()?)));
-    let own = having().find(|(at, _)| *at == subtask as usize);
-    own.or_else(|| having().next()).map(|(_, broadcast)| broadcast.clone())
+/// A subtask whose broadcast state differed from the common one gets its own back.
+fn keep_own_broadcast(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
+    for (subtask, snapshot) in snapshots(taken, operator) {
+        if let (Some(share), Some(own)) = (shares.get_mut(subtask), snapshot.broadcast.as_deref())
+            && share.broadcast.as_deref() != Some(own)
+        {
+            share.broadcast = Some(own.into());
+        }
+    }
 }
 
 /// Whether the input of a subtask had ended: its own, or that of all subtasks when there were more or fewer.
@@ -114,14 +167,19 @@ fn had_finished(metadata: &CheckpointMetadata, vertex: &JobVertex, subtask: u32)
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-    use std::sync::Arc;
-
-    use perennial_types::{CheckpointId, JobId, MaxParallelism, OperatorInfo, SnapshotKind, TaskSnapshot};
+    use perennial_types::{CheckpointId, JobId, OperatorInfo, SnapshotKind, StateFile, TaskSnapshot};
 
     use super::super::fit::{Taken, adapt, compare};
     use super::*;
     use crate::job::testing::graph;
+
+    fn assign(
+        of: &StoredCheckpoint,
+        graph: &JobGraph,
+        attempt: ExecutionAttemptId,
+    ) -> Result<TaskRestore, CannotRestore> {
+        StateAssigner::default().assign(&Arc::new(of.clone()), graph, attempt)
+    }
 
     fn operator(uid: &str) -> OperatorInfo {
         OperatorInfo::new(uid, uid)
@@ -221,9 +279,34 @@ mod tests {
             for subtask in 0..parallelism {
                 let attempt = ExecutionAttemptId { vertex: graph.vertices[0].id, subtask, attempt: 0 };
                 let restore = assign(&stored, &graph, attempt).unwrap().operators.remove(0);
-                assert_eq!(restore.union_list, [[0, 9], [1, 9]], "{subtask} of {parallelism}");
-                assert_eq!(restore.broadcast, Some(vec![1]), "{subtask} of {parallelism}");
+                assert_eq!(*restore.union_list, [[0, 9], [1, 9]], "{subtask} of {parallelism}");
+                assert_eq!(restore.broadcast, Some(vec![1].into()), "{subtask} of {parallelism}");
             }
+        }
+    }
+
+    #[test]
+    fn subtasks_share_one_copy_of_equal_state() {
+        let graph = job(&[(3, &["count"])]);
+        let stored = Arc::new(taken(&graph, &[], &[]));
+        let mut assigner = StateAssigner::default();
+        let [first, second, third] = [0, 1, 2].map(|subtask| {
+            let attempt = ExecutionAttemptId { vertex: graph.vertices[0].id, subtask, attempt: 0 };
+            assigner.assign(&stored, &graph, attempt).unwrap().operators.remove(0)
+        });
+        assert!(Arc::ptr_eq(&first.union_list, &third.union_list));
+        assert!(Arc::ptr_eq(&first.broadcast.unwrap(), &second.broadcast.unwrap()));
+        assert_eq!(third.broadcast, Some(vec![2].into()));
+    }
+
+    #[test]
+    fn another_checkpoint_or_parallelism_is_divided_again() {
+        let [two, three] = [2, 3].map(|parallelism| job(&[(parallelism, &["count"])]));
+        let [older, newer] = [&two, &three].map(|graph| Arc::new(taken(graph, &[], &[])));
+        let attempt = ExecutionAttemptId { vertex: two.vertices[0].id, subtask: 1, attempt: 0 };
+        let mut assigner = StateAssigner::default();
+        for (stored, graph) in [(&older, &two), (&older, &three), (&newer, &three)] {
+            assert_eq!(assigner.assign(stored, graph, attempt), assign(stored, graph, attempt));
         }
     }
 

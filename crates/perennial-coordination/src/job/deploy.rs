@@ -11,10 +11,10 @@ use crate::execution_graph::Placement;
 use crate::slot::Fault;
 
 /// Executions by position of their executor.
-type PlacedExecutions = Vec<(ExecutionAttemptId, u32)>;
+type PlacedExecutions = Arc<[(ExecutionAttemptId, u32)]>;
 
 /// Executors with the addresses of their data ports.
-type Executors = Vec<(TaskManagerId, String)>;
+type Executors = Arc<[(TaskManagerId, String)]>;
 
 /// Executions that start from one checkpoint.
 type Deployments = (Vec<Placement>, Option<Arc<StoredCheckpoint>>);
@@ -24,11 +24,15 @@ impl Job {
     ///
     /// What a region waits for is told once: an execution leaves SCHEDULED when it is sent, an executor its stage.
     pub(super) fn deploy(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
-        if !self.has_directory() {
+        if !self.has_directory() || self.regions.deploying().is_empty() {
             return;
         }
         let mut ready = Vec::new();
+        let all_started = self.hosts.values().all(|host| host.stage != Stage::Empty);
         for region in self.regions.deploying().clone() {
+            if all_started && self.waits_for_executor(region) {
+                continue;
+            }
             let mut waits = false;
             for taskmanager in self.hosts_to_deploy(region) {
                 match self.stage(&taskmanager) {
@@ -45,6 +49,17 @@ impl Job {
         if !ready.is_empty() {
             self.send_deployments(&ready, now_ms, out);
         }
+    }
+
+    /// Whether a task of the region waits for an executor that is starting. This is asked after every event, and does not visit all
+    /// tasks each time.
+    fn waits_for_executor(&mut self, region: usize) -> bool {
+        let Self { regions, executions, hosts, .. } = self;
+        !regions.all_tasks(region, |task| {
+            let scheduled = executions.at(task).filter(|(_, execution)| execution.state() == ExecutionState::Scheduled);
+            let host = scheduled.and_then(|(_, execution)| hosts.get(&execution.assignment()?.taskmanager));
+            host.is_none_or(|host| host.stage != Stage::Starting)
+        })
     }
 
     /// Where a region has executions, for as long as one of them has not been told to run.
@@ -91,7 +106,7 @@ impl Job {
     fn whereabouts(&self) -> (PlacedExecutions, Executors) {
         let places = self.executions.executions().filter_map(|(_, execution)| execution.assignment());
         let names: BTreeSet<&TaskManagerId> = places.map(|at| &at.taskmanager).collect();
-        let executors: Vec<(TaskManagerId, String)> = names
+        let executors: Executors = names
             .into_iter()
             .map(|name| match self.stage(name) {
                 Some(Stage::Ready { data_address }) => (name.clone(), data_address.clone()),

@@ -393,9 +393,9 @@ pub enum Command {
         /// What this TaskManager runs.
         tasks: Vec<Placement>,
         /// Where every execution of the job runs, by position in `executors`.
-        placement: Vec<(ExecutionAttemptId, u32)>,
+        placement: Arc<[(ExecutionAttemptId, u32)]>,
         /// Every executor of the job with the address of its data port; none for one that has no channel with these.
-        executors: Vec<(TaskManagerId, String)>,
+        executors: Arc<[(TaskManagerId, String)]>,
         /// The checkpoint they start from; none before the first is completed.
         restore: Option<Arc<StoredCheckpoint>>,
     },

@@ -1,7 +1,9 @@
 //! What the core decides, as TaskManagers are told it.
 
+use std::sync::Arc;
+
 use perennial_base::unix_ms;
-use perennial_coordination::checkpoint::{StoredCheckpoint, assign};
+use perennial_coordination::checkpoint::{StateAssigner, StoredCheckpoint};
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::Command;
 use perennial_rpc::taskmanager::{
@@ -14,7 +16,13 @@ use perennial_types::{JobGraph, SnapshotKind};
 use super::About;
 
 /// A decision with what it needs besides; or why nobody can be told. `checkpoints` is the directory of those of all jobs.
-pub(super) fn action(about: &About, checkpoints: &str, graph: &JobGraph, command: Command) -> Result<Action, String> {
+pub(super) fn action(
+    about: &About,
+    checkpoints: &str,
+    graph: &JobGraph,
+    assigner: &mut StateAssigner,
+    command: Command,
+) -> Result<Action, String> {
     Ok(match command {
         Command::StartExecutor => Action::StartExecutor(StartExecutor {
             artifact: about.artifact.digest,
@@ -27,14 +35,16 @@ pub(super) fn action(about: &About, checkpoints: &str, graph: &JobGraph, command
         Command::Deploy { tasks, placement, executors, restore } => Action::Deploy(Deploy {
             tasks: tasks
                 .into_iter()
-                .map(|placement| deployment(about, graph, restore.as_deref(), placement))
+                .map(|placement| deployment(about, graph, assigner, restore.as_ref(), placement))
                 .collect::<Result<_, _>>()?,
-            placement: placement.into_iter().map(|(attempt, executor)| TaskPlacement { attempt, executor }).collect(),
+            placement: placement.iter().map(|&(attempt, executor)| TaskPlacement { attempt, executor }).collect(),
             executors: executors
-                .into_iter()
+                .iter()
+                .cloned()
                 .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                 .collect(),
             vertices: graph.vertices.iter().map(VertexShape::from).collect(),
+            compact: false,
         }),
         Command::Cancel { attempts } => Action::Cancel { attempts },
         Command::TriggerCheckpoint { checkpoint, kind, location } => Action::TriggerCheckpoint(TriggerCheckpoint {
@@ -54,11 +64,12 @@ pub(super) fn action(about: &About, checkpoints: &str, graph: &JobGraph, command
 fn deployment(
     about: &About,
     graph: &JobGraph,
-    restore: Option<&StoredCheckpoint>,
+    assigner: &mut StateAssigner,
+    restore: Option<&Arc<StoredCheckpoint>>,
     Placement { attempt, assignment }: Placement,
 ) -> Result<TaskDeployment, String> {
     let is_restored = |id| restore.is_some_and(|stored| stored.checkpoint() == id);
-    let restore = restore.map(|stored| assign(stored, graph, attempt)).transpose();
+    let restore = restore.map(|stored| assigner.assign(stored, graph, attempt)).transpose();
     let mut restore = restore.map_err(|error| error.to_string())?;
     if let (Some(restore), Some((_, origin))) = (&mut restore, about.origin.as_ref().filter(|(id, _)| is_restored(*id)))
     {

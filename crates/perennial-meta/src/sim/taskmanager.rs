@@ -94,6 +94,7 @@ impl TaskManager {
             drained: false,
             unfit: None,
             carries_checkpoints: false,
+            reads_compact_deploy: true,
         };
         net.push(conn, Way::Up, Frame::FromTaskManager(FromTaskManager::Register(registration)));
     }

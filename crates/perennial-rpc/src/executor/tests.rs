@@ -31,6 +31,7 @@ fn from_executor() -> impl Strategy<Value = FromExecutor> {
             names,
             beats: stale_commands % 2 == 0,
             uses_relay: stale_commands % 3 == 0,
+            reads_compact_deploy: stale_commands % 5 == 0,
         },
     );
     let result = prop_oneof![Just(Ok(())), command_error().prop_map(Err)];

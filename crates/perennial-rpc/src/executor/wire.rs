@@ -61,6 +61,7 @@ impl From<Hello> for pb::ExecutorHello {
             names: Some(hello.names.into()),
             beats: hello.beats,
             uses_relay: hello.uses_relay,
+            reads_compact_deploy: hello.reads_compact_deploy,
         }
     }
 }
@@ -81,6 +82,7 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             names: hello.names.map(TryInto::try_into).transpose()?.unwrap_or_default(),
             beats: hello.beats,
             uses_relay: hello.uses_relay,
+            reads_compact_deploy: hello.reads_compact_deploy,
         })
     }
 }

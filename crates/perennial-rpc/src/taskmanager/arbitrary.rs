@@ -231,8 +231,8 @@ fn restore() -> impl Strategy<Value = TaskRestore> {
             taken: broadcast.is_some().then(|| OperatorInfo::new("uid", "name")),
             keyed,
             list,
-            union_list,
-            broadcast,
+            union_list: union_list.into(),
+            broadcast: broadcast.map(Into::into),
         },
     );
     let origin = (job(), option::of(address())).prop_map(|(job, newer)| JobOrigin {
@@ -285,6 +285,7 @@ fn registration() -> impl Strategy<Value = Registration> {
             drained,
             unfit: drained.then(|| "full".to_owned()),
             carries_checkpoints: !drained,
+            reads_compact_deploy: pid % 2 == 0,
         },
     )
 }
@@ -369,6 +370,7 @@ pub(crate) fn deploy() -> impl Strategy<Value = Deploy> {
             placement,
             executors: executors.clone(),
             vertices,
+            compact: false,
         })
     })
 }

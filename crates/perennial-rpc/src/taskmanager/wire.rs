@@ -1,15 +1,16 @@
 //! The TaskManager conversation's messages to and from the wire.
 
 mod checkpoint;
+mod deploy;
 
 use std::time::Duration;
 
 use perennial_types::{CheckpointId, JobManagerId, LeaderEpoch, MaxParallelism, SlotIndex, TaskManagerId};
 
 use super::{
-    Action, Command, CommandAnswer, CommandDone, CommandError, Deploy, ExecutionReport, ExecutorAddress,
-    ExecutorReport, FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment,
-    TaskPlacement, TaskProgress, ToTaskManager, VertexShape,
+    Action, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorAddress, ExecutorReport,
+    FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment, TaskPlacement,
+    TaskProgress, ToTaskManager, VertexShape,
 };
 use crate::wire::{WireError, execution_state, id, pb};
 
@@ -117,6 +118,7 @@ impl From<Registration> for pb::Registration {
             drained: registration.drained,
             unfit: registration.unfit,
             carries_checkpoints: registration.carries_checkpoints,
+            reads_compact_deploy: registration.reads_compact_deploy,
         }
     }
 }
@@ -141,6 +143,7 @@ impl TryFrom<pb::Registration> for Registration {
             drained: registration.drained,
             unfit: registration.unfit,
             carries_checkpoints: registration.carries_checkpoints,
+            reads_compact_deploy: registration.reads_compact_deploy,
         })
     }
 }
@@ -397,38 +400,6 @@ impl TryFrom<pb::StartExecutor> for StartExecutor {
             structural_hash: start.structural_hash,
             config: start.config.into_iter().collect(),
         })
-    }
-}
-
-impl From<Deploy> for pb::Deploy {
-    fn from(deploy: Deploy) -> Self {
-        Self {
-            tasks: all(deploy.tasks),
-            placement: all(deploy.placement),
-            executors: all(deploy.executors),
-            vertices: all(deploy.vertices),
-        }
-    }
-}
-
-impl TryFrom<pb::Deploy> for Deploy {
-    type Error = WireError;
-
-    fn try_from(deploy: pb::Deploy) -> Result<Self, WireError> {
-        let deploy = Self {
-            tasks: each(deploy.tasks)?,
-            placement: each(deploy.placement)?,
-            executors: all(deploy.executors),
-            vertices: each(deploy.vertices)?,
-        };
-        let executors = deploy.executors.len();
-        match deploy.placement.iter().find(|place| place.executor as usize >= executors) {
-            Some(place) => Err(WireError::invalid(
-                "deploy.placement.executor",
-                format_args!("{} of {executors} executors", place.executor),
-            )),
-            None => Ok(deploy),
-        }
     }
 }
 

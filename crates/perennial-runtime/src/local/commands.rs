@@ -1,6 +1,6 @@
 //! What the core of a JobMaster and an executor say to each other, each in the words of the other.
 
-use perennial_coordination::checkpoint::assign;
+use perennial_coordination::checkpoint::StateAssigner;
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::{Command, Event, ExecutionUpdate};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
@@ -25,16 +25,17 @@ pub(super) fn action(
         Command::StopExecutor => ExecutorAction::Stop,
         Command::Cancel { attempts } => ExecutorAction::Cancel { attempts },
         Command::Deploy { tasks, placement, executors, restore } => {
+            let mut assigner = StateAssigner::default();
             let deployment = |Placement { attempt, assignment }: Placement| {
                 let assigned = |stored| {
-                    let share = assign(stored, graph, attempt).map_err(|error| error.to_string())?;
+                    let share = assigner.assign(stored, graph, attempt).map_err(|error| error.to_string())?;
                     Ok::<_, String>(TaskRestore { origin: checkpoints.origin(stored), ..share })
                 };
-                let restore = restore.as_deref().map(assigned).transpose()?;
+                let restore = restore.as_ref().map(assigned).transpose()?;
                 Ok(TaskDeployment { attempt, slot: assignment.slot, allocation: assignment.allocation, restore })
             };
-            let placement = placement.into_iter().map(|(attempt, executor)| TaskPlacement { attempt, executor });
-            let executors = executors.into_iter();
+            let placement = placement.iter().map(|&(attempt, executor)| TaskPlacement { attempt, executor });
+            let executors = executors.iter().cloned();
             ExecutorAction::Deploy(Deploy {
                 tasks: tasks.into_iter().map(deployment).collect::<Result<_, String>>()?,
                 placement: placement.collect(),
@@ -42,6 +43,7 @@ pub(super) fn action(
                     .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                     .collect(),
                 vertices: graph.vertices.iter().map(VertexShape::from).collect(),
+                compact: false,
             })
         }
         Command::TriggerCheckpoint { checkpoint, kind, location } => {

@@ -27,8 +27,14 @@ fn part(snapshot: impl FnOnce(&mut ChainEvent<'_>)) -> SnapshotPart {
 }
 
 fn restored(list: Vec<Vec<u8>>, union_list: Vec<Vec<u8>>, broadcast: Option<Vec<u8>>) -> StateContext {
-    let restore =
-        OperatorRestore { operator: fresh().info.id, taken: None, keyed: Vec::new(), list, union_list, broadcast };
+    let restore = OperatorRestore {
+        operator: fresh().info.id,
+        taken: None,
+        keyed: Vec::new(),
+        list,
+        union_list: union_list.into(),
+        broadcast: broadcast.map(Into::into),
+    };
     let state =
         OperatorState::open(&Default::default(), &restore, CheckpointId(1), KeyGroupRange { first: 0, last: 127 })
             .unwrap();

@@ -126,7 +126,8 @@ impl<T> Arriving<T> {
         }
         assert!(keyed.iter().any(|(_, file)| file.is_run() && file.bytes >= 256 << 10), "a run stays behind the gate");
         let (operator, list, union_list) = (state.operator, state.list, state.union_list);
-        let restore = OperatorRestore { operator, taken: None, keyed, list, union_list, broadcast: None };
+        let restore =
+            OperatorRestore { operator, taken: None, keyed, list, union_list: union_list.into(), broadcast: None };
         let (gate, places) = (Arc::clone(&cluster.1), Places::default().with_cluster(cluster));
         let restored = Restored::From(OperatorState::open(&places, &restore, CheckpointId(1), home.groups).unwrap());
         let (clock, results) = (TaskClock::new(), Results::default());

@@ -81,7 +81,14 @@ fn restoring(files: &[StateFile], directory: &str, subtask: u32, parallelism: u3
     let of = context(subtask, parallelism, budget);
     let keyed = files.iter().map(|file| (file.location(directory), file.clone())).collect();
     let (list, union_list) = (Vec::new(), Vec::new());
-    let restore = OperatorRestore { operator: of.info.id, taken: None, keyed, list, union_list, broadcast: None };
+    let restore = OperatorRestore {
+        operator: of.info.id,
+        taken: None,
+        keyed,
+        list,
+        union_list: union_list.into(),
+        broadcast: None,
+    };
     let state = OperatorState::open(&Default::default(), &restore, CheckpointId(1), of.home.groups).unwrap();
     StateContext { restored: Restored::From(state), ..of }
 }

@@ -146,7 +146,7 @@ fn deployment(report: &CheckpointReport) -> Deploy {
         taken: None,
         keyed: keyed.collect(),
         list: Vec::new(),
-        union_list: Vec::new(),
+        union_list: [].into(),
         broadcast: None,
     };
     let restore = TaskRestore {
@@ -158,7 +158,7 @@ fn deployment(report: &CheckpointReport) -> Deploy {
     };
     let (slot, allocation) = (SlotIndex(0), AllocationId::from_bytes([0; 16]));
     let tasks = vec![TaskDeployment { attempt: ATTEMPT, slot, allocation, restore: Some(restore) }];
-    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new() }
+    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new(), compact: false }
 }
 
 fn names_of(courier: &Courier) -> Vec<String> {

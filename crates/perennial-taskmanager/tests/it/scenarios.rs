@@ -96,6 +96,7 @@ fn deploy(slots: &[u32]) -> Action {
         placement: vec![],
         executors: vec![],
         vertices: vec![],
+        compact: false,
     })
 }
 

@@ -40,8 +40,8 @@ fn every_executor_learns_where_all_the_others_are() {
             panic!("{effect:?}")
         };
         assert_eq!(taskmanager, tm(name));
-        assert_eq!(executors, everywhere);
-        assert_eq!(placement, [(f.current(0), 0), (f.current(1), 1)]);
+        assert_eq!(*executors, *everywhere);
+        assert_eq!(*placement, [(f.current(0), 0), (f.current(1), 1)]);
     }
 }
 

@@ -525,7 +525,8 @@ impl World {
                         continue;
                     }
                     let assigned = restore.as_ref().map(|stored| {
-                        checkpoint::assign(stored, &self.log.graph, task.attempt)
+                        checkpoint::StateAssigner::default()
+                            .assign(stored, &self.log.graph, task.attempt)
                             .expect("the checkpoint fits the graph")
                     });
                     let same = |old: &ExecutionAttemptId| {

@@ -229,8 +229,10 @@ impl From<OperatorRestore> for pb::OperatorRestore {
             operator: raw(restore.operator.as_bytes()),
             keyed: restore.keyed.into_iter().map(located).collect(),
             list: all(restore.list),
-            union_list: all(restore.union_list),
-            broadcast: restore.broadcast.map(Into::into),
+            union_list: all(restore.union_list.to_vec()),
+            broadcast: restore.broadcast.map(bytes::Bytes::from_owner),
+            repeats_union_list: false,
+            repeats_broadcast: false,
             taken: restore.taken.and_then(|taken| serde_json::to_vec(&taken).ok()).map(Into::into),
         }
     }
@@ -249,8 +251,8 @@ impl TryFrom<pb::OperatorRestore> for OperatorRestore {
             taken: restore.taken.map(|taken| json(&taken, "restore.taken")).transpose()?,
             keyed: restore.keyed.into_iter().map(located).collect::<Result<_, _>>()?,
             list: elements(restore.list),
-            union_list: elements(restore.union_list),
-            broadcast: restore.broadcast.map(Into::into),
+            union_list: elements(restore.union_list).into(),
+            broadcast: restore.broadcast.as_deref().map(Into::into),
         })
     }
 }

@@ -313,6 +313,8 @@ pub struct Registration {
     pub unfit: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "12")]
     pub carries_checkpoints: bool,
+    #[prost(bool, tag = "13")]
+    pub reads_compact_deploy: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutorReport {
@@ -606,6 +608,15 @@ pub struct Deploy {
     pub executors: ::prost::alloc::vec::Vec<ExecutorAddress>,
     #[prost(message, repeated, tag = "4")]
     pub vertices: ::prost::alloc::vec::Vec<VertexShape>,
+    #[prost(message, repeated, tag = "5")]
+    pub placement_runs: ::prost::alloc::vec::Vec<PlacementRun>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlacementRun {
+    #[prost(message, optional, tag = "1")]
+    pub first: ::core::option::Option<ExecutionAttemptId>,
+    #[prost(uint32, repeated, tag = "2")]
+    pub executors: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VertexShape {
@@ -772,6 +783,10 @@ pub struct OperatorRestore {
     pub broadcast: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub taken: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bool, tag = "7")]
+    pub repeats_union_list: bool,
+    #[prost(bool, tag = "8")]
+    pub repeats_broadcast: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LocatedStateFile {
@@ -866,6 +881,8 @@ pub struct ExecutorHello {
     pub beats: bool,
     #[prost(bool, tag = "10")]
     pub uses_relay: bool,
+    #[prost(bool, tag = "11")]
+    pub reads_compact_deploy: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobNames {

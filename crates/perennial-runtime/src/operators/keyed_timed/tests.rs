@@ -133,8 +133,8 @@ fn checkpoint(operator: &mut Operator, directory: &str) -> OperatorRestore {
         taken: None,
         keyed: operator.keyed.into_iter().map(|file| (format!("{directory}/{}", file.name), file)).collect(),
         list: operator.list,
-        union_list: operator.union_list,
-        broadcast: operator.broadcast,
+        union_list: operator.union_list.into(),
+        broadcast: operator.broadcast.map(Into::into),
     }
 }
 

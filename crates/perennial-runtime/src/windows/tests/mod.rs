@@ -97,7 +97,7 @@ fn restored_after<T, R>(
         taken: None,
         keyed,
         list: operator.list.clone(),
-        union_list: operator.union_list.clone(),
+        union_list: operator.union_list.clone().into(),
         broadcast: None,
     };
     let groups = KeyGroupRange { first: 0, last: 127 };
