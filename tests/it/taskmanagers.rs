@@ -154,8 +154,8 @@ fn a_stopped_taskmanager_hands_its_tasks_over() -> Result<()> {
 #[test]
 fn a_machine_that_vanishes_is_given_up_after_one_timeout() -> Result<()> {
     // Longer than it takes to notice that the connection is broken.
-    let timeout = Duration::from_secs(7);
-    let mut cluster = cluster().taskmanagers(2, 2).config("heartbeat.timeout", "7 s").start()?;
+    let timeout = Duration::from_secs(15);
+    let mut cluster = cluster().taskmanagers(2, 2).config("heartbeat.timeout", "15 s").start()?;
     let job = cluster.submit("idle", 2, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let machine = cluster.executors_on(0).into_iter().chain([cluster.taskmanager(0)?.pid()]);

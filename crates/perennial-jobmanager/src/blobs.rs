@@ -33,7 +33,7 @@ use perennial_meta::{Member, MetaStore};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
 use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_rpc::transport::peer_timeout;
+use perennial_rpc::transport::replica_timeout;
 use perennial_types::{FileDigest, JobManagerId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -241,7 +241,7 @@ impl BlobGateway for BlobHandle {
                     return Ok(handle.store.claim(&files, keep));
                 }
                 let is_optional = answering >= needed && handle.peers.is_silent(&member.address);
-                let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { peer_timeout(MEMBER_DEADLINE) };
+                let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { replica_timeout(MEMBER_DEADLINE) };
                 let client = handle.client(&member)?;
                 let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
                 let claimed = claimed.unwrap_or_else(|_| {

@@ -8,6 +8,7 @@ use perennial_coordination::checkpoint;
 use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
 use perennial_meta::StateReader;
+use perennial_rpc::transport::peer_timeout;
 use perennial_state::Places;
 use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, Origin, options};
 use perennial_types::{Configuration, Home};
@@ -65,7 +66,7 @@ impl Settings {
                 reconciliation: heartbeat_timeout,
             },
             heartbeat_timeout,
-            command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + COMMAND_MARGIN,
+            command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
             job_expiration: config.get(&options::JOBSTORE_EXPIRATION_TIME),
             exceptions_kept: config.get(&options::WEB_EXCEPTION_HISTORY_SIZE).get(),

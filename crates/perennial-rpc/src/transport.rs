@@ -25,7 +25,7 @@ pub use dial::{Bearer, Identity, certificate_end, identify, members, token};
 pub(crate) use dial::{Whom, connect, connect_lazy, show_token};
 pub use rest::{GetError, get};
 pub use serve::{Port, serve};
-pub use timeouts::{peer_timeout, set_heartbeat_timeout};
+pub use timeouts::{peer_timeout, replica_timeout, set_heartbeat_timeout};
 pub(crate) use web::HeldBack;
 
 /// An address that is none.

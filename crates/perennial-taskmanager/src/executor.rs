@@ -27,7 +27,6 @@ use perennial_rpc::executor::{ExecutorAction, ExecutorSpec, Hello, JobNames};
 use perennial_rpc::taskmanager::{
     CheckpointReport, CommandError, ExecutionReport, GroupWatermark, StartExecutor, TaskProgress,
 };
-use perennial_rpc::transport::peer_timeout;
 use perennial_types::config::{Origin as ConfigOrigin, options};
 use perennial_types::planted::Bug;
 use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
@@ -338,7 +337,7 @@ impl<S: Sink> Supervisor<S> {
 
     async fn adopt(&mut self, process: Process, record: Record) -> Result<Running, StartEnd> {
         let artifact = self.cache.lend(record.artifact);
-        let running = self.link(process, record, artifact, peer_timeout(ADOPT_TIMEOUT), Begin::End).await?;
+        let running = self.link(process, record, artifact, ADOPT_TIMEOUT, Begin::End).await?;
         info!(job = %self.job, pid = running.record.pid, "executor adopted");
         Ok(running)
     }

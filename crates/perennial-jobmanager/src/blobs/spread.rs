@@ -9,7 +9,7 @@ use perennial_meta::Member;
 use perennial_rpc::artifact::{ArtifactBytes, bytes_after};
 use perennial_rpc::blob::{Blob, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_rpc::transport::peer_timeout;
+use perennial_rpc::transport::replica_timeout;
 use perennial_types::{FileDigest, JobManagerId};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -74,7 +74,7 @@ impl BlobHandle {
                     let put = handle.put_at(&to, file, keep, chunks).await;
                     (to, put)
                 }));
-                offered.push(Taker { member, task, deadline: Instant::now() + peer_timeout(MEMBER_DEADLINE) });
+                offered.push(Taker { member, task, deadline: Instant::now() + replica_timeout(MEMBER_DEADLINE) });
             }
             let Some(deadline) = offered.iter().map(|taker| taker.deadline).min() else { break };
             let answer = async {
@@ -116,7 +116,7 @@ impl BlobHandle {
             let ended = |error| Unavailable::Unreachable { reason: format!("the upload ended: {error}") };
             let chunk = chunk.map_err(ended)?;
             for (taker, feed) in std::mem::take(&mut ready) {
-                match timeout(peer_timeout(CHUNK_DEADLINE), feed.send(Ok(chunk.clone()))).await {
+                match timeout(replica_timeout(CHUNK_DEADLINE), feed.send(Ok(chunk.clone()))).await {
                     Ok(Ok(())) => ready.push((taker, feed)),
                     // It says why below.
                     Ok(Err(_)) => {}

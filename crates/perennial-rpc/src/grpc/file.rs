@@ -14,7 +14,7 @@ use super::frames::Messages;
 use crate::WireError;
 use crate::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use crate::dispatcher::Unavailable;
-use crate::transport::{explain, peer_timeout, unanswered};
+use crate::transport::{explain, replica_timeout, unanswered};
 
 /// Deadline of a call that carries no bytes, and of the first message of one that does.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl Peer {
         deadline: Duration,
         call: impl Future<Output = Result<T, Status>> + Send,
     ) -> Result<T, Unavailable> {
-        let deadline = peer_timeout(deadline);
+        let deadline = replica_timeout(deadline);
         match tokio::time::timeout(deadline, call).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(unanswered(&self.0, &status)),
@@ -115,6 +115,6 @@ pub(crate) fn downloaded<M: prost::Message + Default + 'static>(
     messages: Messages<M>,
     chunk: fn(M) -> Option<Bytes>,
 ) -> ArtifactBytes {
-    let chunks = uploaded(messages, chunk).timeout(peer_timeout(CHUNK_DEADLINE));
+    let chunks = uploaded(messages, chunk).timeout(replica_timeout(CHUNK_DEADLINE));
     Box::pin(chunks.map(|chunk| chunk.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))))
 }

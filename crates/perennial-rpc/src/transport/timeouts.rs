@@ -1,7 +1,7 @@
 //! Timeouts between the processes of a cluster follow `heartbeat.timeout`.
 //!
-//! Their constants suit its default. Raising the option says that a healthy process may be silent for longer, so no connection or call may
-//! give up on it much sooner.
+//! Their constants suit its default. Raising the option says that a healthy process may be silent for longer, so its connections must
+//! stay open for longer too.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use perennial_types::config::options;
 /// Like the identity, it holds for all connections of a process. Never set in clients, which retry elsewhere.
 static EXTENSION: OnceLock<Duration> = OnceLock::new();
 
+const REPLICA_EXTENSION_MAX: Duration = Duration::from_secs(10);
+
 /// Sets `heartbeat.timeout` for this process, once, before it listens or connects.
 pub fn set_heartbeat_timeout(timeout: Duration) {
     _ = EXTENSION.set(extension(timeout));
@@ -20,6 +22,11 @@ pub fn set_heartbeat_timeout(timeout: Duration) {
 /// The time to wait for another process of the cluster: `default`, or more if `heartbeat.timeout` was raised.
 pub fn peer_timeout(default: Duration) -> Duration {
     default.saturating_add(EXTENSION.get().copied().unwrap_or_default())
+}
+
+/// The same for a file transfer. It grows only a little, because another JobManager is tried when it expires.
+pub fn replica_timeout(default: Duration) -> Duration {
+    peer_timeout(default).min(default.saturating_add(REPLICA_EXTENSION_MAX))
 }
 
 /// A silent connection is closed after four fifths of the heartbeat timeout, which leaves time to connect again.

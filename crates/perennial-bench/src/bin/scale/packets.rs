@@ -7,7 +7,7 @@ use perennial_tests::{Cluster, ClusterBuilder, Report};
 
 use crate::Size;
 use crate::job::{Load, Shape};
-use crate::meter::Meter;
+use crate::meter::{Cost, Meter};
 use crate::running::{Job, footprint};
 
 const GROWTH_MAX: f64 = 5.0;
@@ -50,14 +50,15 @@ fn packets(cluster: &Cluster, parallelism: u32, report: &mut Report) -> Result<[
     let idle = meter.rate(IDLE_TIME)?;
     row("idle second", idle.to_string());
     let ((), checkpoints) = meter.measure(|| (0..CHECKPOINTS).try_for_each(|_| job.checkpoint(cluster)))?;
-    let checkpoint = checkpoints.without(idle).per(CHECKPOINTS.into());
-    row("checkpoint", checkpoint.to_string());
+    let describe = |cost: Cost| format!("{} ({:.0} packets with idle traffic)", cost.without(idle), cost.packets);
+    let checkpoint = checkpoints.per(CHECKPOINTS.into());
+    row("checkpoint", describe(checkpoint));
     job.cancel(cluster)?;
 
     let (job, meter) = start(Some(WATERMARK_INTERVAL))?;
     std::thread::sleep(2 * WATERMARK_INTERVAL);
-    let round = meter.rate(WATERMARK_ROUNDS * WATERMARK_INTERVAL)?.without(idle);
-    row("watermark round", round.to_string());
+    let round = meter.rate(WATERMARK_ROUNDS * WATERMARK_INTERVAL)?;
+    row("watermark round", describe(round));
     job.cancel(cluster)?;
-    Ok([checkpoint.packets, round.packets])
+    Ok([checkpoint, round].map(|cost| cost.without(idle).packets))
 }

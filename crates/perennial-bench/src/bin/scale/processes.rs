@@ -34,7 +34,9 @@ pub(crate) fn measure(
     let mut leader = cluster.take_jobmanager(leader)?;
     report.information("leader", footprint(&[leader.pid()])?);
     leader.kill()?;
+    let killed = Instant::now();
     job.wait_running(&cluster)?;
+    report.information("leader killed: all tasks adopted after", format!("{:.1} s", killed.elapsed().as_secs_f64()));
     checkpoints("leader killed: checkpoints", &cluster, &job, report)?;
     job.report_adoption(&cluster, &attempts, report)
 }

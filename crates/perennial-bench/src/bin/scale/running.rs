@@ -72,7 +72,9 @@ impl Job {
     /// The number of restarts, and the current attempt of each subtask.
     pub(crate) fn attempts(&self, cluster: &Cluster) -> Result<(u64, Vec<Placed>)> {
         let job = poll("the job's subtasks", || cluster.job(&self.submission))?;
-        Ok((restarts_in(&job)?, placed_in(&job)?))
+        let placed = placed_in(&job)?;
+        ensure!(placed.len() as u64 == self.tasks, "the job shows {} of {} tasks", placed.len(), self.tasks);
+        Ok((restarts_in(&job)?, placed))
     }
 
     /// Reports whether the attempts from before the leader was killed still run.
