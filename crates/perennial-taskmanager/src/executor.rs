@@ -164,9 +164,10 @@ pub(crate) struct ExecutorHandle {
 }
 
 impl ExecutorHandle {
-    /// Hands over an order, or gives it back when too many wait or the task has ended.
-    pub(crate) fn order(&self, order: Order) -> Result<(), Order> {
-        self.orders.try_send(order).map_err(|error| error.into_inner())
+    /// Hands over an order. Returns false when too many wait or the task has ended.
+    #[must_use]
+    pub(crate) fn order(&self, order: Order) -> bool {
+        self.orders.try_send(order).is_ok()
     }
 
     /// Passes on the leader's answer about an alignment group, unless it would take the room of commands. Another one follows soon.

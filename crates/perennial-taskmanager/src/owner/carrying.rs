@@ -158,7 +158,7 @@ impl Owner {
         let (Some(damage), Some(executor)) = (self.courier.take_damage(job), self.executors.get(&job)) else {
             return false;
         };
-        executor.handle.order(Order::Kill { cause: format!("killed, because {damage}") }).is_ok()
+        executor.handle.order(Order::Kill { cause: format!("killed, because {damage}") })
     }
 
     /// Whether an execution has finished whose last report is on its way. Then its end is told behind that.

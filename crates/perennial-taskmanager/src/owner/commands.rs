@@ -215,7 +215,7 @@ impl Owner {
             && self
                 .executors
                 .get(&job)
-                .is_some_and(|executor| executor.handle.order(Order::Do { fence, ticket, action }).is_ok());
+                .is_some_and(|executor| executor.handle.order(Order::Do { fence, ticket, action }));
         if !taken {
             self.release_undeployed(&entry);
             return Some(failed(format!("the executor of job {job} takes no more orders")));

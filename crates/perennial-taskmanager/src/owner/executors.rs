@@ -340,7 +340,7 @@ impl Owner {
         reply: Option<ReplyTo>,
     ) {
         let Some(executor) = self.executors.get_mut(&job) else { return };
-        if executor.handle.order(Order::Stop { fence, grace }).is_err() {
+        if !executor.handle.order(Order::Stop { fence, grace }) {
             // Its queue is full of orders it does not take, or it is ending already and says so next.
             warn!(%job, "executor takes no orders");
         }
