@@ -19,8 +19,9 @@ use crate::running::{Job, TIMEOUT, footprint, poll};
 const ADOPTION_CPU_SECONDS_MAX: f64 = 1.0;
 const STEADY_TIME: Duration = Duration::from_secs(3);
 
-/// Bytes of state of each subtask: about the position of a source.
-const STATE_BYTES: usize = 36;
+/// The state of each subtask, about as large as the position of a source, and its CRC-32.
+const STATE: [u8; 36] = [1; 36];
+const STATE_CRC: u32 = 0x5913_7a2c;
 
 pub(crate) fn measure(cluster: ClusterBuilder, size: Size, report: &mut Report) -> Result<()> {
     let mut cluster = cluster.jobmanagers(3).taskmanagers(0, 1).start()?;
@@ -49,6 +50,8 @@ pub(crate) fn measure(cluster: ClusterBuilder, size: Size, report: &mut Report) 
     let shape = Shape { parallelism: size.parallelism(), load: Load::Light, watermark_interval: None };
     let (job, deployment) = meter.measure(|| Job::start(&cluster, shape))?;
     report.information("leader: submission and deployment", deployment.to_string());
+    // A job takes a checkpoint when it starts. That one must not overlap the next measurements.
+    job.checkpoint(&cluster)?;
     report.information("leader: one second of metrics and heartbeats", meter.rate(STEADY_TIME)?.to_string());
 
     let id: JobId = job.submission.job.parse()?;
@@ -118,20 +121,20 @@ fn snapshot(task: ExecutionAttemptId, parallelism: u32) -> TaskSnapshot {
         let mut state =
             OperatorSnapshot { operator, keyed: Vec::new(), list: Vec::new(), union_list: Vec::new(), broadcast: None };
         if uid == source {
-            state.union_list.push(vec![1; STATE_BYTES]);
+            state.union_list.push(STATE.to_vec());
         } else {
             state.keyed.push(StateFile {
                 name: format!("{uid}-{}", task.subtask),
                 shared: false,
-                bytes: STATE_BYTES as u64,
-                crc: 0,
+                bytes: STATE.len() as u64,
+                crc: STATE_CRC,
                 key_groups: Some(KeyGroupRange::of_subtask(
                     task.subtask,
                     MaxParallelism::default_for(parallelism),
                     parallelism,
                 )),
                 digest: None,
-                inline: Some(vec![1; STATE_BYTES]),
+                inline: Some(STATE.to_vec()),
             });
         }
         state
