@@ -10,7 +10,8 @@ load:
   clients: false
   options: {execution.checkpointing.incremental: false, restart-strategy.exponential-delay.max-backoff: 2s}
 steps:
-  - until perennial job metrics $JOB | grep -E 'stateDiskBytes .* [1-9][0-9]{4}'
+  # Smaller runs are packed, and a TaskManager bypasses a damaged pack by itself. Larger ones depend on the JobManager's check.
+  - until find tm-*/checkpoints -name '*-run*' -size +256k | grep run
   # The leader stores no replicas while its followers can, and readers ask jm-1 first.
   - sh perennial raft transfer-leader jm-3
   - wait 4 checkpoints

@@ -29,6 +29,11 @@ const DAMAGED_LOCAL_FILES: &str = "perennial_local_state_damaged_total";
 struct Stored {
     /// The TaskManager's copy.
     local: PathBuf,
+    content: Vec<u8>,
+}
+
+/// A file of the JobManagers' store: a state file, or a pack of them.
+struct Blob {
     digest: FileDigest,
     content: Vec<u8>,
 }
@@ -60,8 +65,27 @@ impl Scene {
         Ok(sum)
     }
 
+    /// The file of the store that has a state file. If that was repacked, the latest checkpoint needs the newest pack.
+    fn blob_with(&self, file: &Stored) -> Result<Blob> {
+        let mut found = Vec::new();
+        let all = (1..=JOBMANAGERS).flat_map(|number| files(&self.cluster.dir().join(format!("jm-{number}"))));
+        for path in all.filter(|path| path.iter().any(|name| name == "blobs")) {
+            // Garbage may be deleted meanwhile.
+            let Ok(written) = fs::metadata(&path).and_then(|found| found.modified()) else { continue };
+            let Ok(content) = fs::read(&path) else { continue };
+            if content.windows(file.content.len()).any(|window| window == file.content) {
+                let digest = FileDigest::from_bytes(Sha256::digest(&content).into());
+                found.extend(path.ends_with(digest.to_string()).then_some((written, Blob { digest, content })));
+            }
+        }
+        // The oldest replica of each counts, because the others may be repairs.
+        found.sort_by_key(|(written, blob)| (blob.digest, *written));
+        found.dedup_by_key(|(_, blob)| blob.digest);
+        found.into_iter().max_by_key(|(written, _)| *written).map(|(_, blob)| blob).context("it is not in the store")
+    }
+
     /// The replicas with the right bytes, each with the index of its JobManager.
-    fn replicas(&self, file: &Stored) -> Vec<(usize, PathBuf)> {
+    fn replicas(&self, file: &Blob) -> Vec<(usize, PathBuf)> {
         let name = file.digest.to_string();
         let is_good = |path: &PathBuf| path.ends_with(&name) && fs::read(path).is_ok_and(|found| found == file.content);
         let of = |index: usize| files(&self.cluster.dir().join(format!("jm-{}", index + 1))).into_iter().find(is_good);
@@ -81,8 +105,7 @@ impl Scene {
         let mut stored = Vec::new();
         for path in files(copy.path()) {
             let content = fs::read(&path)?;
-            let digest = FileDigest::from_bytes(Sha256::digest(&content).into());
-            stored.push(Stored { local: shared.join(path.file_name().context("no name")?), digest, content });
+            stored.push(Stored { local: shared.join(path.file_name().context("no name")?), content });
         }
         // Smaller files may be inline.
         stored.retain(|file| file.content.len() > 16 << 10 && file.local.exists());
@@ -127,13 +150,14 @@ impl Scene {
         running_after(restarts + 1).map(drop)
     }
 
-    fn damage_replica(&mut self, file: &Stored) -> Result<()> {
+    fn damage_replica(&mut self, stored: &Stored) -> Result<()> {
+        let file = &self.blob_with(stored)?;
         let damaged = self.counter(DAMAGED_REPLICAS)?;
         let replicas = self.replicas(file);
         let (index, path) = self.pick(replicas)?;
         self.damage(&path)?;
         // The restore has to download it.
-        fs::remove_file(&file.local)?;
+        fs::remove_file(&stored.local)?;
         self.restore()?;
         // It may have used the other replica, and the next scrub is a minute away.
         let address = self.cluster.rpc_address(index)?;

@@ -1,10 +1,11 @@
 //! The cluster keeps its jobs' checkpoints itself. No two machines share a directory here, and any of them may burn.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, needs, send_signal, wait_for};
+use perennial_tests::{Cluster, Submission, needs, send_signal, verify_exactly_once, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -86,6 +87,70 @@ fn any_machine_may_be_lost_with_its_disk() -> Result<()> {
     cluster.wait_ready()?;
     wait_restored(&cluster, &job, newest)?;
     more(&mut cluster, 2)?;
+    judge_keys(&mut cluster, &job, &out, KEYS)
+}
+
+#[test]
+fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> Result<()> {
+    const KEYS: u64 = 40_000;
+    let mut cluster = cluster().taskmanagers(2, 3).start()?;
+    let out = cluster.dir().join("out");
+    let options = [
+        "execution.checkpointing.interval=24h",
+        "execution.checkpointing.incremental=false",
+        "execution.checkpointing.num-retained=100",
+    ];
+    let arguments = ["--keys", &KEYS.to_string(), "--rate", "20000", "--out", &out.display().to_string()];
+    let job = cluster.submit_with("exactly_once", 6, &options.map(|option| ["-D", option]).concat(), &arguments)?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    let commit = |cluster: &Cluster, records_min: u64| {
+        wait_for("committed output", LIMIT, || {
+            cluster.run_cli(&["checkpoint", &job.job])?;
+            let output = verify_exactly_once(&out)?;
+            let records = output.indices.len() as u64;
+            ensure!(output.keys.len() as u64 == KEYS && records >= records_min, "{records} records");
+            Ok(records)
+        })
+    };
+    // The state of each subtask is then too large to be inlined.
+    commit(&cluster, KEYS)?;
+    let stored = || -> BTreeSet<_> {
+        let all = files(&cluster.dir().join("jm-1"));
+        all.iter().filter_map(|path| path.file_name()).filter(|name| name.len() == 64).map(ToOwned::to_owned).collect()
+    };
+    // On a busy machine, a late subtask gets a pack of its own.
+    wait_for("a checkpoint of two stored files", LIMIT, || {
+        let before = stored();
+        cluster.run_cli(&["checkpoint", &job.job])?;
+        let added = stored().difference(&before).count();
+        ensure!(added == 2, "it has {added}");
+        Ok(())
+    })?;
+    let (newest, _) = checkpoints(&cluster, &job)?;
+    let copy = cluster.dir().join("copy");
+    cluster.run_cli(&[
+        "savepoint",
+        "get",
+        &format!("cluster:/{}/chk-{newest}", job.job),
+        &copy.display().to_string(),
+    ])?;
+    ensure!(files(&copy).len() == 7, "not the metadata and a file for each subtask: {:?}", files(&copy));
+
+    for index in 0..2 {
+        cluster.kill_whole_taskmanager(index)?;
+    }
+    for index in 0..2 {
+        wait_for("its disk to be wiped", LIMIT, || {
+            Ok(fs::remove_dir_all(cluster.dir().join(format!("tm-{}", index + 1)))?)
+        })?;
+        cluster.start_taskmanager(index)?;
+    }
+    cluster.wait_ready()?;
+    wait_restored(&cluster, &job, newest)?;
+    commit(&cluster, KEYS)?;
+    cluster.run_cli(&["rescale", &job.job, "-p", "4"])?;
+    // A key whose state was lost shows only with its next record.
+    commit(&cluster, commit(&cluster, KEYS)? + KEYS)?;
     judge_keys(&mut cluster, &job, &out, KEYS)
 }
 

@@ -12,6 +12,7 @@ mod cluster;
 mod disk;
 mod files;
 pub(crate) mod owner;
+mod packed;
 mod repair;
 pub(crate) mod scrub;
 #[cfg(test)]
@@ -44,6 +45,7 @@ use crate::backup::Leases;
 
 use cluster::{Log, Peers};
 pub(crate) use files::{Draft, Files, UNFINISHED};
+use packed::PackIndex;
 pub(crate) use repair::{Repair, spawn_repair};
 pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::{BlobStore, StoreCounts};
@@ -94,6 +96,8 @@ pub struct BlobHandle {
     store: Arc<BlobStore>,
     peers: Arc<dyn Peers>,
     repaired_count: Arc<AtomicU64>,
+    /// None without a log.
+    packs: Option<Arc<PackIndex>>,
 }
 
 impl std::fmt::Debug for BlobHandle {
@@ -105,7 +109,8 @@ impl std::fmt::Debug for BlobHandle {
 impl BlobHandle {
     /// The store of a member of this group.
     pub(crate) fn new(meta: MetaStore, store: Arc<BlobStore>, peers: BlobPeers) -> Self {
-        Self::among(move || Roster::of(&meta), store, peers)
+        let packs = Some(Arc::new(PackIndex::new(meta.clone())));
+        Self { packs, ..Self::among(move || Roster::of(&meta), store, peers) }
     }
 
     fn among(
@@ -113,7 +118,7 @@ impl BlobHandle {
         store: Arc<BlobStore>,
         peers: impl Peers + 'static,
     ) -> Self {
-        Self { roster: Arc::new(roster), store, peers: Arc::new(peers), repaired_count: Arc::default() }
+        Self { roster: Arc::new(roster), store, peers: Arc::new(peers), repaired_count: Arc::default(), packs: None }
     }
 
     fn client(&self, member: &Member) -> Result<Arc<dyn BlobGateway>, Unavailable> {
@@ -207,16 +212,37 @@ impl BlobHandle {
         }
         let there = self.claim(files.clone(), Duration::ZERO, PutScope::Replicated).await;
         for (file, _) in files.into_iter().zip(there.map_err(|error| error.to_string())?).filter(|(_, there)| !there) {
-            let content = self.get(file.digest, None).await.map_err(|error| error.to_string())?;
+            let content = self.get_stored(file.digest, None).await.map_err(|error| error.to_string())?;
             let spread = self.spread(file, Duration::ZERO, content.bytes).await;
             spread.map_err(|error| format!("file {}: {error}", file.digest))?;
         }
         Ok(())
     }
 
+    /// Reads a file that is stored under this digest, whoever has it.
+    async fn get_stored(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        if let Some(content) = self.store.read(digest, range.clone()).await {
+            return Ok(content);
+        }
+        let (roster, mut reasons) = ((self.roster)(), Vec::new());
+        let others = roster.members.into_iter().filter(|member| member.id != roster.this);
+        for member in &self.silent_last(others) {
+            match self.get_at(member, digest, range.clone()).await {
+                Err(GetBlobError::NotFound { .. }) => {}
+                Err(GetBlobError::Unavailable(error)) => reasons.push(format!("{}: {error}", member.name)),
+                found => return found,
+            }
+        }
+        if reasons.is_empty() {
+            return Err(GetBlobError::NotFound { digest });
+        }
+        let reason = format!("file {digest} is at no JobManager that answers; {}", reasons.join("; "));
+        Err(Unavailable::Unreachable { reason }.into())
+    }
+
     /// A whole file in memory, whoever has it.
     async fn read_whole(&self, digest: FileDigest) -> Result<Vec<u8>, String> {
-        let mut content = self.get(digest, None).await.map_err(|error| error.to_string())?;
+        let mut content = self.get_stored(digest, None).await.map_err(|error| error.to_string())?;
         let mut whole = Vec::new();
         while let Some(chunk) = content.bytes.next().await {
             whole.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
@@ -268,23 +294,10 @@ impl BlobGateway for BlobHandle {
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
-        if let Some(content) = self.store.read(digest, range.clone()).await {
-            return Ok(content);
+        match &self.packs {
+            Some(packs) => packs.get(self, digest, range).await,
+            None => self.get_stored(digest, range).await,
         }
-        let (roster, mut reasons) = ((self.roster)(), Vec::new());
-        let others = roster.members.into_iter().filter(|member| member.id != roster.this);
-        for member in &self.silent_last(others) {
-            match self.get_at(member, digest, range.clone()).await {
-                Err(GetBlobError::NotFound { .. }) => {}
-                Err(GetBlobError::Unavailable(error)) => reasons.push(format!("{}: {error}", member.name)),
-                found => return found,
-            }
-        }
-        if reasons.is_empty() {
-            return Err(GetBlobError::NotFound { digest });
-        }
-        let reason = format!("file {digest} is at no JobManager that answers; {}", reasons.join("; "));
-        Err(Unavailable::Unreachable { reason }.into())
     }
 
     async fn get_from_here(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {

@@ -37,7 +37,7 @@ use crate::attendance;
 
 pub(crate) use cluster_places::ClusterPlaces;
 pub(crate) use correction::Look;
-pub(crate) use in_cluster::{InCluster, stored_files};
+pub(crate) use in_cluster::{InCluster, hide_packs, state_files, stored_files};
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
 pub(crate) use predecessors::{Predecessors, Verdict};
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
@@ -355,7 +355,8 @@ mod tests {
     fn the_cluster_keeps_no_checkpoint_whose_file_is_missing_or_damaged() {
         let keep = |digest, inline: Option<&[u8]>| {
             let (name, crc, inline) = ("a.state".to_owned(), crc32fast::hash(b"state"), inline.map(Vec::from));
-            let keyed = vec![StateFile { name, shared: true, bytes: 5, crc, key_groups: None, digest, inline }];
+            let keyed =
+                vec![StateFile { name, shared: true, bytes: 5, crc, key_groups: None, digest, inline, packed: None }];
             let operator = OperatorId::of_uid("a");
             let operators =
                 vec![OperatorSnapshot { operator, keyed, list: Vec::new(), union_list: Vec::new(), broadcast: None }];

@@ -22,7 +22,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
 /// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 2;
+pub const COMMANDS_READ: u32 = 3;
 
 /// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
 pub const CORRECTIONS: u32 = 1;
@@ -30,6 +30,9 @@ pub const CORRECTIONS: u32 = 1;
 /// Members that read so many commands know checkpoints that the cluster keeps itself, which lie at `cluster:/{job}/chk-42`, and
 /// [`Command::DisposeCheckpoint`] and [`Command::Raise`].
 pub const CLUSTER_PLACES: u32 = 2;
+
+/// Members of this level understand checkpoints whose small files are packed.
+pub const PACKED_FILES: u32 = 3;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -129,7 +129,16 @@ mod tests {
     use super::*;
 
     fn file(name: u64, bytes: u64) -> StateFile {
-        StateFile { name: name.to_string(), shared: true, bytes, crc: 0, key_groups: None, digest: None, inline: None }
+        StateFile {
+            name: name.to_string(),
+            shared: true,
+            bytes,
+            crc: 0,
+            key_groups: None,
+            digest: None,
+            inline: None,
+            packed: None,
+        }
     }
 
     fn take(lineage: &Arc<Lineage>) -> (bool, Link) {

@@ -272,7 +272,8 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
             states: Vec::new(),
         };
         let (shared, key_groups) = (link.is_some(), Some(key_groups));
-        let mut file = StateFile { name, shared, bytes: 0, crc: 0, key_groups, digest: None, inline: None };
+        let mut file =
+            StateFile { name, shared, bytes: 0, crc: 0, key_groups, digest: None, inline: None, packed: None };
         let location = file.location(directory);
         let (place, name) = location.rsplit_once('/').unwrap_or((directory, &file.name));
         let storage = places.open(place)?;

@@ -48,7 +48,7 @@ pub fn copy_files(
     all.dedup_by(|one, other| one.name == other.name);
     let mut alike = BTreeMap::<_, Vec<&StateFile>>::new();
     for file in all {
-        alike.entry((file.bytes, file.crc, file.digest)).or_default().push(file);
+        alike.entry((file.bytes, file.crc, file.content_digest())).or_default().push(file);
     }
     let threads = alike.len().min(THREADS_MAX);
     let left = Mutex::new(alike.into_values());
@@ -232,7 +232,16 @@ mod tests {
             fs::create_dir_all(job.join(below)).unwrap();
             fs::write(job.join(below).join(name), &text).unwrap();
             let (bytes, crc) = (text.len() as u64, crc32fast::hash(text.as_bytes()));
-            StateFile { name: name.to_owned(), shared, bytes, crc, key_groups: None, digest: None, inline: None }
+            StateFile {
+                name: name.to_owned(),
+                shared,
+                bytes,
+                crc,
+                key_groups: None,
+                digest: None,
+                inline: None,
+                packed: None,
+            }
         });
         let operator = OperatorSnapshot {
             operator: OperatorId::of_uid("count"),
@@ -358,6 +367,7 @@ mod tests {
             key_groups: None,
             digest,
             inline: Some(text.into()),
+            packed: None,
         });
         metadata.vertices[0].subtasks[0].operators[0].keyed = files.into();
         let to = directory.path().display().to_string();

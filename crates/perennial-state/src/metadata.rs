@@ -118,7 +118,11 @@ pub fn write_metadata(
     let subtasks = metadata.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
     let operators = subtasks.flat_map(|subtask| &mut subtask.operators);
     // Its files are in the directory. The cluster need not keep them for it.
-    operators.flat_map(|operator| &mut operator.keyed).for_each(|file| (file.digest, file.inline) = (None, None));
+    for file in operators.flat_map(|operator| &mut operator.keyed) {
+        file.digest = None;
+        file.inline = None;
+        file.packed = None;
+    }
     let metadata = encode_metadata(metadata)?;
     places.open(location)?.put(METADATA_FILE, &mut [metadata_file(&metadata.encoded)?].into_iter())?;
     Ok(metadata)
@@ -205,6 +209,7 @@ mod tests {
                 key_groups: None,
                 digest: None,
                 inline: None,
+                packed: None,
             }],
             list: Vec::new(),
             union_list: Vec::new(),

@@ -8,7 +8,10 @@
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
 
+mod batch;
 mod damage;
+mod extract;
+mod pack;
 mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -24,8 +27,8 @@ use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
 use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, persist};
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
-    CLUSTER_MARK, CheckpointId, ClusterId, Declined, FileDigest, Home, JobId, MISSING_STATE_HINT, SHARED_DIRECTORY,
-    StateFile, TaskSnapshot,
+    CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
+    SHARED_DIRECTORY, StateFile, TaskSnapshot,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -34,6 +37,8 @@ use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tracing::{info, warn};
 
+use self::batch::Batches;
+use self::extract::Member;
 pub(crate) use self::relay::Relay;
 use crate::artifacts::{Refused, digest_of, write};
 
@@ -68,6 +73,9 @@ pub(crate) struct Courier {
 struct Job {
     /// By name those that were sent, with their digest. Of those that an earlier process has left, it is not known whether they were.
     sent: HashMap<String, Option<FileDigest>>,
+    /// Where those of them are that were sent in packs.
+    positions: pack::Positions,
+    batches: Batches,
     /// What the snapshots of each checkpoint name.
     named: BTreeMap<CheckpointId, BTreeSet<String>>,
     /// Bytes that are not sent yet, of each file on its way.
@@ -82,6 +90,8 @@ impl Job {
         let below = names(dir).into_iter().flat_map(|name| names(&dir.join(name)));
         Self {
             sent: below.map(|name| (name, None)).collect(),
+            positions: HashMap::new(),
+            batches: Batches::default(),
             named: BTreeMap::new(),
             unsent: Vec::new(),
             damage: None,
@@ -112,9 +122,15 @@ impl Courier {
         place.into_os_string().into_string().map_err(|path| io::Error::other(format!("{} is no text", path.display())))
     }
 
+    /// Updates the batches of a job, if it has files here.
+    pub(crate) fn batches(&self, job: JobId, update: impl FnOnce(&mut Batches)) {
+        if let Some(job) = lock(&self.jobs).get_mut(&job) {
+            update(&mut job.batches);
+        }
+    }
+
     /// Whether the files of a report have to be in the store before anybody hears of it.
     pub(crate) fn has_to_carry(&self, report: &CheckpointReport) -> bool {
-        let has_files = |snapshot: &TaskSnapshot| snapshot.operators.iter().any(|operator| !operator.keyed.is_empty());
         report.result.as_ref().is_ok_and(has_files) && self.checkpoint(report.job, report.checkpoint).exists()
     }
 
@@ -123,7 +139,7 @@ impl Courier {
     pub(crate) async fn bring_out(&self, mut report: CheckpointReport, jobmanagers: Vec<String>) -> CheckpointReport {
         let (job, checkpoint) = (report.job, report.checkpoint);
         if let Ok(snapshot) = &mut report.result
-            && let Err(declined) = self.carry(job, checkpoint, snapshot, jobmanagers).await
+            && let Err(declined) = self.carry(job, checkpoint, report.attempt, snapshot, jobmanagers).await
         {
             report.result = Err(declined);
         }
@@ -134,6 +150,7 @@ impl Courier {
         &self,
         job: JobId,
         checkpoint: CheckpointId,
+        attempt: ExecutionAttemptId,
         snapshot: &mut TaskSnapshot,
         jobmanagers: Vec<String>,
     ) -> Result<(), Declined> {
@@ -151,10 +168,17 @@ impl Courier {
             self.verify(job, &of, content.len() as u64, crc32fast::hash(&content))?;
             contents.insert(of.name, content);
         }
+        let is_packed = self.job(job, |job| job.batches.is_packed(checkpoint));
+        let packable = named.iter().filter(|file| is_packed && pack::is_packable(file));
+        let packable = packable.filter_map(|file| parcels.remove(&file.name)).collect();
         let store = || self.store(job, parcels.values().cloned().collect(), jobmanagers.clone());
-        let digests = persist(|declined| matches!(declined, Declined::Failed(_)), store).await?;
+        let store_packed = self.store_packed(job, checkpoint, attempt, packable, &jobmanagers);
+        let (digests, packed) = tokio::try_join!(persist(is_retryable, store), store_packed)?;
         for file in snapshot.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
             (file.digest, file.inline) = (digests.get(&file.name).copied(), contents.get(&file.name).cloned());
+            if let Some((digest, position)) = packed.get(&file.name) {
+                position.record(*digest, file);
+            }
         }
         Ok(())
     }
@@ -169,10 +193,7 @@ impl Courier {
         let jobmanagers: Arc<[String]> = jobmanagers.into();
         let (mut sent, mut sending) = (Vec::new(), JoinSet::new());
         for of in files {
-            self.job(job, |job| {
-                job.unsent.retain(|(_, unsent)| unsent.strong_count() > 0);
-                job.unsent.push((of.checkpoint, Arc::downgrade(&of.unsent)));
-            });
+            self.track_unsent(job, of.checkpoint, &of.unsent);
             match self.job(job, |job| job.sent.get(&of.name).copied()) {
                 Some(digest) => sent.push((of, digest)),
                 None => {
@@ -221,6 +242,21 @@ impl Courier {
             };
             blobs.push(Blob { digest, bytes: of.bytes });
         }
+        let stored = self.claim_blobs(blobs.clone(), jobmanagers).await?;
+        let mut digests = Vec::new();
+        for ((of, _), blob) in files.into_iter().zip(blobs) {
+            if !stored.contains(&blob) {
+                // It may have been damaged since its first upload.
+                self.verified_digest(job, &of).await?;
+                self.put(&of, blob.digest, jobmanagers).await?;
+            }
+            digests.push((of.name, blob.digest));
+        }
+        Ok(digests)
+    }
+
+    /// Leases files in the store, and returns those that have all their replicas.
+    async fn claim_blobs(&self, blobs: Vec<Blob>, jobmanagers: &[String]) -> Result<HashSet<Blob>, Declined> {
         let mut reasons = Vec::new();
         for jobmanager in self.silent_last(jobmanagers) {
             let claimed = match self.peers.client(jobmanager) {
@@ -229,17 +265,11 @@ impl Courier {
             };
             match claimed {
                 Ok(there) => {
-                    let all = files.into_iter().zip(blobs).zip(there.into_iter().chain(std::iter::repeat(false)));
-                    let mut digests = Vec::new();
-                    for (((of, _), blob), is_there) in all {
-                        if !is_there {
-                            // It may have been damaged since its first upload.
-                            self.verified_digest(job, &of).await?;
-                            self.put(&of, blob.digest, jobmanagers).await?;
-                        }
-                        digests.push((of.name, blob.digest));
-                    }
-                    return Ok(digests);
+                    return Ok(blobs
+                        .into_iter()
+                        .zip(there)
+                        .filter_map(|(blob, is_there)| is_there.then_some(blob))
+                        .collect());
                 }
                 Err(error) => reasons.push(error.to_string()),
             }
@@ -247,30 +277,46 @@ impl Courier {
         Err(Declined::Failed(format!("no JobManager keeps its files: {}", reasons.join("; "))))
     }
 
-    /// Stores a file. Any JobManager passes it on to the others, so the first that can is enough.
     async fn put(&self, of: &Parcel, digest: FileDigest, jobmanagers: &[String]) -> Result<(), Declined> {
         of.unsent.store(of.bytes, Ordering::Relaxed);
         // Never closed.
         let _under_way = self.under_way.acquire().await;
-        let (blob, mut reasons) = (Blob { digest, bytes: of.bytes }, Vec::new());
+        self.put_blob(of.checkpoint, Blob { digest, bytes: of.bytes }, || of.read(), jobmanagers).await?;
+        of.unsent.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Stores a file. Any JobManager passes it on to the others, so the first that can is enough.
+    async fn put_blob<F: Future<Output = Result<ArtifactBytes, Declined>>>(
+        &self,
+        checkpoint: CheckpointId,
+        blob: Blob,
+        read: impl Fn() -> F,
+        jobmanagers: &[String],
+    ) -> Result<(), Declined> {
+        let mut reasons = Vec::new();
         for jobmanager in self.silent_last(jobmanagers) {
             let put = match self.peers.client(jobmanager) {
-                Ok(client) => client.put(blob, KEEP, PutScope::Replicated, of.read().await?).await,
+                Ok(client) => client.put(blob, KEEP, PutScope::Replicated, read().await?).await,
                 Err(error) => Err(error.into()),
             };
             match put {
-                Ok(()) => {
-                    of.unsent.store(0, Ordering::Relaxed);
-                    return Ok(());
-                }
+                Ok(()) => return Ok(()),
                 Err(error @ PutBlobError::TooFewCopies { .. }) => {
-                    reasons.insert(0, format!("checkpoint {} has {error}", of.checkpoint));
+                    reasons.insert(0, format!("checkpoint {checkpoint} has {error}"));
                 }
                 Err(error) => reasons.push(error.to_string()),
             }
         }
         let reason = reasons.into_iter().next().unwrap_or_else(|| "no JobManager is known".to_owned());
         Err(Declined::Failed(reason))
+    }
+
+    fn track_unsent(&self, job: JobId, checkpoint: CheckpointId, bytes: &Arc<AtomicU64>) {
+        self.job(job, |job| {
+            job.unsent.retain(|(_, unsent)| unsent.strong_count() > 0);
+            job.unsent.push((checkpoint, Arc::downgrade(bytes)));
+        });
     }
 
     /// Bytes of a checkpoint that have yet to go to the JobManagers.
@@ -304,6 +350,7 @@ impl Courier {
             (jobmanagers.into(), HashSet::new(), JoinSet::new());
         let shared = named_by_several(&deploy);
         let (mut relayed, mut has_place) = (HashSet::new(), false);
+        let mut packs = HashMap::<FileDigest, Vec<Member>>::new();
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
             let checkpoint = restore.checkpoint;
             for (location, file) in restore.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
@@ -330,11 +377,19 @@ impl Courier {
                     Way::Inline(content) => drop(fetching.spawn_blocking(move || {
                         unpack(&path, &content).map(|()| 0).map_err(|error| this.unusable(&error))
                     })),
+                    Way::Packed(pack, member) => packs.entry(pack).or_default().push(member),
                     Way::Fetched(blob) => {
                         fetching.spawn(boxed(async move { this.fetch(&path, blob, &jobmanagers).await }));
                     }
                 }
             }
+        }
+        for (pack, members) in packs {
+            let this = self.clone();
+            let jobmanagers = Arc::clone(&jobmanagers);
+            fetching.spawn(boxed(async move {
+                this.extract(pack, members, &jobmanagers).await.map_err(|error| error.to_string())
+            }));
         }
         let mut fetched = 0;
         while let Some(done) = fetching.join_next().await {
@@ -354,6 +409,10 @@ impl Courier {
         shared: &HashSet<String>,
     ) -> Result<Way, String> {
         self.check_local_copy(job, path, file);
+        if let Some((pack, packed)) = file.digest.zip(file.packed) {
+            let file = Blob { digest: packed.digest, bytes: file.bytes };
+            return Ok(Way::Packed(pack, Member { path: path.to_owned(), file, offset: packed.offset }));
+        }
         let may_come_later = uses_relay && file.is_run();
         match (&file.inline, file.digest) {
             (Some(content), _) => Ok(Way::Inline(content.clone())),
@@ -372,15 +431,22 @@ impl Courier {
         sent.is_some() && sent == run.digest && fs::metadata(path).is_ok_and(|file| file.len() == run.bytes)
     }
 
+    async fn has_local_copy(&self, path: &Path, blob: Blob) -> bool {
+        if fs::metadata(path).is_ok_and(|file| file.len() == blob.bytes) {
+            if digest(path).await.ok() == Some(blob.digest) {
+                return true;
+            }
+            self.count_damage(&format!("{} has the wrong digest", path.display()));
+        }
+        false
+    }
+
     /// Has a file here, from a JobManager unless it is here already. Returns how many files were fetched.
     async fn fetch(&self, path: &Path, blob: Blob, jobmanagers: &[String]) -> Result<usize, String> {
         // Never closed.
         let _under_way = self.under_way.acquire().await;
-        if fs::metadata(path).is_ok_and(|file| file.len() == blob.bytes) {
-            if digest(path).await.ok() == Some(blob.digest) {
-                return Ok(0);
-            }
-            self.count_damage(&format!("{} has the wrong digest", path.display()));
+        if self.has_local_copy(path, blob).await {
+            return Ok(0);
         }
         let disk = |error: io::Error| self.unusable(&error);
         fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(disk)?;
@@ -415,6 +481,8 @@ impl Courier {
             let named = job.named.get(&newest).cloned();
             if let Some(named) = &named {
                 job.sent.retain(|name, _| !is_over(name, newest, named));
+                let needed: HashSet<_> = job.sent.values().flatten().collect();
+                job.positions.retain(|digest, _| needed.contains(digest));
             }
             named
         });
@@ -493,6 +561,8 @@ enum Way {
     Inline(Vec<u8>),
     /// The tasks wait until a JobManager has given it.
     Fetched(Blob),
+    /// The same, together with other files of this pack.
+    Packed(FileDigest, Member),
 }
 
 /// A file of a checkpoint on its way to the JobManagers.
@@ -529,6 +599,14 @@ impl Parcel {
     }
 }
 
+fn has_files(snapshot: &TaskSnapshot) -> bool {
+    snapshot.operators.iter().any(|operator| !operator.keyed.is_empty())
+}
+
+fn is_retryable(declined: &Declined) -> bool {
+    matches!(declined, Declined::Failed(_))
+}
+
 /// Names of the files that several tasks of a deployment start from. Each task would fetch a copy of its own through the relay.
 fn named_by_several(deploy: &Deploy) -> HashSet<String> {
     let of_tasks = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| {
@@ -558,7 +636,7 @@ fn small(named: &[&StateFile]) -> BTreeSet<String> {
     small
 }
 
-/// Writes a file that has come in a deployment. A task may be reading the same file, so the name always leads to a whole one. Blocks.
+/// Writes a file that has come in a deployment or a pack. A task may be reading the same file, so the name always leads to a whole one. Blocks.
 fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
     let partial = path.with_extension(PARTIAL);
     path.parent().map_or(Ok(()), fs::create_dir_all)?;

@@ -4,7 +4,7 @@
 //! ended until the leader lets the job go. Whatever was on its way when a leader died is told to the next one: live
 //! executors inside the registration, the others right after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_rpc::taskmanager::{
     CheckpointReport, ExecutionReport, ExecutorReport, FromTaskManager, NotifyCheckpoint, TaskDeployment,
@@ -126,6 +126,12 @@ impl Ledger {
     /// Whether anything has been reported about an execution.
     pub(crate) fn knows(&self, job: JobId, attempt: ExecutionAttemptId) -> bool {
         self.jobs.get(&job).is_some_and(|entry| entry.executions.contains_key(&attempt))
+    }
+
+    /// The executions of a job that have not reached a terminal state.
+    pub(crate) fn running(&self, job: JobId) -> BTreeSet<ExecutionAttemptId> {
+        let executions = self.jobs.get(&job).into_iter().flat_map(|entry| entry.executions.values());
+        executions.filter(|report| !report.state.is_terminal()).map(|report| report.attempt).collect()
     }
 
     /// Whether an execution has reached a terminal state.

@@ -114,12 +114,27 @@ pub struct StateFile {
     pub crc: u32,
     /// Key groups that may be in it; none for state that belongs to no key.
     pub key_groups: Option<KeyGroupRange>,
-    /// SHA-256 of the whole file, if it lies in the cluster's store.
+    /// SHA-256 of the file of the cluster's store that has its bytes: itself, or its pack. So a JobManager that knows no packs
+    /// deletes none that is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<FileDigest>,
     /// The whole file, if it is so small that the cluster keeps it in the metadata of its checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "hex")]
     pub inline: Option<Vec<u8>>,
+    /// Its position, if `digest` is that of a pack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packed: Option<Packed>,
+}
+
+/// The position of a state file in a pack: a file of the cluster's store that is a concatenation of small ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Packed {
+    /// SHA-256 of the state file alone.
+    pub digest: FileDigest,
+    /// Where it starts in the pack.
+    pub offset: u64,
+    /// Length of the pack.
+    pub pack_bytes: u64,
 }
 
 /// Bytes as hexadecimal digits, which take half the room of a list of numbers in JSON.
@@ -152,9 +167,14 @@ impl StateFile {
         self.name.contains(Self::RUN)
     }
 
+    /// SHA-256 of its own bytes, if it is in the cluster's store. JobManagers serve it by this digest, packed or not.
+    pub fn content_digest(&self) -> Option<FileDigest> {
+        self.packed.map(|packed| packed.digest).or(self.digest)
+    }
+
     /// Where the file is, when this is the directory of its checkpoint. The cluster has all its files in one place, by their digest.
     pub fn location(&self, checkpoint: &str) -> String {
-        if let (Some(digest), Home::Cluster) = (self.digest, Home::of(checkpoint)) {
+        if let (Some(digest), Home::Cluster) = (self.content_digest(), Home::of(checkpoint)) {
             return format!("{}/{digest}", Home::CLUSTER);
         }
         match checkpoint.trim_end_matches('/').rsplit_once('/') {

@@ -45,8 +45,8 @@ pub use calendar::{civil, utc};
 pub use certificate_end::CertificateEnd;
 pub use checkpoint::{
     CLUSTER_MARK, CheckpointCounts, CheckpointMetadata, ClaimMode, Declined, FileDigest, JobOrigin, MISSING_STATE_HINT,
-    OperatorRestore, OperatorSnapshot, PreparedOutput, RestoreSettings, SHARED_DIRECTORY, SnapshotKind, StateFile,
-    TaskRestore, TaskSnapshot, VertexSnapshot,
+    OperatorRestore, OperatorSnapshot, Packed, PreparedOutput, RestoreSettings, SHARED_DIRECTORY, SnapshotKind,
+    StateFile, TaskRestore, TaskSnapshot, VertexSnapshot,
 };
 pub use checkpoint_statistics::{
     CheckpointProgress, CheckpointStatistics, CheckpointStats, RestoredCheckpoint, SubtaskCheckpoint, VertexCheckpoint,

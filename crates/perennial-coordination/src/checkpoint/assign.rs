@@ -221,6 +221,7 @@ mod tests {
                             key_groups: Some(groups),
                             digest: None,
                             inline: None,
+                            packed: None,
                         }],
                         list: (0..2).map(|element| vec![subtask as u8, element]).collect(),
                         union_list: vec![vec![subtask as u8, 9]],

@@ -114,6 +114,7 @@ pub(super) fn metadata(
         key_groups: None,
         digest,
         inline: None,
+        packed: None,
     };
     let operator = OperatorSnapshot {
         operator: OperatorId::of_uid("a"),

@@ -1,13 +1,13 @@
 //! Whether the cluster keeps its jobs' checkpoints itself. During an upgrade it does not: every member may lead next, and has to know such places.
 //!
 //! A member of a release would read entries that name such places without complaint, and then fail their jobs as a leader. So every voter has to
-//! say that it knows them. The log remembers this, and later leaders need not ask.
+//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{CLUSTER_PLACES, Command, MetaStore};
+use perennial_meta::{CLUSTER_PLACES, Command, MetaStore, PACKED_FILES};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -17,9 +17,9 @@ use crate::attendance;
 /// Pause before it is asked again whether all members are upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Whether all members know checkpoints that lie at `cluster:`; `None` until they were asked. Cheap to clone.
+/// The level that all members support; `None` until they were asked. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ClusterPlaces(watch::Receiver<Option<bool>>);
+pub(crate) struct ClusterPlaces(watch::Receiver<Option<u32>>);
 
 impl ClusterPlaces {
     /// Asks the members until all are upgraded, or this leadership is over.
@@ -28,13 +28,22 @@ impl ClusterPlaces {
         let token = tasks.token().clone();
         tasks.spawn("cluster-places", OnError::Report, async move {
             let ask = boxed(async move {
+                // Jobs do not wait for answers that decide only about packs.
+                known.send_replace(meta.state().level().ok().filter(|level| *level >= CLUSTER_PLACES));
+                let mut logged = None;
                 while let Err(reason) = raise(&meta).await {
-                    if known.send_replace(Some(false)).is_none() {
-                        info!(reason, "the cluster keeps no checkpoints itself yet");
+                    let level = meta.state().level().unwrap_or_default();
+                    known.send_modify(|known| *known = Some(level).max(*known));
+                    if logged.replace(level) != Some(level) {
+                        if level < CLUSTER_PLACES {
+                            info!(reason, "the cluster keeps no checkpoints itself yet");
+                        } else {
+                            info!(reason, "small checkpoint files are not packed yet");
+                        }
                     }
                     tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
-                known.send_replace(Some(true));
+                known.send_replace(Some(PACKED_FILES));
             });
             token.run_until_cancelled(ask).await;
             Ok::<(), Infallible>(())
@@ -44,7 +53,12 @@ impl ClusterPlaces {
 
     /// Whether all members are known to know them.
     pub(crate) fn are_known(&self) -> bool {
-        *self.0.borrow() == Some(true)
+        *self.0.borrow() >= Some(CLUSTER_PLACES)
+    }
+
+    /// Whether all members are known to understand packed files.
+    pub(crate) fn supports_packs(&self) -> bool {
+        *self.0.borrow() >= Some(PACKED_FILES)
     }
 
     /// Resolves when the members have been asked once.
@@ -54,20 +68,29 @@ impl ClusterPlaces {
     }
 }
 
-/// Has the log say that all members know such places, if they do. The error says what is in the way.
+/// Logs the highest level that all members support. The error says what is in the way of the latest one.
 async fn raise(meta: &MetaStore) -> Result<(), String> {
     let state = meta.state();
-    if state.level().map_err(|error| error.to_string())? >= CLUSTER_PLACES {
+    let current = state.level().map_err(|error| error.to_string())?;
+    if current >= PACKED_FILES {
         return Ok(());
     }
     let is_founder = state.leaderships().map_err(|error| error.to_string())?.len() == 1;
+    let mut level = PACKED_FILES;
+    let mut result = Ok(());
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
         let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
         if let Some(obstacle) = obstacle(said, member.voter, is_founder) {
-            return Err(format!("{} {obstacle}", member.name));
+            level = level.min(said.unwrap_or_default());
+            result = Err(format!("{} {obstacle}", member.name));
+        }
+        // Below `CLUSTER_PLACES`, a member cannot read the entry.
+        if level <= current || level < CLUSTER_PLACES {
+            return result;
         }
     }
-    meta.write(Command::Raise { level: CLUSTER_PLACES }).await.map(drop).map_err(|error| error.to_string())
+    meta.write(Command::Raise { level }).await.map_err(|error| error.to_string())?;
+    result
 }
 
 /// Why a member that has said which commands it reads, or has not answered, is waited for.
@@ -75,7 +98,7 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
 /// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
 fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
     match commands_read {
-        Some(read) if read < CLUSTER_PLACES => Some("is of an older version"),
+        Some(read) if read < PACKED_FILES => Some("is of an older version"),
         None if is_voter && !is_founder => Some("does not answer, and may be of an older version"),
         _ => None,
     }
@@ -89,7 +112,8 @@ mod tests {
     fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {
         // (what it says, whether it votes, whether this is the first leader, whether it is waited for)
         for (said, is_voter, is_founder, waits) in [
-            (Some(CLUSTER_PLACES), true, false, false),
+            (Some(PACKED_FILES), true, false, false),
+            (Some(CLUSTER_PLACES), true, false, true),
             (Some(0), false, true, true),
             (None, true, false, true),
             (None, false, false, false),

@@ -53,6 +53,8 @@ pub(super) fn action(
             exactly_once: is_aligned(kind, about.checkpointing.mode),
             directory: about.location(checkpoints, checkpoint, location),
             at_ms: unix_ms(),
+            // The other kinds become savepoints, which would pin the garbage in their packs indefinitely.
+            pack_files: kind == SnapshotKind::Checkpoint && about.cluster_places.supports_packs(),
         }),
         Command::NotifyCheckpoint { completed, aborted } => {
             Action::NotifyCheckpoint(NotifyCheckpoint { completed, aborted })

@@ -44,7 +44,9 @@ impl Leader {
                 Answer::KeptCheckpoints(self.kept_checkpoints(job).await?)
             }
             Query::Explain(query::Explain(job)) => Answer::Explain(self.explain(job).await?),
-            Query::Metadata(query::Metadata(location)) => Answer::Metadata(self.metadata(location).await?),
+            Query::Metadata(query::Metadata(location)) => {
+                Answer::Metadata(self.metadata(location).await?.map(crate::checkpoints::hide_packs))
+            }
             Query::Activity(query::Activity) => Answer::Activity(self.activity()),
             Query::Tasks(query::Tasks(taskmanager)) => Answer::Tasks(self.tasks(&taskmanager)),
             Query::History(query::History(job, chosen)) => {

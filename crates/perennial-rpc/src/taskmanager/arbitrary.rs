@@ -154,16 +154,20 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 
 fn state_file() -> impl Strategy<Value = StateFile> {
     let range = any::<(u16, u16)>().prop_map(|(a, b)| KeyGroupRange { first: a.min(b), last: a.max(b) });
-    let digest = any::<[u8; 32]>().prop_map(FileDigest::from_bytes);
-    (address(), any::<bool>(), any::<u64>(), any::<u32>(), option::of(range), option::of(digest), option::of(bytes()))
-        .prop_map(|(name, shared, bytes, crc, key_groups, digest, inline)| StateFile {
+    let digest = || any::<[u8; 32]>().prop_map(FileDigest::from_bytes);
+    let packed = (digest(), any::<u64>(), any::<u64>())
+        .prop_map(|(digest, offset, pack_bytes)| perennial_types::Packed { digest, offset, pack_bytes });
+    let stored = (digest(), option::of(packed));
+    (address(), any::<bool>(), any::<u64>(), any::<u32>(), option::of(range), option::of(stored), option::of(bytes()))
+        .prop_map(|(name, shared, bytes, crc, key_groups, stored, inline)| StateFile {
             name,
             shared,
             bytes,
             crc,
             key_groups,
-            digest,
+            digest: stored.map(|(digest, _)| digest),
             inline,
+            packed: stored.and_then(|(_, packed)| packed),
         })
 }
 
@@ -208,13 +212,14 @@ pub(crate) fn trigger() -> impl Strategy<Value = TriggerCheckpoint> {
         any::<bool>().prop_map(|drain| SnapshotKind::Suspend { drain }),
         Just(SnapshotKind::FullCheckpoint),
     ];
-    (checkpoint_id(), kind, any::<bool>(), address(), any::<u64>()).prop_map(
-        |(checkpoint, kind, exactly_once, directory, at_ms)| TriggerCheckpoint {
+    (checkpoint_id(), kind, any::<bool>(), address(), any::<u64>(), any::<bool>()).prop_map(
+        |(checkpoint, kind, exactly_once, directory, at_ms, pack_files)| TriggerCheckpoint {
             checkpoint,
             kind,
             exactly_once,
             directory,
             at_ms,
+            pack_files,
         },
     )
 }

@@ -16,6 +16,8 @@ pub struct TriggerCheckpoint {
     pub directory: String,
     /// When it was triggered, by the leader's clock, in milliseconds of the Unix epoch.
     pub at_ms: u64,
+    /// Whether the TaskManager packs the small files that it uploads to the cluster's store.
+    pub pack_files: bool,
 }
 
 /// What became of checkpoints. The same again is without effect, and so is an older notice.

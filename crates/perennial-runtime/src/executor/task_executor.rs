@@ -179,7 +179,7 @@ impl TaskExecutor {
     /// Has the tasks that no barrier reaches make their own. A second time changes nothing, but that what was said of it is said
     /// again.
     fn trigger(&mut self, trigger: &TriggerCheckpoint) {
-        let TriggerCheckpoint { checkpoint, kind, exactly_once, ref directory, at_ms } = *trigger;
+        let TriggerCheckpoint { checkpoint, kind, exactly_once, ref directory, at_ms, .. } = *trigger;
         let guarantee = if exactly_once { Guarantee::ExactlyOnce } else { Guarantee::AtLeastOnce };
         let barrier = Barrier { checkpoint, kind, guarantee, triggered_ms: at_ms };
         for (taken, directory) in self.checkpoints.triggered(checkpoint, kind, directory) {

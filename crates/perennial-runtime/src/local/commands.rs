@@ -53,6 +53,7 @@ pub(super) fn action(
                 exactly_once: kind != SnapshotKind::Checkpoint || checkpoints.mode == CheckpointingMode::ExactlyOnce,
                 directory: checkpoints.location(checkpoint, location)?,
                 at_ms,
+                pack_files: false,
             })
         }
         Command::NotifyCheckpoint { completed, aborted } => {

@@ -15,7 +15,7 @@ impl Run {
     pub fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
         let name = format!("{owner}{}{}-{checkpoint}.state", StateFile::RUN, self.number());
         let Self { bytes, crc, groups, .. } = *self;
-        StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None }
+        StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None, packed: None }
     }
 
     /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.

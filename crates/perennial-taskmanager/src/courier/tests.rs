@@ -1,3 +1,5 @@
+mod packs;
+
 use std::ops::Range;
 
 use async_trait::async_trait;
@@ -105,7 +107,7 @@ fn file(checkpoint: u64) -> StateFile {
     let name = format!("{}-0-0-{checkpoint}.state", ATTEMPT.vertex);
     let bytes = content(checkpoint).len() as u64;
     let crc = crc32fast::hash(&content(checkpoint));
-    StateFile { name, shared: true, bytes, crc, key_groups: None, digest: None, inline: None }
+    StateFile { name, shared: true, bytes, crc, key_groups: None, digest: None, inline: None, packed: None }
 }
 
 fn content(checkpoint: u64) -> Vec<u8> {

@@ -120,6 +120,9 @@ impl Owner {
         let cluster = self.registrar.cluster().ok_or_else(|| failed("the cluster is not known".to_owned()))?;
         let place = self.courier.place(job, cluster, trigger.checkpoint);
         trigger.directory = place.map_err(|error| failed(error.to_string()))?;
+        if trigger.pack_files {
+            self.courier.batches(job, |batches| batches.begin(trigger.checkpoint, &self.ledger.running(job)));
+        }
         Ok(())
     }
 
@@ -194,6 +197,7 @@ impl Owner {
             }
         }
         self.carrying.out.retain(|(of, _, checkpoint), _| *of != job || !notice.settles(*checkpoint));
+        self.courier.batches(job, |batches| batches.settle(notice));
         if let Some(newest) = notice.completed {
             self.courier.completed(job, newest);
         }

@@ -265,6 +265,7 @@ impl Owner {
     }
 
     pub(super) fn pass_on(&mut self, report: CheckpointReport) {
+        self.courier.batches(report.job, |batches| batches.reported(&report));
         if self.ledger.checkpoint(report.clone()) && !self.is_stopping {
             self.report(FromTaskManager::Checkpoint(report));
         }
@@ -276,6 +277,7 @@ impl Owner {
                 measured.forget(report.attempt);
             }
             self.slots.ended(report.job, report.attempt);
+            self.courier.batches(report.job, |batches| batches.ended(report.attempt));
         }
         if !self.is_stopping {
             self.report(FromTaskManager::Execution(report));

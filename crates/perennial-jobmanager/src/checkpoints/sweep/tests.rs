@@ -105,6 +105,7 @@ fn checkpoint(directory: &Path, number: u64, shared: &[&str]) {
         key_groups: None,
         digest: None,
         inline: None,
+        packed: None,
     };
     let operator = OperatorSnapshot {
         operator: OperatorId::of_uid("count"),

@@ -59,6 +59,7 @@ mod tests {
                 key_groups: None,
                 digest,
                 inline: None,
+                packed: None,
             };
             let snapshots = [0, 1].map(|index| {
                 let operator = OperatorSnapshot {

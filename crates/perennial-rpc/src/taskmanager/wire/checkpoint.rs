@@ -1,7 +1,8 @@
 //! What is said about checkpoints, to and from the wire.
 
 use perennial_types::{
-    CheckpointId, Declined, KeyGroupRange, OperatorRestore, OperatorSnapshot, StateFile, TaskRestore, TaskSnapshot,
+    CheckpointId, Declined, KeyGroupRange, OperatorRestore, OperatorSnapshot, Packed, StateFile, TaskRestore,
+    TaskSnapshot,
 };
 
 use super::{all, each, raw, required, text};
@@ -25,6 +26,7 @@ impl From<TriggerCheckpoint> for pb::TriggerCheckpoint {
             exactly_once: trigger.exactly_once,
             directory: trigger.directory,
             at_ms: trigger.at_ms,
+            pack_files: trigger.pack_files,
         }
     }
 }
@@ -39,6 +41,7 @@ impl TryFrom<pb::TriggerCheckpoint> for TriggerCheckpoint {
             exactly_once: trigger.exactly_once,
             directory: text(trigger.directory, "trigger_checkpoint.directory")?,
             at_ms: trigger.at_ms,
+            pack_files: trigger.pack_files,
         })
     }
 }
@@ -161,9 +164,23 @@ impl From<StateFile> for pb::StateFile {
         let key_groups = file
             .key_groups
             .map(|range| pb::KeyGroupRange { first: u32::from(range.first), last: u32::from(range.last) });
-        let digest = file.digest.map(|digest| digest.as_bytes().to_vec().into());
+        let digest = file.content_digest().map(|digest| digest.as_bytes().to_vec().into());
+        let pack = file.digest.zip(file.packed).map(|(pack, packed)| pb::PackPosition {
+            digest: pack.as_bytes().to_vec().into(),
+            bytes: packed.pack_bytes,
+            offset: packed.offset,
+        });
         let inline = file.inline.map(Into::into);
-        Self { name: file.name, bytes: file.bytes, crc: file.crc, key_groups, shared: file.shared, digest, inline }
+        Self {
+            name: file.name,
+            bytes: file.bytes,
+            crc: file.crc,
+            key_groups,
+            shared: file.shared,
+            digest,
+            inline,
+            pack,
+        }
     }
 }
 
@@ -171,14 +188,22 @@ impl TryFrom<pb::StateFile> for StateFile {
     type Error = WireError;
 
     fn try_from(file: pb::StateFile) -> Result<Self, WireError> {
+        let (stored, packed) = match file.pack {
+            Some(pack) => {
+                let digest = id(&file.digest.unwrap_or_default(), "state_file.digest")?;
+                (Some(pack.digest), Some(Packed { digest, offset: pack.offset, pack_bytes: pack.bytes }))
+            }
+            None => (file.digest, None),
+        };
         Ok(Self {
             name: text(file.name, "state_file.name")?,
             shared: file.shared,
             bytes: file.bytes,
             crc: file.crc,
             key_groups: file.key_groups.map(key_groups).transpose()?,
-            digest: file.digest.map(|digest| id(&digest, "state_file.digest")).transpose()?,
+            digest: stored.map(|digest| id(&digest, "state_file.digest")).transpose()?,
             inline: file.inline.map(Into::into),
+            packed,
         })
     }
 }

@@ -671,6 +671,8 @@ pub struct TriggerCheckpoint {
     pub directory: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
     pub at_ms: u64,
+    #[prost(bool, tag = "6")]
+    pub pack_files: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotifyCheckpoint {
@@ -748,6 +750,17 @@ pub struct StateFile {
     pub digest: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub inline: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(message, optional, tag = "8")]
+    pub pack: ::core::option::Option<PackPosition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PackPosition {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyGroupRange {
