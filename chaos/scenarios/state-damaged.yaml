@@ -19,5 +19,8 @@ steps:
   - damage jm-1
   - heal
   - wait healthy
+  - wait progress
+  # No task got bytes of a damaged replica. Progress does not show that, because the next scrub removes the replica.
+  - sh test -z "$(grep -E 'cluster:/[0-9a-f]+ is damaged' tm-*.log 2>&1)"
   - repeat: 3
     steps: [damage machine, wait progress, kill machines, heal, wait healthy]
