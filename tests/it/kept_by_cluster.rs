@@ -135,6 +135,7 @@ fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> 
         &copy.display().to_string(),
     ])?;
     ensure!(files(&copy).len() == 7, "not the metadata and a file for each subtask: {:?}", files(&copy));
+    cluster.run_cli(&["backup", "create", &cluster.dir().join("backups").display().to_string()])?;
 
     for index in 0..2 {
         cluster.kill_whole_taskmanager(index)?;

@@ -124,10 +124,8 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
             on_live_job(view, job, |_| checkpoint::correct(view, job, counter, found))
         }
         Command::DisposeCheckpoint { job, checkpoint } => checkpoint::dispose(view, job, checkpoint),
-        Command::Raise { level } => match read::<kv::level::Level>(view, &())? {
-            Some(known) if known >= level => Ok((Outcome::Ignored, Vec::new())),
-            _ => Ok((Outcome::Done, vec![put::<kv::level::Level>(&(), &level)])),
-        },
+        Command::Raise { level } => raise(view, level),
+        Command::EnablePacks => raise(view, crate::PACKED_FILES),
         Command::MeetPredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),
             Some(known) => {
@@ -135,6 +133,13 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
                 Ok((Outcome::Done, vec![put::<kv::predecessor::Predecessors>(&cluster, &met)]))
             }
         },
+    }
+}
+
+fn raise(view: &impl View, level: u32) -> Applied {
+    match read::<kv::level::Level>(view, &())? {
+        Some(known) if known >= level => Ok((Outcome::Ignored, Vec::new())),
+        _ => Ok((Outcome::Done, vec![put::<kv::level::Level>(&(), &level)])),
     }
 }
 

@@ -31,7 +31,7 @@ pub const CORRECTIONS: u32 = 1;
 /// [`Command::DisposeCheckpoint`] and [`Command::Raise`].
 pub const CLUSTER_PLACES: u32 = 2;
 
-/// Members of this level understand checkpoints whose small files are packed.
+/// Members of this level understand checkpoints whose small files are packed, and [`Command::EnablePacks`].
 pub const PACKED_FILES: u32 = 3;
 
 /// One entry of the metadata log.
@@ -268,6 +268,8 @@ pub enum Command {
         /// As [`COMMANDS_READ`] counts them.
         level: u32,
     },
+    /// Raises the level to [`PACKED_FILES`]. Members of the level before would apply any [`Command::Raise`], but stop at this entry.
+    EnablePacks,
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -373,6 +375,7 @@ impl Command {
             Self::MeetPredecessor { .. } => "MeetPredecessor",
             Self::DisposeCheckpoint { .. } => "DisposeCheckpoint",
             Self::Raise { .. } => "Raise",
+            Self::EnablePacks => "EnablePacks",
         }
     }
 }

@@ -102,6 +102,7 @@ hex_id!(
 
 /// A file with the state of one subtask, or of what has changed in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct StateFile {
     /// Name, in the checkpoint's directory or in that of the shared files.
     pub name: String,
@@ -114,8 +115,7 @@ pub struct StateFile {
     pub crc: u32,
     /// Key groups that may be in it; none for state that belongs to no key.
     pub key_groups: Option<KeyGroupRange>,
-    /// SHA-256 of the file of the cluster's store that has its bytes: itself, or its pack. So a JobManager that knows no packs
-    /// deletes none that is needed.
+    /// SHA-256 of the file of the cluster's store that has its bytes: itself, or its pack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<FileDigest>,
     /// The whole file, if it is so small that the cluster keeps it in the metadata of its checkpoint.
@@ -134,7 +134,22 @@ pub struct Packed {
     /// Where it starts in the pack.
     pub offset: u64,
     /// Length of the pack.
+    #[serde(rename = "bytes")]
     pub pack_bytes: u64,
+}
+
+/// In JSON, `digest` and `bytes` both describe the pack, and those in `packed` the member. Releases that know no packs thus back up,
+/// repair and retain the right files.
+impl Serialize for StateFile {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(&self.clone().swap_lengths(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StateFile {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer).map(Self::swap_lengths)
+    }
 }
 
 /// Bytes as hexadecimal digits, which take half the room of a list of numbers in JSON.
@@ -165,6 +180,13 @@ impl StateFile {
     /// Whether it is a run: a file of state on disk, which a task reads in blocks.
     pub fn is_run(&self) -> bool {
         self.name.contains(Self::RUN)
+    }
+
+    fn swap_lengths(mut self) -> Self {
+        if let Some(packed) = &mut self.packed {
+            std::mem::swap(&mut self.bytes, &mut packed.pack_bytes);
+        }
+        self
     }
 
     /// SHA-256 of its own bytes, if it is in the cluster's store. JobManagers serve it by this digest, packed or not.

@@ -3,13 +3,19 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use perennial_base::spawn_blocking;
 use perennial_meta::CompletedCheckpoint;
 use perennial_rpc::blob::{BlobContent, GetBlobError};
-use perennial_types::{CheckpointMetadata, FileDigest, Home};
+use perennial_types::{CheckpointMetadata, FileDigest, Home, JobId};
+use tokio_util::sync::CancellationToken;
 
 use super::{BlobHandle, Log};
 use crate::checkpoints::state_files;
+
+/// How long members may take to say that they lack a file, before the log is searched too. One of them may never answer.
+const SEARCH_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 struct Position {
@@ -23,13 +29,15 @@ type Positions = HashMap<FileDigest, Position>;
 /// Finds packed files in the metadata of completed checkpoints.
 pub(super) struct PackIndex {
     log: Box<dyn Log>,
-    /// The files of the checkpoint that was found last. Its reader is likely to ask for the others next.
-    cache: Mutex<Positions>,
+    /// For each job, the files of the checkpoint that was found last. Its reader is likely to ask for the others next.
+    cache: Mutex<HashMap<JobId, Positions>>,
+    /// Held during a search, so that concurrent readers parse a checkpoint once.
+    searching: tokio::sync::Mutex<()>,
 }
 
 impl PackIndex {
     pub(super) fn new(log: impl Log + 'static) -> Self {
-        Self { log: Box::new(log), cache: Mutex::default() }
+        Self { log: Box::new(log), cache: Mutex::default(), searching: tokio::sync::Mutex::default() }
     }
 
     /// Reads a file, whether it is packed or not.
@@ -39,33 +47,58 @@ impl PackIndex {
         digest: FileDigest,
         range: Option<Range<u64>>,
     ) -> Result<BlobContent, GetBlobError> {
-        let cached = self.cache().get(&digest).copied();
-        // The pack may have been deleted since.
-        if let Some(position) = cached
-            && let Ok(content) = position.read(store, range.clone()).await
-        {
-            return Ok(content);
+        if let Some(position) = self.cached(digest) {
+            match position.read(store, range.clone()).await {
+                Ok(content) => return Ok(content),
+                // The file may be in another pack by now.
+                Err(_) => self.cache().retain(|_, positions| !positions.contains_key(&digest)),
+            }
         }
-        let error = match store.get_stored(digest, range.clone()).await {
-            Ok(content) => return Ok(content),
-            Err(error) => error,
+        let mut failure = GetBlobError::NotFound { digest };
+        let failed = CancellationToken::new();
+        let stored = async {
+            store.get_stored(digest, range.clone()).await.map_err(|error| {
+                failure = error;
+                failed.cancel();
+            })
         };
-        let jobs = self.log.jobs().unwrap_or_default();
+        let packed = async {
+            _ = tokio::time::timeout(SEARCH_DELAY, failed.cancelled()).await;
+            self.search(store, digest).await?.read(store, range.clone()).await.ok()
+        };
+        tokio::select! {
+            Ok(content) = stored => return Ok(content),
+            Some(content) = packed => return Ok(content),
+            else => {}
+        }
+        ask_leader(store, digest, range).await.ok_or(failure)
+    }
+
+    async fn search(&self, store: &BlobHandle, digest: FileDigest) -> Option<Position> {
+        let _searching = self.searching.lock().await;
+        if let Some(position) = self.cached(digest) {
+            return Some(position);
+        }
+        let jobs = self.log.jobs().ok()?;
+        self.cache().retain(|cached, _| jobs.iter().any(|(job, _)| job == cached));
         for (job, _) in jobs {
             for completed in self.log.checkpoints(job).unwrap_or_default().into_iter().rev() {
                 if let Some(positions) = positions_with(digest, completed, store).await
-                    && let Some(position) = positions.get(&digest)
-                    && let Ok(content) = position.read(store, range.clone()).await
+                    && let Some(position) = positions.get(&digest).copied()
                 {
-                    *self.cache() = positions;
-                    return Ok(content);
+                    self.cache().insert(job, positions);
+                    return Some(position);
                 }
             }
         }
-        ask_leader(store, digest, range).await.ok_or(error)
+        None
     }
 
-    fn cache(&self) -> MutexGuard<'_, Positions> {
+    fn cached(&self, digest: FileDigest) -> Option<Position> {
+        self.cache().values().find_map(|positions| positions.get(&digest).copied())
+    }
+
+    fn cache(&self) -> MutexGuard<'_, HashMap<JobId, Positions>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -85,9 +118,12 @@ async fn positions_with(digest: FileDigest, completed: CompletedCheckpoint, stor
         Some(inline) => inline,
         None => store.read_whole(Home::metadata_at(&completed.location)?).await.ok()?,
     };
-    // Searching is much cheaper than parsing.
-    let text = str::from_utf8(&encoded).ok().filter(|text| text.contains(&digest.to_string()))?;
-    let metadata: CheckpointMetadata = serde_json::from_slice(text.as_bytes()).ok()?;
+    let parse = move || {
+        // Searching is much cheaper than parsing.
+        let text = str::from_utf8(&encoded).ok().filter(|text| text.contains(&digest.to_string()))?;
+        serde_json::from_slice::<CheckpointMetadata>(text.as_bytes()).ok()
+    };
+    let metadata = spawn_blocking(parse).await.ok()??;
     let positions = state_files(&metadata).filter_map(|file| {
         let packed = file.packed?;
         Some((packed.digest, Position { pack: file.digest?, offset: packed.offset, bytes: file.bytes }))
@@ -108,13 +144,12 @@ async fn ask_leader(store: &BlobHandle, digest: FileDigest, range: Option<Range<
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use perennial_meta::{CheckpointHead, ReadError};
     use perennial_rpc::blob::BlobGateway;
     use perennial_rpc::blob_bytes;
     use perennial_rpc::dispatcher::Unavailable;
-    use perennial_types::{CheckpointId, JobId, JobStatus, Packed, SnapshotKind};
+    use perennial_types::{CheckpointId, JobStatus, Packed, SnapshotKind};
     use tokio::sync::watch;
 
     use super::super::Peers;
@@ -185,6 +220,14 @@ mod tests {
     fn the_store_needs_the_pack_and_clients_see_the_file() {
         assert_eq!(stored_files(&checkpoint()), [blob(PACK)]);
         assert_eq!(stored_files(&hide_packs(checkpoint())), [blob(b"second")]);
+    }
+
+    #[test]
+    fn a_release_that_ignores_positions_needs_the_whole_pack() {
+        let json = serde_json::to_string(&checkpoint()).unwrap();
+        assert_eq!(serde_json::from_str::<CheckpointMetadata>(&json).unwrap(), checkpoint());
+        let as_released = serde_json::from_str(&json.replace("packed", "unknown")).unwrap();
+        assert_eq!(stored_files(&as_released), [blob(PACK)]);
     }
 
     #[tokio::test]

@@ -84,13 +84,24 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
             level = level.min(said.unwrap_or_default());
             result = Err(format!("{} {obstacle}", member.name));
         }
-        // Below `CLUSTER_PLACES`, a member cannot read the entry.
-        if level <= current || level < CLUSTER_PLACES {
-            return result;
+        if upgrade(current, level).is_none() {
+            break;
         }
     }
-    meta.write(Command::Raise { level }).await.map_err(|error| error.to_string())?;
+    if let Some(command) = upgrade(current, level) {
+        meta.write(command).await.map_err(|error| error.to_string())?;
+    }
     result
+}
+
+/// The entry that raises the level of the log to the one that all members support. No older member can read it.
+fn upgrade(current: u32, supported: u32) -> Option<Command> {
+    match supported {
+        _ if supported <= current => None,
+        PACKED_FILES.. => Some(Command::EnablePacks),
+        CLUSTER_PLACES => Some(Command::Raise { level: CLUSTER_PLACES }),
+        _ => None,
+    }
 }
 
 /// Why a member that has said which commands it reads, or has not answered, is waited for.
@@ -107,6 +118,20 @@ fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_level_rises_as_far_as_the_oldest_member_allows() {
+        for (current, supported, entry) in [
+            (0, 1, None),
+            (0, 2, Some(Command::Raise { level: 2 })),
+            (0, 3, Some(Command::EnablePacks)),
+            (2, 0, None),
+            (2, 2, None),
+            (2, 3, Some(Command::EnablePacks)),
+        ] {
+            assert_eq!(upgrade(current, supported), entry, "{current} {supported}");
+        }
+    }
 
     #[test]
     fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {

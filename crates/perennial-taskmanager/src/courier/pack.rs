@@ -1,4 +1,4 @@
-//! Uploads small state files in packs. A pack is a plain concatenation; the checkpoint's metadata has the offsets.
+//! Uploads small state files in packs. A pack is a header and its members; the checkpoint's metadata has the offsets.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -22,6 +22,9 @@ const LARGE_FILE_BYTES: u64 = 1 << 20;
 
 /// From this size on, a task starts without waiting for a run. It does wait for its packs.
 const LARGE_RUN_BYTES: u64 = 256 << 10;
+
+/// Magic and version. A release that knows no packs must not mistake one for its first member.
+pub(super) const HEADER: &[u8] = b"PRNP\x01\0\0\0";
 
 const PACK_BYTES_MAX: u64 = 8 << 20;
 
@@ -189,7 +192,7 @@ impl Courier {
 
     /// Concatenates files. Each is verified again, because JobManagers check only the digest of the pack. Blocks.
     fn build_pack(&self, job: JobId, files: &SmallFiles) -> Result<(Blob, Arc<[u8]>, Positions), Declined> {
-        let mut content = Vec::new();
+        let mut content = if files.len() > 1 { HEADER.to_vec() } else { Vec::new() };
         let mut offsets = Vec::new();
         for (digest, file) in files {
             let bytes = fs::read(&file.path).map_err(|error| file.declined(&error))?;

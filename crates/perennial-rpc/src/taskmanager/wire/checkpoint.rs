@@ -281,3 +281,28 @@ impl TryFrom<pb::OperatorRestore> for OperatorRestore {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::FileDigest;
+
+    use super::*;
+
+    #[test]
+    fn a_release_that_ignores_packs_receives_the_digest_and_length_of_the_member() {
+        let [digest, pack] = [[1; 32], [2; 32]].map(FileDigest::from_bytes);
+        let alone = StateFile {
+            name: "a.state".to_owned(),
+            shared: true,
+            bytes: 5,
+            crc: 7,
+            key_groups: None,
+            digest: Some(digest),
+            inline: None,
+            packed: None,
+        };
+        let packed = Some(Packed { digest, offset: 8, pack_bytes: 100 });
+        let sent = pb::StateFile::from(StateFile { digest: Some(pack), packed, ..alone.clone() });
+        assert_eq!(StateFile::try_from(pb::StateFile { pack: None, ..sent }).unwrap(), alone);
+    }
+}

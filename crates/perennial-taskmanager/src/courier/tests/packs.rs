@@ -112,8 +112,8 @@ async fn a_pack_is_reused_while_half_of_it_is_needed() {
     let scene = Scene::new().await;
     // (files of each subtask, claimed packs, bytes of the referenced packs for each subtask)
     let steps: [(&[Spec], _, _); 4] = [
-        (&[(1, 1000), (1, 2000), (1, 3000)], 0, 6000),
-        (&[(1, 1000), (1, 2000), (2, 700)], 1, 6700),
+        (&[(1, 1000), (1, 2000), (1, 2900)], 0, 5900),
+        (&[(1, 1000), (1, 2000), (2, 700)], 1, 6600),
         (&[(1, 1000), (2, 700), (3, 800)], 1, 2500),
         (&[(4, 900)], 0, 900),
     ];
@@ -121,7 +121,7 @@ async fn a_pack_is_reused_while_half_of_it_is_needed() {
         let reports = scene.checkpoint(checkpoint, 2, specs).await;
         assert_eq!(scene.store.asked(), (1, claims, 0));
         let needed = referenced(&reports);
-        assert_eq!(needed.values().sum::<u64>(), 2 * bytes);
+        assert_eq!(needed.values().sum::<u64>(), 2 * bytes + (needed.len() * pack::HEADER.len()) as u64);
         scene.courier.completed(JOB, CheckpointId(checkpoint));
         assert_eq!(scene.courier.job(JOB, |job| job.positions.len()), 2 * specs.len());
         lock(&scene.store.0).files.retain(|digest, _| needed.contains_key(digest));
@@ -175,7 +175,8 @@ async fn wrong_bytes_of_a_pack_are_downloaded_from_another_jobmanager() {
     let mut scene = Scene::new().await;
     let reports = scene.checkpoint(1, 2, &[(1, 1000)]).await;
     let damaged = Store::default();
-    lock(&damaged.0).files = referenced(&reports).into_keys().map(|pack| (pack, vec![0; 2000])).collect();
+    lock(&damaged.0).files =
+        referenced(&reports).into_iter().map(|(pack, bytes)| (pack, vec![0; bytes as usize])).collect();
     scene.jobmanagers.insert(0, damaged.serve().await);
     assert_eq!(scene.restore_elsewhere(&reports).await, 1);
 
