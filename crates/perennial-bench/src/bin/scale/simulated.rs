@@ -134,6 +134,7 @@ fn snapshot(task: ExecutionAttemptId, parallelism: u32) -> TaskSnapshot {
                     parallelism,
                 )),
                 digest: None,
+                packed: None,
                 inline: Some(STATE.to_vec()),
             });
         }
