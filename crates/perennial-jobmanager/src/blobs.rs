@@ -95,6 +95,7 @@ pub struct BlobHandle {
     roster: Arc<dyn Fn() -> Roster + Send + Sync>,
     store: Arc<BlobStore>,
     peers: Arc<dyn Peers>,
+    slow_writers: Arc<spread::SlowWriters>,
     repaired_count: Arc<AtomicU64>,
     /// None without a log.
     packs: Option<Arc<PackIndex>>,
@@ -118,7 +119,14 @@ impl BlobHandle {
         store: Arc<BlobStore>,
         peers: impl Peers + 'static,
     ) -> Self {
-        Self { roster: Arc::new(roster), store, peers: Arc::new(peers), repaired_count: Arc::default(), packs: None }
+        Self {
+            roster: Arc::new(roster),
+            store,
+            peers: Arc::new(peers),
+            slow_writers: Arc::default(),
+            repaired_count: Arc::default(),
+            packs: None,
+        }
     }
 
     fn client(&self, member: &Member) -> Result<Arc<dyn BlobGateway>, Unavailable> {

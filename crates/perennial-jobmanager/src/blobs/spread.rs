@@ -1,6 +1,7 @@
 //! A file on its way to several members at once.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,27 @@ const CHUNKS_AHEAD: usize = 4;
 
 /// Longest time a member may take for a chunk while others wait. Its disk may be busy with larger pieces.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
+
+/// For so long, a member whose write was overdue is the last choice for replicas.
+const SLOW_WRITER_MEMORY: Duration = Duration::from_secs(120);
+
+/// When each member's write was last overdue. A member with a hanging disk still answers, so it does not count as silent.
+#[derive(Default)]
+pub(super) struct SlowWriters(Mutex<HashMap<JobManagerId, Instant>>);
+
+impl SlowWriters {
+    fn mark(&self, member: JobManagerId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
+    }
+
+    fn last(&self, members: VecDeque<Member>) -> Vec<Member> {
+        let mut marked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        marked.retain(|_, at| at.elapsed() < SLOW_WRITER_MEMORY);
+        let mut members = Vec::from(members);
+        members.sort_by_key(|member| marked.get(&member.id).copied());
+        members
+    }
+}
 
 /// What goes to a member that has asked for the bytes.
 type Feed = mpsc::Sender<std::io::Result<Bytes>>;
@@ -57,7 +79,7 @@ impl BlobHandle {
     ) -> Result<(), PutBlobError> {
         let roster = (self.roster)();
         let needed = roster.needed();
-        let mut takers = VecDeque::from(self.silent_last(roster.takers(file.digest)));
+        let mut takers = VecDeque::from(self.silent_last(self.slow_writers.last(roster.takers(file.digest))));
         let (ask, mut asked) = mpsc::channel::<(JobManagerId, Feed)>(takers.len().max(1));
         let (mut puts, mut offered) = (JoinSet::new(), Vec::<Taker>::new());
         let (mut ready, mut holders, mut refused) = (Vec::<(Taker, Feed)>::new(), Vec::<Member>::new(), Vec::new());
@@ -123,15 +145,34 @@ impl BlobHandle {
                     Err(_) => {
                         taker.task.abort();
                         self.peers.mark_silent(&taker.member.address);
+                        self.slow_writers.mark(taker.member.id);
                         refused.push(silent(&taker.member));
                     }
                 }
             }
         }
-        drop(ready);
-        while let Some(put) = puts.join_next().await {
-            if let Ok((member, put)) = put {
-                note(member, put, &mut holders, &mut refused);
+        // Dropping the feeds ends the streams.
+        let mut writing = Vec::from_iter(ready.into_iter().map(|(taker, _)| taker.member.id));
+        while holders.len() < needed {
+            match timeout(MEMBER_DEADLINE, puts.join_next()).await {
+                Ok(Some(Ok((member, put)))) => {
+                    writing.retain(|id| *id != member.id);
+                    note(member, put, &mut holders, &mut refused);
+                }
+                Ok(Some(Err(_))) => {}
+                Ok(None) => break,
+                // A disk may hang. Another member gets a replica too, and the first to finish counts.
+                Err(_) => {
+                    let Some(from) = holders.first().cloned() else { continue };
+                    let Some(to) = takers.pop_front() else { continue };
+                    writing.drain(..).for_each(|id| self.slow_writers.mark(id));
+                    writing.push(to.id);
+                    let handle = self.clone();
+                    puts.spawn(boxed(async move {
+                        let copied = handle.copy(file, keep, &from, &to).await;
+                        (to, copied.map_err(|reason| PutBlobError::from(Unavailable::Store { reason })))
+                    }));
+                }
             }
         }
         // Somebody has failed on the way. The bytes are with the others now.

@@ -283,3 +283,24 @@ async fn members_that_did_not_answer_still_count_when_they_are_needed() {
     silence();
     assert_eq!(group.holders(group.put(1, b"new").await.unwrap()).len(), 2);
 }
+
+#[tokio::test]
+async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
+    let group = Group::start(3, &[]).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (hangs, is_hanging) = tokio::sync::oneshot::channel();
+    let disk = group.handles[1].store.disk().clone();
+    let hang = move || {
+        hangs.send(()).unwrap();
+        _ = released.recv();
+        Ok(())
+    };
+    perennial_base::spawn(async move { disk.write(1 << 20, hang).await });
+    is_hanging.await.unwrap();
+
+    let first = group.put(2, &CONTENT[..200_000]).await.unwrap();
+    assert_eq!(group.holders(first), [1, 3]);
+    drop(release);
+    let second = group.put(2, &CONTENT[..300_000]).await.unwrap();
+    assert_eq!(group.holders(second), [1, 3]);
+}
