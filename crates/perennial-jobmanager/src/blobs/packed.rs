@@ -85,6 +85,7 @@ impl PackIndex {
             for completed in self.log.checkpoints(job).unwrap_or_default().into_iter().rev() {
                 if let Some(positions) = positions_with(digest, completed, store).await
                     && let Some(position) = positions.get(&digest).copied()
+                    && position.read(store, Some(0..1)).await.is_ok()
                 {
                     self.cache().insert(job, positions);
                     return Some(position);

@@ -154,7 +154,7 @@ impl BlobHandle {
         // Dropping the feeds ends the streams.
         let mut writing = Vec::from_iter(ready.into_iter().map(|(taker, _)| taker.member.id));
         while holders.len() < needed {
-            match timeout(MEMBER_DEADLINE, puts.join_next()).await {
+            match timeout(replica_timeout(MEMBER_DEADLINE), puts.join_next()).await {
                 Ok(Some(Ok((member, put)))) => {
                     writing.retain(|id| *id != member.id);
                     note(member, put, &mut holders, &mut refused);
