@@ -6,7 +6,7 @@ load:
   rate: 1000
   keys: 10000
   clients: false
-  graph: [hot-key 50, value, list, map, timers, tumbling, sliding, session, join]
+  graph: [hot-key 50, cold-state, value, list, map, timers, tumbling, sliding, session, join]
 steps:
   - kill machine
   - wait progress

@@ -105,7 +105,8 @@ fn graph(random: &mut Random) -> Vec<String> {
     let inputs = [
         "idle-input".to_owned(),
         "rebalance".to_owned(),
-        format!("slow {}", random.one_of(&[10, 100])),
+        format!("slow {}", random.one_of(&[10, 100, 1500])),
+        "cold-state".to_owned(),
         format!("hot-key {}", random.one_of(&[50, 90])),
     ];
     let mut words = Vec::from_iter(inputs.into_iter().filter(|_| random.percent(45)));

@@ -28,6 +28,9 @@ const SESSION_GAP: u64 = 1500;
 const GROUP: u64 = 4;
 const JOIN_DISTANCE: u64 = 10;
 
+/// So many records, the first ones, go into the cold state.
+const COLD_RECORDS: u64 = 1000;
+
 const IDLENESS: Duration = Duration::from_secs(1);
 
 /// The slow operator sleeps for `SLOW_MS` in each `SLOW_PERIOD_S` of input, summed over its subtasks, so the job catches up in between.
@@ -48,10 +51,13 @@ enum Operator {
     Sliding,
     Session,
     Join,
+    /// Stands for the history of a job that has run for long. Nothing reads it before the end of the input.
+    ColdState,
 }
 
 impl Operator {
-    const ALL: [Self; 8] =
+    /// Those that emit results throughout a run.
+    const ACTIVE: [Self; 8] =
         [Self::Value, Self::List, Self::Map, Self::Timers, Self::Tumbling, Self::Sliding, Self::Session, Self::Join];
 
     fn name(self) -> &'static str {
@@ -64,6 +70,7 @@ impl Operator {
             Self::Sliding => "sliding",
             Self::Session => "session",
             Self::Join => "join",
+            Self::ColdState => "cold-state",
         }
     }
 
@@ -100,7 +107,7 @@ pub struct Graph {
 impl Graph {
     /// The words for stateful operators.
     pub fn operators() -> impl Iterator<Item = &'static str> {
-        Operator::ALL.into_iter().map(Operator::name)
+        Operator::ACTIVE.into_iter().map(Operator::name)
     }
 
     /// Parses comma-separated words. Without an operator, the job has `value`.
@@ -110,12 +117,12 @@ impl Graph {
             graph.add(word).ok_or_else(|| JobError::Argument {
                 name: "graph".to_owned(),
                 problem: format!(
-                    "has `{word}`: expected idle-input, rebalance, slow MS, hot-key PERCENT, or once each of {}",
+                    "has `{word}`: expected idle-input, rebalance, slow MS, hot-key PERCENT, or once each of cold-state, {}",
                     Vec::from_iter(Self::operators()).join(", ")
                 ),
             })?;
         }
-        if graph.operators.is_empty() {
+        if graph.operators.iter().all(|it| *it == Operator::ColdState) {
             graph.operators.push(Operator::Value);
         }
         Ok(graph)
@@ -129,8 +136,8 @@ impl Graph {
             ("slow", ms) => self.slow_ms = Some(up_to(ms, SLOW_MS)?),
             ("hot-key", percent) => self.keys.hot_percent = up_to(percent, 100)?,
             _ => {
-                let operator =
-                    Operator::ALL.into_iter().find(|it| it.name() == word && !self.operators.contains(it))?;
+                let mut all = Operator::ACTIVE.into_iter().chain([Operator::ColdState]);
+                let operator = all.find(|it| it.name() == word && !self.operators.contains(it))?;
                 self.operators.push(operator);
             }
         }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use perennial::prelude::*;
 
-use super::{COUNT_EVERY, GROUP, JOIN_DISTANCE, Keys, Line, Operator, SESSION_GAP, SLIDING_WINDOW, WINDOW};
+use super::{
+    COLD_RECORDS, COUNT_EVERY, GROUP, JOIN_DISTANCE, Keys, Line, Operator, SESSION_GAP, SLIDING_WINDOW, WINDOW,
+};
 use crate::running_sums::number_of;
 
 /// Only the watermark at the end of the input reaches this time.
@@ -12,6 +14,9 @@ const END_OF_INPUT: i64 = i64::MAX - 1;
 
 /// A map of a hot key grows to many pages, and then its entries are updated.
 const MAP_ENTRIES: u64 = 20_000;
+
+/// List entries for each record of the cold state: 2 MB in all.
+const COLD_ENTRIES: u64 = 256;
 
 pub(super) fn apply(operator: Operator, numbers: &DataStream<u64>, keys: Keys) -> DataStream<Line> {
     let keyed = |numbers: &DataStream<u64>| numbers.key_by(move |number| keys.of(*number));
@@ -32,6 +37,13 @@ pub(super) fn apply(operator: Operator, numbers: &DataStream<u64>, keys: Keys) -
             add: |map, number| add(map.get_or_insert_with(number % MAP_ENTRIES, || 0), number),
             sum: |map| map.values().copied().fold(0, u64::wrapping_add),
         }),
+        Operator::ColdState => {
+            keyed(&numbers.filter(|number| *number < COLD_RECORDS)).process_with(Accumulate::<ListState<u64>> {
+                operator,
+                add: add_shares,
+                sum: |list| list.get().iter().copied().fold(0, u64::wrapping_add),
+            })
+        }
         Operator::Timers => keyed(numbers).process_with(SumPeriods),
         Operator::Tumbling => keyed(numbers).window(TumblingEventTimeWindows::of(ms(WINDOW))).aggregate_with(Sum, emit),
         Operator::Sliding => {
@@ -53,6 +65,16 @@ pub(super) fn apply(operator: Operator, numbers: &DataStream<u64>, keys: Keys) -
 
 fn add(sum: &mut u64, number: u64) {
     *sum = sum.wrapping_add(number_of(number));
+}
+
+/// Appends entries that cannot be compressed, and that add up to the record's part of the checksum.
+fn add_shares(list: &mut ListState<u64>, number: u64) {
+    let mut rest = number_of(number);
+    for share in (1..COLD_ENTRIES).map(|index| number_of(number * COLD_ENTRIES + index)) {
+        rest = rest.wrapping_sub(share);
+        list.add(share);
+    }
+    list.add(rest);
 }
 
 pub(super) fn checksum(numbers: &[u64]) -> u64 {

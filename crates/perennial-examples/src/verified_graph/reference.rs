@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::operators::checksum;
-use super::{COUNT_EVERY, GROUP, Graph, JOIN_DISTANCE, Line, Operator, SESSION_GAP, SLIDING_WINDOW, WINDOW};
+use super::{
+    COLD_RECORDS, COUNT_EVERY, GROUP, Graph, JOIN_DISTANCE, Line, Operator, SESSION_GAP, SLIDING_WINDOW, WINDOW,
+};
 
 pub(super) fn results(graph: &Graph, records: u64) -> Vec<Line> {
     let mut by_key = BTreeMap::<u64, Vec<u64>>::new();
@@ -23,6 +25,10 @@ fn of_key(operator: Operator, numbers: &[u64]) -> Vec<(i64, u64)> {
             let count = numbers.len() as i64;
             let counts = (1..=count).filter(|count| count % COUNT_EVERY as i64 == 0).map(|count| (count, 0));
             counts.chain([(count, checksum(numbers))]).collect()
+        }
+        Operator::ColdState => {
+            let first = Vec::from_iter(numbers.iter().copied().filter(|number| *number < COLD_RECORDS));
+            if first.is_empty() { Vec::new() } else { of_key(Operator::List, &first) }
         }
         Operator::Timers | Operator::Tumbling => windows(numbers, WINDOW),
         Operator::Sliding => windows(numbers, SLIDING_WINDOW),
