@@ -73,8 +73,17 @@ async fn of_older_leader(
     let running: Vec<Symptoms<'_>> = running.collect();
     let (taskmanagers, jobs, running, stored) = (&taskmanagers, &jobs, &running, Some(&stored));
     let (round_trips, round_trip_warning) = (&BTreeMap::new(), Duration::MAX);
-    let leader =
-        Some(LeaderFacts { round_trips, round_trip_warning, taskmanagers, heartbeat_timeout, jobs, running, stored });
+    let stalls = BTreeMap::new();
+    let leader = Some(LeaderFacts {
+        round_trips,
+        round_trip_warning,
+        stalls: &stalls,
+        taskmanagers,
+        heartbeat_timeout,
+        jobs,
+        running,
+        stored,
+    });
     Ok(health(&Facts { cluster, replies: &replies, leader, now_ms }))
 }
 

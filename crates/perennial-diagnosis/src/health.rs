@@ -55,6 +55,8 @@ pub struct LeaderFacts<'a> {
     pub round_trips: &'a BTreeMap<JobManagerId, Duration>,
     /// A round trip of at least this is close to the longest that the group tolerates.
     pub round_trip_warning: Duration,
+    /// For how long each member that lacks log entries has acknowledged none.
+    pub stalls: &'a BTreeMap<JobManagerId, Duration>,
     /// Registered TaskManagers.
     pub taskmanagers: &'a [TaskManagerSummary],
     /// `heartbeat.timeout`.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
 use perennial_diagnosis::{Facts, LeaderFacts, Reply, health};
@@ -44,6 +44,8 @@ struct State {
     /// By RPC address.
     clients: HashMap<String, DispatcherClient>,
     polled: Replies,
+    /// Of each other member that lacks log entries: the last index that it has acknowledged, and since when.
+    lagging: BTreeMap<JobManagerId, (u64, Instant)>,
 }
 
 impl Peers {
@@ -78,8 +80,25 @@ impl Peers {
         loop {
             let replies = self.ask(POLL_TIMEOUT).await.into_iter();
             self.lock().polled = replies.map(|(id, reply)| (id, reply.unwrap_or_else(silent))).collect();
+            self.track_lag();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn track_lag(&self) {
+        let last = self.meta.standing().last_log;
+        let others = self.meta.members().into_iter().filter(|member| member.id != self.meta.this());
+        let mut state = self.lock();
+        let lagging = others.filter_map(|member| {
+            let index = last.saturating_sub(member.lag.filter(|lag| *lag > 0)?);
+            let unchanged = state.lagging.get(&member.id).copied().filter(|(before, _)| index <= *before);
+            Some((member.id, unchanged.unwrap_or((index, Instant::now()))))
+        });
+        state.lagging = lagging.collect();
+    }
+
+    fn stalls(&self) -> BTreeMap<JobManagerId, Duration> {
+        self.lock().lagging.iter().map(|(id, (_, since))| (*id, since.elapsed())).collect()
     }
 
     /// The replies to the last poll.
@@ -144,6 +163,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     let known = LeaderFacts {
         round_trips: &round_trips.collect(),
         round_trip_warning: local.meta.round_trip_warning(),
+        stalls: &local.peers.stalls(),
         taskmanagers: &taskmanagers,
         heartbeat_timeout: leader.settings.heartbeat_timeout,
         jobs: &jobs,

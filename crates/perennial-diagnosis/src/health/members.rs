@@ -11,6 +11,9 @@ use crate::span;
 /// Log entries that a member may lack: some are always in flight.
 const LAG_MAX: u64 = 1000;
 
+/// Time in which a member must store one of the entries that it lacks. With a hanging disk it still answers heartbeats.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
 /// Time without a message from a leader after which a member is unhealthy: many heartbeat intervals.
 const LAST_CONTACT_MAX_MS: u64 = 2000;
 
@@ -80,7 +83,7 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
         }
         Ok(own) => {
             let next = format!("Wait until it has caught up. If it does not: `perennial log tail {name}`.");
-            let detail = behind(member, own, facts.cluster)?;
+            let detail = behind(member, own, facts.cluster).or_else(|| stalled(member, facts))?;
             Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
         }
     })
@@ -100,6 +103,12 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
         (_, None) if is_known => "it has not acknowledged a log entry of this leader".to_owned(),
         _ => return None,
     })
+}
+
+fn stalled(member: &MemberSummary, facts: &Facts<'_>) -> Option<String> {
+    let stall = facts.leader?.stalls.get(&member.id)?;
+    (*stall >= STALL_MAX && member.lag > Some(0))
+        .then(|| format!("it has stored no log entry for {} s; its disk may hang", stall.as_secs()))
 }
 
 fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<Reason> {
