@@ -92,15 +92,17 @@ fn any_machine_may_be_lost_with_its_disk() -> Result<()> {
 
 #[test]
 fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> Result<()> {
-    const KEYS: u64 = 40_000;
+    const KEYS: u64 = 3000;
     let mut cluster = cluster().taskmanagers(2, 3).start()?;
     let out = cluster.dir().join("out");
     let options = [
         "execution.checkpointing.interval=24h",
         "execution.checkpointing.incremental=false",
         "execution.checkpointing.num-retained=100",
+        // The limit for inlined state is per key group.
+        "pipeline.max-parallelism=6",
     ];
-    let arguments = ["--keys", &KEYS.to_string(), "--rate", "20000", "--out", &out.display().to_string()];
+    let arguments = ["--keys", &KEYS.to_string(), "--rate", "2000", "--out", &out.display().to_string()];
     let job = cluster.submit_with("exactly_once", 6, &options.map(|option| ["-D", option]).concat(), &arguments)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let commit = |cluster: &Cluster, records_min: u64| {
