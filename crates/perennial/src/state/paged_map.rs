@@ -14,16 +14,20 @@ use super::pages::{OwnPages, cut};
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1 << 10 };
 
 /// The pages of a huge map have a byte for so many pages, so that its index, which stays in memory, grows with the square root of its size.
-const PAGES_PER_BYTE: usize = 16;
+const PAGES_PER_BYTE: usize = 2;
+
+const CELLS_PER_BLOCK: usize = if cfg!(test) { 4 } else { 32 };
+
+/// Cells for adjacent pages. They are allocated only during a call, since they would double the size of the index.
+type Block<K, V> = OnceLock<Box<[OnceLock<Box<Loaded<K, V>>>; CELLS_PER_BLOCK]>>;
 
 pub(super) struct PagedMap<K, V> {
     pub(super) pages: OwnPages,
     pub(super) len: usize,
     /// Where each page but the first begins.
     bounds: Vec<K>,
-    /// A place for each page.
-    loaded: Vec<OnceLock<Box<Loaded<K, V>>>>,
-    /// The places that are filled.
+    loaded: Vec<Block<K, V>>,
+    /// The pages that are loaded.
     filled: Mutex<Vec<usize>>,
     /// The methods of a `MapState` do not know that keys and values are records.
     read: fn(&OwnPages, usize) -> BTreeMap<K, V>,
@@ -41,18 +45,32 @@ impl<K, V> PagedMap<K, V> {
             self.filled.lock().unwrap_or_else(PoisonError::into_inner).push(at);
             Box::new(Loaded { entries: (self.read)(&self.pages, at), has_changed: false })
         };
-        &self.loaded.get(at).expect("each page has a place").get_or_init(load).entries
+        let cells = self.loaded.get(at / CELLS_PER_BLOCK).map(|block| block.get_or_init(Box::default));
+        let cell = cells.and_then(|cells| cells.get(at % CELLS_PER_BLOCK));
+        &cell.expect("each page has a cell").get_or_init(load).entries
+    }
+
+    fn loaded_page(&self, at: usize) -> Option<&Loaded<K, V>> {
+        Some(self.loaded.get(at / CELLS_PER_BLOCK)?.get()?.get(at % CELLS_PER_BLOCK)?.get()?)
+    }
+
+    fn cell_mut(&mut self, at: usize) -> Option<&mut OnceLock<Box<Loaded<K, V>>>> {
+        self.loaded.get_mut(at / CELLS_PER_BLOCK)?.get_mut()?.get_mut(at % CELLS_PER_BLOCK)
+    }
+
+    fn page_count(&self) -> usize {
+        self.bounds.len() + 1
     }
 
     /// All entries. Their pages stay in memory until the call ends.
     pub(super) fn entries(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        (0..self.loaded.len()).flat_map(|at| self.page(at))
+        (0..self.page_count()).flat_map(|at| self.page(at))
     }
 
     /// All entries, with one page in memory at a time.
     pub(super) fn for_each(&self, mut each: impl FnMut(&K, &V)) {
-        for (at, place) in self.loaded.iter().enumerate() {
-            match place.get() {
+        for at in 0..self.page_count() {
+            match self.loaded_page(at) {
                 Some(loaded) => loaded.entries.iter().for_each(|(key, value)| each(key, value)),
                 None => (self.read)(&self.pages, at).iter().for_each(|(key, value)| each(key, value)),
             }
@@ -69,13 +87,13 @@ impl<K, V> PagedMap<K, V> {
         K: Clone,
     {
         self.pages.at_rest()?;
-        let (pages, bounds, loaded) = (self.pages.clone(), self.bounds.clone(), places(self.loaded.len()));
+        let (pages, bounds, loaded) = (self.pages.clone(), self.bounds.clone(), blocks(self.page_count()));
         Some(Self { pages, bounds, loaded, filled: Mutex::default(), ..*self })
     }
 }
 
-fn places<T>(count: usize) -> Vec<OnceLock<T>> {
-    std::iter::repeat_with(OnceLock::new).take(count).collect()
+fn blocks<K, V>(pages: usize) -> Vec<Block<K, V>> {
+    std::iter::repeat_with(OnceLock::new).take(pages.div_ceil(CELLS_PER_BLOCK)).collect()
 }
 
 impl<K: Ord, V> PagedMap<K, V> {
@@ -94,7 +112,7 @@ impl<K: Ord, V> PagedMap<K, V> {
         let has = self.page(at).contains_key(key);
         let will_have = will_have.unwrap_or(has);
         self.len = self.len + usize::from(will_have) - usize::from(has);
-        let loaded = self.loaded.get_mut(at).and_then(OnceLock::get_mut).expect("the page was just loaded");
+        let loaded = self.cell_mut(at).and_then(OnceLock::get_mut).expect("the page was just loaded");
         loaded.has_changed |= has || will_have;
         &mut loaded.entries
     }
@@ -107,7 +125,7 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
             map.for_each(|key, value| entries.push((key.clone(), value.clone())));
             entries.into_iter().collect()
         };
-        let (loaded, filled) = (places(list.numbers.len()), Mutex::default());
+        let (loaded, filled) = (blocks(list.numbers.len()), Mutex::default());
         Self { pages: OwnPages::new(list), len, bounds, loaded, filled, read: OwnPages::read, whole }
     }
 
@@ -122,32 +140,33 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
 
     /// Writes the pages that have changed, and lets go of all. The map has to have an entry.
     pub(super) fn write_changes(&mut self, call: &mut dyn PageCall) {
-        let filled = self.filled.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let mut filled = std::mem::take(&mut self.filled).into_inner().unwrap_or_else(PoisonError::into_inner);
         // From the last one on, since pages come and go.
         filled.sort_unstable();
-        while let Some(at) = filled.pop() {
-            let loaded = self.loaded.get_mut(at).and_then(OnceLock::take).filter(|loaded| loaded.has_changed);
+        for &at in filled.iter().rev() {
+            let loaded = self.cell_mut(at).and_then(OnceLock::take).filter(|loaded| loaded.has_changed);
             let numbers = self.pages.numbers_mut();
             let (Some(loaded), Some(&number)) = (loaded, numbers.get(at)) else { continue };
             if loaded.entries.is_empty() {
                 call.remove(numbers.remove(at));
                 self.bounds.remove(at.saturating_sub(1));
-                self.loaded.remove(at);
             } else {
                 let page_bytes = PAGE_BYTES_MAX.max(numbers.len() / PAGES_PER_BYTE);
                 let (bounds, others) = write(number, &loaded.entries, page_bytes, call);
-                self.loaded.splice(at + 1..at + 1, places(others.len()));
                 self.bounds.splice(at..at, bounds);
                 numbers.splice(at + 1..at + 1, others);
             }
         }
-        filled.shrink_to(16);
+        for at in filled {
+            self.loaded.get_mut(at / CELLS_PER_BLOCK).and_then(OnceLock::take);
+        }
+        self.loaded.resize_with(self.page_count().div_ceil(CELLS_PER_BLOCK), OnceLock::new);
     }
 
     /// The memory of its page index.
     pub(super) fn heap_bytes(&self) -> usize {
-        let places = self.loaded.capacity() * size_of::<OnceLock<Box<Loaded<K, V>>>>();
-        size_of::<Self>() + places + self.pages.heap_bytes() + self.bounds.heap_bytes()
+        let blocks = self.loaded.capacity() * size_of::<Block<K, V>>();
+        size_of::<Self>() + blocks + self.pages.heap_bytes() + self.bounds.heap_bytes()
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

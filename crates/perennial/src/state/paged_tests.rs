@@ -96,3 +96,17 @@ proptest! {
         pages.store().unwrap().scan(|page, _| -> Result<(), StateFileError> { panic!("{page:?} is left") }).unwrap();
     }
 }
+
+/// An index that does not stay in memory is read and written whole for each `put`.
+#[test]
+fn the_index_of_a_large_map_is_small() {
+    let home = StateHome::alone(64 << 20);
+    let mut pages = Pages::new(&home, Some(KeyedStore::new(&home)));
+    let mut map = MapState::<u64, u64>::default();
+    for call in 0..1000 {
+        pages.begin(&0u8, &mut map);
+        (call * 50..(call + 1) * 50).for_each(|key| _ = map.put(key, key));
+        pages.end(Some(&mut map)).unwrap();
+    }
+    assert!(map.heap_bytes() < 2 * map.len(), "{} bytes", map.heap_bytes());
+}
