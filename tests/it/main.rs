@@ -31,6 +31,7 @@ mod members;
 mod metrics;
 mod partitions;
 mod prometheus;
+mod provisioning;
 mod proxies;
 mod released;
 mod requests;

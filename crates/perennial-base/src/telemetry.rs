@@ -80,7 +80,7 @@ pub enum Stderr {
 
 /// What is not logged unless the filter names it: libraries that warn at every lost heartbeat, of which our own lines tell
 /// once and in our words.
-const QUIET: &str = "openraft=off";
+const QUIET: &str = "openraft=off,kube_client=off";
 
 /// Target of events that are lines a job has printed. They have a file of their own, too.
 pub const OUTPUT: &str = "perennial::output";

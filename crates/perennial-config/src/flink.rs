@@ -9,13 +9,14 @@ use perennial_types::config::{Origin, options};
 static OPTIONS: &str = include_str!("flink.txt");
 
 /// Families that only exist here: a key in them that nobody knows is a mistake, and no option of another program.
-const OURS: [&str; 9] = [
+const OURS: [&str; 10] = [
     "executor.",
     "jobmanager.backup.",
     "jobmanager.blobs.",
     "jobmanager.data-dir.",
     "jobmanager.raft.",
     "log.",
+    "resourcemanager.provider.",
     "security.tokens.",
     "taskmanager.artifact-cache.",
     "taskmanager.stdout.",

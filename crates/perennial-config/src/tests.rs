@@ -309,3 +309,12 @@ fn the_process_size_is_read_but_not_passed_to_jobs() {
     assert!(from_file("taskmanager.memory.process.size: 1728m").unwrap().warnings.is_empty());
     assert_eq!(translated("taskmanager.memory.process.size", "1728m"), None);
 }
+
+#[test]
+fn jobs_cannot_set_options_of_provisioning() {
+    for key in
+        ["resourcemanager.provider.command", "slotmanager.number-of-slots.max", "slotmanager.taskmanager-timeout"]
+    {
+        assert_eq!(translated(key, "1"), None, "{key}");
+    }
+}

@@ -8,6 +8,9 @@
 //! `taskmanager.load-balance.mode: SLOTS`; we make it the default because two TaskManagers with half of a job each use
 //! both machines' memory bandwidth, and because a lost TaskManager then takes as few tasks as possible with it.
 //!
+//! **Packing.** Where the leader provisions TaskManagers, the fullest are filled first instead, so that the others become idle and
+//! can be released.
+//!
 //! **Who waits.** A job gets all the slots it needs or none. Jobs are served in the order they asked, but one that cannot
 //! be served does not hold up a smaller one behind it: on a cluster that lacks slots for one job the others go on.
 
@@ -86,6 +89,16 @@ pub fn spread(need: u32, bins: &[Bin]) -> Option<Vec<usize>> {
         .collect()
 }
 
+/// Like [`spread`], but fills one bin after the other, the fullest first. A job that scales down gives up its last slots, and with
+/// them whole bins.
+fn pack(need: u32, bins: &[Bin]) -> Option<Vec<usize>> {
+    let mut bins: Vec<(usize, &Bin)> = bins.iter().enumerate().collect();
+    bins.sort_by_key(|(_, bin)| std::cmp::Reverse(bin.used));
+    let free = bins.into_iter().flat_map(|(position, bin)| (bin.used..bin.total).map(move |_| position));
+    let taken: Vec<usize> = free.take(need as usize).collect();
+    (taken.len() == need as usize).then_some(taken)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -108,6 +121,13 @@ mod tests {
         assert_eq!(spread(3, &[bin(4, 3), bin(4, 0)]), Some(vec![1, 1, 1]));
         assert_eq!(spread(2, &[bin(1, 1), bin(1, 0)]), None);
         assert_eq!(spread(0, &[]), Some(vec![]));
+    }
+
+    #[test]
+    fn packing_fills_the_fullest_taskmanager_first() {
+        let bins = [0, 1, 0].map(|used| Bin { total: 2, used });
+        assert_eq!(pack(4, &bins), Some(vec![1, 0, 0, 2]));
+        assert_eq!(pack(6, &bins), None);
     }
 
     proptest! {

@@ -86,6 +86,18 @@ pub fn health(facts: &Facts<'_>) -> ClusterHealth {
     ClusterHealth::new(leader, facts.cluster.epoch, members, reasons)
 }
 
+/// Adjusts the verdict for a cluster whose leader provisions TaskManagers. Unless there is a `failure`, it needs none to accept a job.
+pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> ClusterHealth {
+    let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
+    let without_taskmanager = reasons.extract_if(.., |reason| reason.kind == ReasonKind::NoTaskmanager).next();
+    if let Some(failure) = failure {
+        reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix provisioning.")));
+        let reason = Reason::new(ReasonKind::Provisioning, "", "provisioning of TaskManagers fails").detail(failure);
+        reasons.push(reason.next_step("Fix the cause. The leader retries every few seconds."));
+    }
+    ClusterHealth::new(leader, epoch, members, reasons)
+}
+
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {

@@ -22,7 +22,7 @@ use perennial_types::{
 use self::tasks::{Task, Vertex};
 
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
-pub use self::health::{Facts, LeaderFacts, Reply, health};
+pub use self::health::{Facts, LeaderFacts, Reply, health, with_provisioning};
 
 /// How long a failure is told of after the job has been restarted.
 const RECENT_MS: u64 = 300_000;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
-use perennial_diagnosis::{Facts, LeaderFacts, Reply, health};
+use perennial_diagnosis::{Facts, LeaderFacts, Reply, health, with_provisioning};
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
 use perennial_rpc::dispatcher::{Ask, DispatcherClient, Unavailable};
@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 
 use crate::dispatcher::Local;
 use crate::leader::Leader;
+use crate::provisioning::Status;
 use crate::role::{Role, RoleWatch};
 
 /// Pause between two polls.
@@ -170,5 +171,10 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         running: &running.collect::<Vec<_>>(),
         stored: stored.as_ref(),
     };
-    Ok(health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms }))
+    let verdict = health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms });
+    if leader.settings.provisioning.is_none() {
+        return Ok(verdict);
+    }
+    let status = leader.resources.provider_status().await;
+    Ok(with_provisioning(verdict, status.as_ref().and_then(Status::failure)))
 }

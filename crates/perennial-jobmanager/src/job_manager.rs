@@ -38,6 +38,7 @@ use crate::health::Peers;
 use crate::leader::Leader;
 use crate::maintenance::Maintenance;
 use crate::metrics::{self, JobManagerMetrics};
+use crate::provisioning::{Provisioning, ProvisioningError};
 use crate::role::{Role, Standby};
 use crate::room::Room;
 use crate::settings::Settings;
@@ -61,6 +62,9 @@ pub enum StartError {
     /// The options of the group make no sense.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// The options of provisioning contradict each other.
+    #[error(transparent)]
+    Provisioning(#[from] ProvisioningError),
     /// The metadata store did not open.
     #[error(transparent)]
     Meta(#[from] OpenError),
@@ -89,6 +93,7 @@ impl JobManager {
     /// Must be called inside a tokio runtime.
     pub fn start(config: &Configuration) -> BoxFuture<'_, Result<JobManagerHandle, StartError>> {
         Box::pin(async move {
+            let provisioning = Provisioning::new(config)?;
             let listener = bind(config).await?;
             let rpc_address =
                 listener.local_addr().map_err(|reason| StartError::Bind { address: String::new(), reason })?;
@@ -120,7 +125,7 @@ impl JobManager {
                 .map_err(|source| StartError::Files { path: blob_dir.clone(), source })?;
             let peers = BlobPeers::default();
             let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs), peers.clone());
-            let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone()));
+            let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone(), provisioning));
             let artifact_dir = data_dir.join("artifacts");
             let artifacts_lock = ArtifactStore::lock(&artifact_dir)
                 .map_err(|source| StartError::Files { path: artifact_dir.clone(), source })?;

@@ -119,7 +119,7 @@ impl Leader {
         let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline));
         let (manager, resources) = ResourceManager::new(
             (cluster, epoch),
-            settings.heartbeat_timeout,
+            &settings,
             ledger,
             expected,
             Arc::clone(&sessions),
@@ -127,6 +127,9 @@ impl Leader {
             tasks.token().clone(),
         );
         tasks.spawn("resource-manager", OnError::Report, manager.run());
+        if let Some(provisioning) = &settings.provisioning {
+            provisioning.spawn(&tasks, resources.clone(), meta.clone());
+        }
         let in_use = Arc::<InUse>::default();
         let signs = checkpoints::leave_signs(settings.places.clone(), Arc::clone(&in_use), cluster);
         let token = tasks.token().clone();

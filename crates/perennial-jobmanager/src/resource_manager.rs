@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use perennial_coordination::attendance::Silences;
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::Event;
+use perennial_coordination::provisioning::{Provisioner, Target};
 use perennial_coordination::slot::{Fault, Ledger};
 use perennial_rpc::dispatcher::TaskManagerSummary;
 use perennial_rpc::taskmanager::ToTaskManager;
@@ -19,7 +20,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::masters::Masters;
+use crate::provisioning::Status;
 use crate::session::{Session, Sessions};
+use crate::settings::Settings;
 
 /// Requests waiting: one for each job and stream at a time, with room for a burst after an election.
 const INBOX_CAPACITY: usize = 1024;
@@ -56,6 +59,10 @@ enum Request {
     Release { job: JobId },
     Describe { answer: oneshot::Sender<Vec<TaskManagerSummary>> },
     Silences { answer: oneshot::Sender<Silences> },
+    Plan { answer: oneshot::Sender<Target> },
+    Abort { target: Target },
+    Report { status: Status },
+    ProviderStatus { answer: oneshot::Sender<Option<Status>> },
 }
 
 /// Reaches the ResourceManager. After the end of its leadership nothing said to it has an effect.
@@ -120,6 +127,30 @@ impl ResourceManagerHandle {
         self.inbox.send(Request::Silences { answer }).await.ok()?;
         silences.await.ok()
     }
+
+    /// The next target for the provider; none in a standalone cluster, or when this leadership is over.
+    pub(crate) async fn plan(&self) -> Option<Target> {
+        let (answer, target) = oneshot::channel();
+        self.inbox.send(Request::Plan { answer }).await.ok()?;
+        target.await.ok()
+    }
+
+    /// The provider has not carried out this target.
+    pub(crate) async fn abort(&self, target: Target) {
+        _ = self.inbox.send(Request::Abort { target }).await;
+    }
+
+    /// Reports the status of the provider.
+    pub(crate) async fn report(&self, status: Status) {
+        _ = self.inbox.send(Request::Report { status }).await;
+    }
+
+    /// The status that was reported last.
+    pub(crate) async fn provider_status(&self) -> Option<Status> {
+        let (answer, status) = oneshot::channel();
+        self.inbox.send(Request::ProviderStatus { answer }).await.ok()?;
+        status.await.ok()?
+    }
 }
 
 /// A registered TaskManager.
@@ -139,6 +170,9 @@ pub(crate) struct ResourceManager {
     promises: u64,
     heartbeat_timeout: Duration,
     ledger: Ledger,
+    /// `None` in a standalone cluster.
+    provisioner: Option<Provisioner>,
+    provider_status: Option<Status>,
     known: BTreeMap<TaskManagerId, Known>,
     /// TaskManagers that run something by the log and have not come to this leader.
     expected: BTreeSet<TaskManagerId>,
@@ -155,8 +189,8 @@ impl ResourceManager {
     /// A ResourceManager whose jobs hold slots already, on the TaskManagers that are `expected`; `token` ends it.
     pub(crate) fn new(
         (cluster, epoch): (ClusterId, LeaderEpoch),
-        heartbeat_timeout: Duration,
-        ledger: Ledger,
+        settings: &Settings,
+        mut ledger: Ledger,
         expected: BTreeSet<TaskManagerId>,
         sessions: Arc<Sessions>,
         masters: Arc<Masters>,
@@ -168,7 +202,9 @@ impl ResourceManager {
             cluster,
             epoch,
             promises: 0,
-            heartbeat_timeout,
+            heartbeat_timeout: settings.heartbeat_timeout,
+            provisioner: settings.provisioning.as_ref().map(|options| Provisioner::new(options.policy, &mut ledger)),
+            provider_status: None,
             ledger,
             known,
             expected,
@@ -207,6 +243,9 @@ impl ResourceManager {
             Request::Detached { taskmanager, number } => {
                 self.sessions.remove(&taskmanager, number);
                 if let Some(known) = self.known.get_mut(&taskmanager).filter(|known| known.session.number == number) {
+                    if self.ledger.is_cordoned(&taskmanager) {
+                        return self.remove_released(taskmanager);
+                    }
                     info!(%taskmanager, "connection of a TaskManager broke");
                     known.is_detached = true;
                     // It may come back with all it runs, but nothing new goes there.
@@ -239,7 +278,33 @@ impl ResourceManager {
             }
             Request::Describe { answer } => _ = answer.send(self.describe()),
             Request::Silences { answer } => _ = answer.send(self.silences()),
+            Request::Plan { answer } => {
+                if let Some(provisioner) = &mut self.provisioner {
+                    _ = answer.send(provisioner.plan(&mut self.ledger, self.started.elapsed()));
+                    // A release may have timed out.
+                    self.grant();
+                }
+            }
+            Request::Abort { target } => {
+                if let Some(provisioner) = &mut self.provisioner {
+                    provisioner.abort(&mut self.ledger, &target);
+                    self.grant();
+                }
+            }
+            Request::Report { status } => {
+                self.provider_status = Some(status);
+                self.grant();
+            }
+            Request::ProviderStatus { answer } => _ = answer.send(self.provider_status.clone()),
         }
+    }
+
+    /// A released TaskManager has disconnected. It is not expected back, so nothing waits for its heartbeats.
+    fn remove_released(&mut self, taskmanager: TaskManagerId) {
+        info!(%taskmanager, "idle TaskManager released");
+        self.known.remove(&taskmanager);
+        self.ledger.lose(&taskmanager);
+        self.tell_all(Event::TaskManagerLost { taskmanager, reason: "it was idle and has been released".to_owned() });
     }
 
     fn register(&mut self, session: Arc<Session>) {
@@ -284,6 +349,9 @@ impl ResourceManager {
             self.promises += 1;
             AllocationId::numbered(self.epoch, self.promises)
         }) {
+            if let Some(provisioner) = &mut self.provisioner {
+                grant.slots.iter().for_each(|slot| provisioner.mark_used(&slot.taskmanager));
+            }
             let slots: Vec<GrantedSlot> = grant.slots.into_iter().filter_map(|slot| self.granted(slot)).collect();
             if let Some(offers) = self.offers.remove(&grant.job) {
                 offers.send_modify(|offer| {
@@ -294,9 +362,15 @@ impl ResourceManager {
         }
         let unfit = self.known.iter().filter_map(|(id, known)| Some((id, known.session.unfit.as_ref()?)));
         let unfit: String = unfit.map(|(id, problem)| format!("; {id} cannot start executors: {problem}")).collect();
+        let over_limit = self.provisioner.as_ref().map(|provisioner| provisioner.over_limit(&self.ledger));
+        let provider = self.provider_status.as_ref().map(|status| format!("; {}", status.text())).unwrap_or_default();
         for (job, shortage) in self.ledger.waiting() {
             if let Some(offers) = self.offers.get(&job) {
-                let missing = Some(format!("{shortage}{unfit}"));
+                let provisioning = match &over_limit {
+                    Some(jobs) if jobs.contains(&job) => "; that exceeds slotmanager.number-of-slots.max",
+                    _ => &provider,
+                };
+                let missing = Some(format!("{shortage}{provisioning}{unfit}"));
                 offers.send_if_modified(|offer| {
                     let changed = offer.missing != missing;
                     offer.missing = missing;

@@ -16,6 +16,7 @@ use tracing::warn;
 
 use crate::blobs::BlobHandle;
 use crate::checkpoints::InCluster;
+use crate::provisioning::Provisioning;
 
 /// Time a TaskManager has for a command beyond `executor.start-timeout`: fetching the artifact is part of starting.
 const COMMAND_MARGIN: Duration = Duration::from_secs(60);
@@ -25,13 +26,16 @@ const COMMAND_MARGIN: Duration = Duration::from_secs(60);
 pub(crate) const STORE_OPTIONS: &str = "s3.";
 
 /// Prefixes of options that jobs are not given. A compiled job refuses to start with a key that its version does not know.
-const PROCESS_OPTIONS: [&str; 3] = [STORE_OPTIONS, "jobmanager.backup.", options::PROCESS_MEMORY_SIZE.key];
+const PROCESS_OPTIONS: [&str; 5] =
+    [STORE_OPTIONS, "jobmanager.backup.", "resourcemanager.", "slotmanager.", options::PROCESS_MEMORY_SIZE.key];
 
 /// What the parts of a JobManager need to know.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) patience: Patience,
     pub(crate) heartbeat_timeout: Duration,
+    /// `None` for a standalone cluster.
+    pub(crate) provisioning: Option<Provisioning>,
     /// After this a command counts as failed.
     pub(crate) command_deadline: Duration,
     /// Ended jobs that stay listed.
@@ -54,7 +58,13 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(config: &Configuration, data_dir: &Path, state: StateReader, blobs: BlobHandle) -> Self {
+    pub(crate) fn new(
+        config: &Configuration,
+        data_dir: &Path,
+        state: StateReader,
+        blobs: BlobHandle,
+        provisioning: Option<Provisioning>,
+    ) -> Self {
         let heartbeat_timeout = config.get(&options::HEARTBEAT_TIMEOUT);
         // Other processes take it for the same place.
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
@@ -66,6 +76,7 @@ impl Settings {
                 reconciliation: heartbeat_timeout,
             },
             heartbeat_timeout,
+            provisioning,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
             job_expiration: config.get(&options::JOBSTORE_EXPIRATION_TIME),
@@ -191,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn jobs_are_not_given_backup_options() {
+    fn jobs_are_not_given_process_options() {
         let mut config = Configuration::new();
-        for key in [options::JOBMANAGER_BACKUP_DIR.key, options::CHECKPOINTING_DIR.key] {
+        for key in [options::JOBMANAGER_BACKUP_DIR.key, options::PROVIDER_COMMAND.key, options::CHECKPOINTING_DIR.key] {
             config.set(key, "/dir", Origin::Flag(key.to_owned())).unwrap();
         }
         assert_eq!(Vec::from_iter(cluster_options(&config).keys()), [options::CHECKPOINTING_DIR.key]);

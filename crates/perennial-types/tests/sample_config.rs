@@ -8,9 +8,10 @@ use perennial_types::config::{AnyOption, options};
 const INTRODUCTION: &str = include_str!("configuration.md");
 
 /// Tables of the page, and what the keys in them begin with. The longest beginning decides.
-const SUBJECTS: [(&str, &[&str]); 12] = [
+const SUBJECTS: [(&str, &[&str]); 13] = [
     ("JobManagers", &["jobmanager.", "jobstore.", "execution.shutdown-on-application-finish"]),
     ("TaskManagers and executors", &["executor.", "taskmanager."]),
+    ("Provisioning", &["resourcemanager.", "slotmanager."]),
     ("All processes", &["heartbeat.", "io.", "process."]),
     ("Jobs", &["execution.", "parallelism.", "pipeline.", "slot.", "task."]),
     ("Checkpoints and savepoints", &["execution.checkpointing.", "execution.state-recovery."]),

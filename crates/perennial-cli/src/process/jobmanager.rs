@@ -67,6 +67,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         let hint = match &error {
             StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 takes a free one",
             StartError::Config(_) => "jobmanager.raft.peers lists all members as name=host:port, jobmanager.resource-id says which one this is",
+            StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => "is jobmanager.data-dir mounted? Each JobManager needs a jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
             StartError::Meta(_) | StartError::Files { .. } => {
                 "jobmanager.data-dir (or process.working-dir) names the directory; nothing in it was changed"

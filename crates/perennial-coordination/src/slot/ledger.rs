@@ -7,7 +7,7 @@ use std::fmt;
 use perennial_types::{AllocationId, JobId, SlotIndex, TaskManagerId};
 
 use super::relocation::{self, Counts};
-use super::{Bin, Fault, spread};
+use super::{Bin, Fault, pack, spread};
 use crate::execution_graph::Assignment;
 
 /// Slots promised to a job: as many as it asked for.
@@ -67,6 +67,10 @@ pub struct Ledger {
     holdings: BTreeMap<TaskManagerId, BTreeMap<SlotIndex, Holding>>,
     /// Jobs without their slots, in the order they asked.
     waiting: VecDeque<(JobId, u32)>,
+    /// Registered TaskManagers that are being released. None of their slots is free.
+    cordoned: BTreeSet<TaskManagerId>,
+    /// Whether slots are packed instead of spread.
+    packs: bool,
 }
 
 impl Ledger {
@@ -78,6 +82,40 @@ impl Ledger {
     /// A TaskManager is gone. What was held on it stays held until its jobs release it, but nothing is free there.
     pub fn lose(&mut self, taskmanager: &TaskManagerId) {
         self.registered.remove(taskmanager);
+        self.cordoned.remove(taskmanager);
+    }
+
+    /// Whether a TaskManager is being released.
+    pub fn is_cordoned(&self, taskmanager: &TaskManagerId) -> bool {
+        self.cordoned.contains(taskmanager)
+    }
+
+    pub(crate) fn cordon(&mut self, taskmanager: TaskManagerId) {
+        self.cordoned.insert(taskmanager);
+    }
+
+    pub(crate) fn uncordon(&mut self, taskmanager: &TaskManagerId) {
+        self.cordoned.remove(taskmanager);
+    }
+
+    pub(crate) fn enable_packing(&mut self) {
+        self.packs = true;
+    }
+
+    /// The TaskManagers that are registered or on which slots are held, without cordoned ones. Those that are not registered are
+    /// assumed to have `default_slots`.
+    pub(crate) fn usage(&self, default_slots: u32) -> BTreeMap<TaskManagerId, Bin> {
+        let names = self.registered.keys().chain(self.holdings.keys()).filter(|name| !self.is_cordoned(name));
+        let bin = |name| {
+            let used = self.holdings.get(name).map_or(0, BTreeMap::len) as u32;
+            Bin { total: self.registered.get(name).copied().unwrap_or(default_slots).max(used), used }
+        };
+        names.map(|name| (name.clone(), bin(name))).collect()
+    }
+
+    /// The requests that are not granted yet, the oldest first.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (JobId, u32)> {
+        self.waiting.iter().copied()
     }
 
     /// What jobs hold by the promises of earlier leaders, each with whether the task there has finished, and those that hold nothing.
@@ -182,7 +220,8 @@ impl Ledger {
         };
         let bins: Vec<Bin> = names.iter().map(bin).collect();
         let mut slots = Vec::with_capacity(need as usize);
-        for taskmanager in spread(need, &bins)?.into_iter().filter_map(|position| names.get(position)) {
+        let place = if self.packs { pack } else { spread };
+        for taskmanager in place(need, &bins)?.into_iter().filter_map(|position| names.get(position)) {
             let held = self.holdings.entry(taskmanager.clone()).or_default();
             let total = self.registered.get(taskmanager).copied().unwrap_or(0);
             let slot = (0..total).map(SlotIndex).find(|slot| !held.contains_key(slot))?;
@@ -204,6 +243,9 @@ impl Ledger {
 
     /// Slots of a registered TaskManager that no job holds.
     pub fn free_on(&self, taskmanager: &TaskManagerId) -> u32 {
+        if self.is_cordoned(taskmanager) {
+            return 0;
+        }
         let total = self.registered.get(taskmanager).copied().unwrap_or(0);
         let held = self.holdings.get(taskmanager).map_or(0, |slots| slots.range(..SlotIndex(total)).count());
         total - held as u32

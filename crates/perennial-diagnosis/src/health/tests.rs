@@ -189,6 +189,16 @@ fn a_cluster_that_cannot_start_a_job_is_unavailable() {
 }
 
 #[test]
+fn a_cluster_needs_no_taskmanager_while_provisioning_works() {
+    let mut cluster = Cluster::new();
+    let verdict = |cluster: &Cluster, failure| with_provisioning(cluster.health(), failure).verdict().as_str();
+    assert_eq!(verdict(&cluster, Some("quota")), "degraded");
+    cluster.taskmanagers.clear();
+    assert_eq!(verdict(&cluster, None), "healthy");
+    assert_eq!(verdict(&cluster, Some("quota")), "unavailable");
+}
+
+#[test]
 fn warnings_leave_the_cluster_healthy() {
     fn expires(cluster: &mut Cluster, days: u64) {
         let end = CertificateEnd { file: "/tls.crt".to_owned(), at_ms: NOW_MS + days * 86_400_000 };

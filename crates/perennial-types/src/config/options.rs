@@ -103,6 +103,22 @@ options! {
         "Flink's name of the reporter for Prometheus. If it is set, metrics are served on port 9249, unless \
          `metrics.reporter.prom.port` names another.";
 
+    // --- provisioning of TaskManagers
+    PROVIDER_DEPLOYMENT: Option<String> = "resourcemanager.provider.kubernetes-deployment", "",
+        "Kubernetes Deployment of TaskManagers, in the JobManager's namespace, that the leader scales. Without this \
+         option or `resourcemanager.provider.command`, you start TaskManagers yourself.";
+    PROVIDER_COMMAND: Option<String> = "resourcemanager.provider.command", "",
+        "Shell command that the leader runs to start and stop TaskManagers. It is read only from the JobManager's own \
+         configuration.";
+    PROVIDER_COMMAND_TIMEOUT: Duration = "resourcemanager.provider.command-timeout", "1 min",
+        "Time after which `resourcemanager.provider.command` is killed and counts as failed.";
+    TASKMANAGER_IDLE_TIMEOUT: Duration = "resourcemanager.taskmanager-timeout", "30 s",
+        "Time after which the leader releases an idle TaskManager. Applies only with a provider.";
+    SLOTS_MIN: u32 = "slotmanager.number-of-slots.min", "0",
+        "Number of slots that the leader provisions even without jobs. Applies only with a provider.";
+    SLOTS_MAX: Option<u32> = "slotmanager.number-of-slots.max", "",
+        "Maximum number of slots that the leader provisions. By default, there is no limit. Applies only with a provider.";
+
     // --- slots, heartbeats
     SLOT_REQUEST_TIMEOUT: Duration = "slot.request.timeout", "5 min",
         "Timeout for a job's slot requests. A timeout counts as a failure, and the restart strategy decides whether \

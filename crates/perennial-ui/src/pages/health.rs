@@ -62,7 +62,7 @@ fn page(reason: &Reason) -> String {
     };
     match (reason.job, reason.kind) {
         (Some(job), _) => link::to(&format!("/ui/jobs/{job}"), tab.map(|tab| ("tab", tab))),
-        (None, ReasonKind::NoTaskmanager) => "ui/taskmanagers".to_owned(),
+        (None, ReasonKind::NoTaskmanager | ReasonKind::Provisioning) => "ui/taskmanagers".to_owned(),
         (None, ReasonKind::TaskmanagerUnfit | ReasonKind::TaskmanagerSilent) => {
             format!("ui/taskmanagers/{}", link::escape(&reason.subject))
         }
@@ -85,6 +85,7 @@ fn chinese(kind: ReasonKind) -> Option<(&'static str, &'static str)> {
         }
         ReasonKind::FilesNotCounted => ("檢查點檔案尚未清點", "leader 每隔數秒清點一次；若持續如此，請查看其日誌。"),
         ReasonKind::TaskmanagerUnfit => ("無法提供 slot", "排除原因後會自動恢復。"),
+        ReasonKind::Provisioning => ("無法調整 TaskManager 的數量", "請排除原因；leader 每隔數秒會重試。"),
         ReasonKind::JobDown => ("任務未在執行", "若缺少 slot，請啟動更多 TaskManager、結束其他作業，或降低平行度。"),
         ReasonKind::JobRestarting => ("反覆重新啟動", "請查看例外。"),
         ReasonKind::JobHung => ("函式沒有返回", "請檢查無窮迴圈或沒有逾時的呼叫。"),

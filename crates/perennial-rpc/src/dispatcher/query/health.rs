@@ -116,6 +116,8 @@ pub enum ReasonKind {
     TaskmanagerSilent,
     /// A job has failed recently.
     JobFailed,
+    /// The leader cannot start or release TaskManagers.
+    Provisioning,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -123,7 +125,7 @@ pub enum ReasonKind {
 
 impl ReasonKind {
     /// Every rule of this release, with its name and the verdict that it gives.
-    pub const ALL: [(Self, &'static str, Verdict); 17] = [
+    pub const ALL: [(Self, &'static str, Verdict); 18] = [
         (Self::NoLeader, "no-leader", Verdict::Unavailable),
         (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
         (Self::MemberUnreachable, "member-unreachable", Verdict::Degraded),
@@ -132,6 +134,7 @@ impl ReasonKind {
         (Self::FilesUnderReplicated, "files-under-replicated", Verdict::Degraded),
         (Self::FilesNotCounted, "files-not-counted", Verdict::Degraded),
         (Self::TaskmanagerUnfit, "taskmanager-unfit", Verdict::Degraded),
+        (Self::Provisioning, "provisioning", Verdict::Degraded),
         (Self::JobDown, "job-down", Verdict::Degraded),
         (Self::JobRestarting, "job-restarting", Verdict::Degraded),
         (Self::JobHung, "job-hung", Verdict::Degraded),
