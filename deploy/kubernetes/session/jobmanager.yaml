@@ -61,12 +61,23 @@ spec:
         runAsUser: 9999
         runAsGroup: 9999
         fsGroup: 9999
+        # Otherwise every start changes the owner of every checkpoint file.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           # One on each node, so that a lost node leaves a quorum. Where there is one node only, all three start there.
           whenUnsatisfiable: DoNotSchedule
+          # A tainted node, such as the control plane, would otherwise count as empty and block the second pod on any other.
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app: perennial, component: jobmanager}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          # Only a preference: nodes may have no zone.
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {app: perennial, component: jobmanager}
       containers:
@@ -104,7 +115,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           resources:
-            requests: {cpu: 500m, memory: 256Mi}
+            requests: {cpu: 500m, memory: 256Mi, ephemeral-storage: 1Gi}
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
