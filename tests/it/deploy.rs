@@ -293,6 +293,20 @@ fn kubernetes_manifests_refer_to_what_is_there_and_their_options_are_known() -> 
     Ok(())
 }
 
+#[test]
+fn the_provisioning_overlay_names_the_deployment_that_its_role_may_scale() -> Result<()> {
+    let folder = deploy().join("kubernetes/provisioning");
+    let patch = document(&folder.join("jobmanager.yaml"))?;
+    let container = patch.pointer("/spec/template/spec/containers/0").context("no container")?;
+    let options = Options::of(&pod_environment(container, "", &folder)?)?;
+    let deployment = options.get("resourcemanager.provider.kubernetes-deployment")?;
+    ensure!(objects()?.contains_key(&("Deployment".to_owned(), deployment.to_owned())));
+    let [account, role, _] = &documents(&folder.join("rbac.yaml"))?[..] else { bail!("three documents") };
+    ensure!(text(account, "/metadata/name")? == text(&patch, "/spec/template/spec/serviceAccountName")?);
+    ensure!(list(role, "/rules").iter().flat_map(|rule| list(rule, "/resourceNames")).all(|name| name == deployment));
+    Ok(())
+}
+
 /// The units, with the binary under test in the place of the installed one.
 #[test]
 fn systemd_units_are_valid_and_their_commands_are_understood() -> Result<()> {

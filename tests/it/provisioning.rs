@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, runs, wait_for};
+use perennial_tests::{Cluster, Submission, runs, verify_exactly_once, wait_for};
 use serde_json::Value;
 
 use self::api_server::{ApiServer, DEPLOYMENT};
@@ -104,6 +104,7 @@ fn taskmanagers_follow_a_job_through_a_failover_and_rescales() -> Result<()> {
 
     cluster.run_cli(&["cancel", &job.job])?;
     taskmanagers(cluster, 0)?;
+    verify_exactly_once(Path::new(&out))?;
     wait_for("the processes to end", LIMIT, || {
         ensure!(!all.iter().any(|pid| runs(*pid)));
         Ok(())

@@ -79,7 +79,7 @@ pub struct Target {
     pub busy: Vec<TaskManagerId>,
     /// Idle TaskManagers that may get tasks at any time.
     pub idle: Vec<TaskManagerId>,
-    /// TaskManagers to stop.
+    /// TaskManagers to stop: idle ones, and lost ones, which may not exist any more.
     pub release: Vec<TaskManagerId>,
     /// Whether TaskManagers are missing and none has been added for [`REGISTRATION_TIMEOUT`].
     pub is_overdue: bool,
@@ -93,6 +93,8 @@ pub struct Provisioner {
     count: Option<u32>,
     idle_since: BTreeMap<TaskManagerId, Duration>,
     released_at: BTreeMap<TaskManagerId, Duration>,
+    /// TaskManagers whose heartbeats timed out. They may hang or be cut off, so the provider may still count them.
+    lost_at: BTreeMap<TaskManagerId, Duration>,
     /// Since when the count includes TaskManagers that are neither present nor needed.
     surplus_since: Option<Duration>,
     /// While TaskManagers are missing: how many are present, and since when.
@@ -108,6 +110,7 @@ impl Provisioner {
             count: None,
             idle_since: BTreeMap::new(),
             released_at: BTreeMap::new(),
+            lost_at: BTreeMap::new(),
             surplus_since: None,
             shortage: None,
         }
@@ -116,6 +119,7 @@ impl Provisioner {
     /// Decides on the next target, and cordons the TaskManagers that it releases.
     pub fn plan(&mut self, ledger: &mut Ledger, now: Duration) -> Target {
         self.expire_releases(ledger, now);
+        self.lost_at.retain(|name, _| !ledger.is_registered(name));
         let usage = ledger.usage(self.policy.slots.get());
         let idle = usage.iter().filter(|(_, bin)| bin.used == 0);
         self.idle_since = idle.map(|(name, _)| (name.clone(), *self.idle_since.get(name).unwrap_or(&now))).collect();
@@ -126,12 +130,17 @@ impl Provisioner {
             match self.idle_since.get(&name) {
                 None => target.busy.push(name),
                 Some(since) if target.may_shrink && self.has_timed_out(*since, now) && !reserved.contains(&name) => {
-                    ledger.cordon(name.clone());
-                    self.released_at.insert(name.clone(), now);
                     target.release.push(name);
                 }
                 Some(_) => target.idle.push(name),
             }
+        }
+        let lost =
+            self.lost_at.iter().filter(|(name, at)| self.has_timed_out(**at, now) && !target.busy.contains(name));
+        target.release.extend(lost.filter(|_| target.may_shrink).map(|(name, _)| name.clone()));
+        for name in &target.release {
+            ledger.cordon(name.clone());
+            self.released_at.insert(name.clone(), now);
         }
         let present = (target.busy.len() + target.idle.len()) as u32;
         if target.may_shrink {
@@ -143,12 +152,19 @@ impl Provisioner {
         target
     }
 
-    /// The provider has not carried out the last target. Jobs may use the TaskManagers that it released until the next attempt.
-    pub fn abort(&mut self, ledger: &mut Ledger, target: &Target) {
-        for name in &target.release {
+    /// The provider has not carried out the last target. Jobs may use the TaskManagers that it released until the next attempt,
+    /// unless they `may_be_stopping`. The release of lost ones is always retried.
+    pub fn abort(&mut self, ledger: &mut Ledger, target: &Target, may_be_stopping: bool) {
+        for name in target.release.iter().filter(|name| !may_be_stopping || self.lost_at.contains_key(name)) {
             self.released_at.remove(name);
             ledger.uncordon(name);
         }
+    }
+
+    /// The heartbeats of this TaskManager have timed out. Unless it returns, it is released after the idle timeout.
+    pub fn mark_lost(&mut self, taskmanager: TaskManagerId, now: Duration) {
+        self.released_at.remove(&taskmanager);
+        self.lost_at.insert(taskmanager, now);
     }
 
     /// A slot was granted on this TaskManager. A short job may give it back before the next [`plan`](Self::plan).
@@ -183,7 +199,7 @@ impl Provisioner {
         let slots = demand.max(self.policy.slots_min);
         let mut missing = busy.iter().fold(slots, |missing, (_, bin)| missing.saturating_sub(bin.total));
         let mut reserved = BTreeSet::new();
-        let mut unusable = 0;
+        let mut unusable = self.lost_at.len() as u32;
         idle.sort_by_key(|(name, _)| Reverse(self.idle_since.get(*name)));
         for (name, bin) in idle {
             if bin.total == 0 {
@@ -194,7 +210,7 @@ impl Provisioner {
             }
         }
         let taskmanagers_for = |slots: u32| slots.div_ceil(self.policy.slots.get());
-        // The provider counts drained and unfit TaskManagers too. Without a bound, replacements that are unfit as well would raise
+        // The provider counts lost, drained and unfit TaskManagers too. Without a bound, replacements that are unfit as well would raise
         // the number for ever.
         let replaced = if missing > 0 { taskmanagers_for(slots).min(unusable) } else { 0 };
         let needed = taskmanagers_for(missing).saturating_add((busy.len() + reserved.len()) as u32 + replaced);
@@ -222,7 +238,7 @@ impl Provisioner {
         self.released_at.retain(|name, at| {
             // A new TaskManager may get the same name.
             self.idle_since.remove(name);
-            if now.saturating_sub(*at) >= RELEASE_TIMEOUT {
+            if self.lost_at.remove(name).is_some() || now.saturating_sub(*at) >= RELEASE_TIMEOUT {
                 ledger.uncordon(name);
             }
             ledger.is_cordoned(name)

@@ -28,6 +28,9 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(200);
 /// the longest pause after a failure.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A failure whose text keeps changing is logged at most this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Starts and stops TaskManagers.
 #[async_trait]
 trait Provider: Send {
@@ -36,14 +39,16 @@ trait Provider: Send {
 }
 
 struct Outcome {
-    is_applied: bool,
+    effect: Effect,
     status: Status,
 }
 
-impl Outcome {
-    fn failed(failure: String) -> Self {
-        Self { is_applied: false, status: Status::Failing(failure) }
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Applied,
+    Nothing,
+    /// Released TaskManagers may be stopping.
+    Unknown,
 }
 
 /// The state of provisioning, for the log, the health verdict and waiting jobs.
@@ -121,7 +126,7 @@ impl Provisioning {
 async fn run(mut provider: Box<dyn Provider>, resources: ResourceManagerHandle, meta: MetaStore) {
     let mut backoff = Backoff::new(PLAN_INTERVAL, RESYNC_INTERVAL);
     let mut applied: Option<(u32, Instant)> = None;
-    let mut was_failing = false;
+    let mut logged: Option<(String, Instant)> = None;
     loop {
         tokio::time::sleep(PLAN_INTERVAL).await;
         let Some(target) = resources.plan().await else { return };
@@ -131,29 +136,33 @@ async fn run(mut provider: Box<dyn Provider>, resources: ResourceManagerHandle, 
         }
         // Providers know no fences. A leader that was paused or cut off would take busy TaskManagers for idle or lost.
         if meta.read_barrier().await.is_err() {
-            resources.abort(target).await;
+            resources.abort(target, false).await;
             continue;
         }
-        let Outcome { is_applied, mut status } = provider.apply(&target).await;
+        let Outcome { effect, mut status } = provider.apply(&target).await;
         if target.is_overdue && status.failure().is_none() {
             let timeout = format_duration(REGISTRATION_TIMEOUT);
             status = Status::Failing(format!("no new TaskManager has registered for {timeout}: {}", status.text()));
         }
         match status.failure() {
-            Some(failure) if !was_failing => warn!(failure, "provisioning of TaskManagers fails"),
-            None if was_failing => info!("provisioning of TaskManagers works again"),
+            Some(failure)
+                if logged.as_ref().is_none_or(|(text, at)| text != failure && at.elapsed() >= LOG_INTERVAL) =>
+            {
+                warn!(failure, "provisioning of TaskManagers fails");
+                logged = Some((failure.to_owned(), Instant::now()));
+            }
+            None if logged.take().is_some() => info!("provisioning of TaskManagers works again"),
             _ => {}
         }
-        was_failing = status.failure().is_some();
         resources.report(status).await;
-        applied = is_applied.then(|| (target.count, Instant::now()));
-        if is_applied {
+        applied = (effect == Effect::Applied).then(|| (target.count, Instant::now()));
+        if applied.is_some() {
             backoff.reset();
             if unchanged.is_none() {
                 info!(count = target.count, released = target.release.len(), "TaskManagers requested");
             }
         } else {
-            resources.abort(target).await;
+            resources.abort(target, effect == Effect::Unknown).await;
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }

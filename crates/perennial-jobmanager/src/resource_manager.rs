@@ -60,7 +60,7 @@ enum Request {
     Describe { answer: oneshot::Sender<Vec<TaskManagerSummary>> },
     Silences { answer: oneshot::Sender<Silences> },
     Plan { answer: oneshot::Sender<Target> },
-    Abort { target: Target },
+    Abort { target: Target, may_be_stopping: bool },
     Report { status: Status },
     ProviderStatus { answer: oneshot::Sender<Option<Status>> },
 }
@@ -136,8 +136,8 @@ impl ResourceManagerHandle {
     }
 
     /// The provider has not carried out this target.
-    pub(crate) async fn abort(&self, target: Target) {
-        _ = self.inbox.send(Request::Abort { target }).await;
+    pub(crate) async fn abort(&self, target: Target, may_be_stopping: bool) {
+        _ = self.inbox.send(Request::Abort { target, may_be_stopping }).await;
     }
 
     /// Reports the status of the provider.
@@ -285,9 +285,9 @@ impl ResourceManager {
                     self.grant();
                 }
             }
-            Request::Abort { target } => {
+            Request::Abort { target, may_be_stopping } => {
                 if let Some(provisioner) = &mut self.provisioner {
-                    provisioner.abort(&mut self.ledger, &target);
+                    provisioner.abort(&mut self.ledger, &target, may_be_stopping);
                     self.grant();
                 }
             }
@@ -415,6 +415,9 @@ impl ResourceManager {
         }
         for (taskmanager, reason) in lost {
             warn!(%taskmanager, reason, "TaskManager lost");
+            if let Some(provisioner) = &mut self.provisioner {
+                provisioner.mark_lost(taskmanager.clone(), self.started.elapsed());
+            }
             if let Some(known) = self.known.remove(&taskmanager) {
                 known.session.broken.cancel();
                 self.sessions.remove(&taskmanager, known.session.number);

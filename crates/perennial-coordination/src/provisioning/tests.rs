@@ -16,6 +16,10 @@ enum Event {
     /// Seconds pass.
     Wait(u64),
     Abort,
+    /// The provider fails, but may have acted.
+    Unknown,
+    /// Follows `Lose`.
+    HeartbeatTimeout(u32),
     Failover,
 }
 
@@ -70,7 +74,9 @@ impl World {
                 Request(number, slots) => self.ledger.request(job(number), slots),
                 End(number) => self.ledger.release(job(number)),
                 Wait(seconds) => self.now += Duration::from_secs(seconds),
-                Abort => self.provisioner.abort(&mut self.ledger, &self.target),
+                Abort => self.provisioner.abort(&mut self.ledger, &self.target, false),
+                Unknown => self.provisioner.abort(&mut self.ledger, &self.target, true),
+                HeartbeatTimeout(number) => self.provisioner.mark_lost(tm(number), self.now),
                 Failover => {
                     self.provisioner.released_at.keys().for_each(|name| self.ledger.uncordon(name));
                     self.provisioner = Provisioner::new(self.provisioner.policy, &mut self.ledger);
@@ -149,11 +155,19 @@ fn the_limits_hold_and_nothing_starts_for_a_job_that_cannot_fit() {
 #[test]
 fn a_released_taskmanager_gets_no_job_unless_the_release_fails() {
     let released = || running().check(&[(&[End(1)], 1, &[]), (&[Wait(30)], 0, &[1])]);
-    let waiting = released().check(&[(&[Request(2, 1)], 1, &[])]);
+    let waiting = released().check(&[(&[Unknown, Request(2, 1)], 1, &[])]);
     assert_eq!(waiting.target.busy, []);
     assert_eq!(waiting.check(&[(&[Wait(30)], 1, &[]), (&[Wait(0)], 1, &[])]).target.busy, [tm(1)]);
     assert_eq!(released().check(&[(&[Abort], 0, &[1]), (&[Abort, Request(2, 1)], 1, &[])]).target.busy, [tm(1)]);
     released().check(&[(&[Lose(1), Register(1, 2)], 0, &[])]);
+}
+
+#[test]
+fn a_lost_taskmanager_is_replaced_and_then_released_unless_it_returns() {
+    let lost = || running().check(&[(&[Lose(1), HeartbeatTimeout(1), Request(1, 2)], 2, &[])]);
+    let replaced = lost().check(&[(&[Register(2, 2), Wait(30)], 1, &[1]), (&[Unknown], 1, &[1]), (&[], 1, &[])]);
+    assert!(!replaced.ledger.is_cordoned(&tm(1)));
+    lost().check(&[(&[Register(1, 2)], 2, &[]), (&[Wait(30)], 1, &[])]);
 }
 
 #[test]
@@ -235,7 +249,10 @@ proptest! {
             let mut events = if succeeds { provider.apply(&world.target) } else { vec![Abort] };
             match event {
                 Request(..) => {}
-                Lose(number) => events.extend(provider.0.take(&number).map(Lose)),
+                Lose(number) => {
+                    provider.0.remove(&number);
+                    events.extend([Lose(number), HeartbeatTimeout(number)]);
+                }
                 _ => events.push(event),
             }
             world.step(&events);

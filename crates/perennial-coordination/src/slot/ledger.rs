@@ -90,6 +90,10 @@ impl Ledger {
         self.cordoned.contains(taskmanager)
     }
 
+    pub(crate) fn is_registered(&self, taskmanager: &TaskManagerId) -> bool {
+        self.registered.contains_key(taskmanager)
+    }
+
     pub(crate) fn cordon(&mut self, taskmanager: TaskManagerId) {
         self.cordoned.insert(taskmanager);
     }

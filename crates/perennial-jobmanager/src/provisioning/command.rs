@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::time::timeout;
 
-use super::{Outcome, Provider, Status};
+use super::{Effect, Outcome, Provider, Status};
 
 /// How much of the end of the error output is reported.
 const STDERR_BYTES_MAX: usize = 300;
@@ -85,9 +85,9 @@ impl Provider for ShellCommand {
         match self.run(target).await {
             Ok(()) => {
                 let status = Status::Working(format!("TaskManagers requested from {key}: {}", target.count));
-                Outcome { is_applied: true, status }
+                Outcome { effect: Effect::Applied, status }
             }
-            Err(error) => Outcome::failed(format!("{key} {error}")),
+            Err(error) => Outcome { effect: Effect::Unknown, status: Status::Failing(format!("{key} {error}")) },
         }
     }
 }

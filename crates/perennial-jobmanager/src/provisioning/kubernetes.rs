@@ -15,7 +15,7 @@ use perennial_types::TaskManagerId;
 use serde_json::{Value, json};
 use tonic::codegen::http;
 
-use super::{Outcome, Provider, Status};
+use super::{Effect, Outcome, Provider, Status};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -75,7 +75,7 @@ pub(super) struct Kubernetes {
 impl Provider for Kubernetes {
     async fn apply(&mut self, target: &Target) -> Outcome {
         let outcome = self.reconcile(target).await;
-        outcome.unwrap_or_else(|error| Outcome::failed(format!("Deployment {}: {error}", self.deployment)))
+        outcome.unwrap_or_else(|error| self.failed(Effect::Nothing, &error))
     }
 }
 
@@ -102,11 +102,19 @@ impl Kubernetes {
             let patch = Patch::Merge(json!({"spec": {"replicas": wanted}}));
             let request = deployments.patch_subresource("scale", &self.deployment, &PatchParams::default(), &patch)?;
             self.expected = None;
-            send(&client, request).await?;
-            self.expected = Some(wanted);
+            match send(&client, request).await {
+                Ok(_) => self.expected = Some(wanted),
+                Err(error @ ApiError::Refused { code: 400..500, .. }) => return Err(error),
+                Err(error) => return Ok(self.failed(Effect::Unknown, &error)),
+            }
         }
         self.client = Some(client);
-        Ok(Outcome { is_applied, status: self.status(&deployment, wanted) })
+        let effect = if is_applied { Effect::Applied } else { Effect::Nothing };
+        Ok(Outcome { effect, status: self.status(&deployment, wanted) })
+    }
+
+    fn failed(&self, effect: Effect, error: &ApiError) -> Outcome {
+        Outcome { effect, status: Status::Failing(format!("Deployment {}: {error}", self.deployment)) }
     }
 
     fn status(&self, deployment: &Value, wanted: u64) -> Status {
