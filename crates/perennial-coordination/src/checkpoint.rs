@@ -137,6 +137,9 @@ enum Next {
     },
 }
 
+/// Longest delay of a first checkpoint.
+const FIRST_DELAY_MAX: Duration = Duration::from_secs(10);
+
 /// One timer at a time: those set before are told apart by their number.
 #[derive(Debug, Clone, Copy, Default)]
 struct Wait {
@@ -182,6 +185,8 @@ pub struct Coordinator {
     held_back: bool,
     interval: Wait,
     pause: Wait,
+    /// Whether the first periodic checkpoint is postponed when it becomes due.
+    delays_first: bool,
     counts: Counts,
 }
 
@@ -205,8 +210,13 @@ impl Coordinator {
             held_back: false,
             interval: Wait::default(),
             pause: Wait::default(),
+            delays_first: false,
             counts: Counts::default(),
         }
+    }
+
+    pub(crate) fn delay_first(&mut self) {
+        self.delays_first = true;
     }
 
     /// The newest completed checkpoint: the one to restore.
@@ -390,6 +400,13 @@ impl Coordinator {
 
     fn reserve(&mut self, now_ms: u64, inputs_ended: bool, out: &mut Vec<Effect>) {
         let Some(next) = self.next(inputs_ended) else { return };
+        if let Next::Periodic { interval } = next
+            && std::mem::take(&mut self.delays_first)
+            && !inputs_ended
+        {
+            // Unlike the interval, a pause is not cut short by a restart.
+            return out.push(Effect::SetTimer(Timer::Pause(self.pause.start()), interval.min(FIRST_DELAY_MAX)));
+        }
         let checkpoint = CheckpointId(self.counter + 1);
         let requested = match next {
             Next::Requested => self.requests.begin(checkpoint),

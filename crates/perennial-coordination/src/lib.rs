@@ -11,6 +11,7 @@
 
 pub mod attendance;
 pub mod checkpoint;
+pub mod deployment;
 pub mod execution_graph;
 pub mod job;
 pub mod provisioning;

@@ -22,7 +22,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_coordination::checkpoint::{CannotRestore, CheckpointRecord, StoredCheckpoint, Taken, adapt};
+use perennial_coordination::checkpoint::{
+    CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, compare,
+};
 use perennial_meta::{CompletedCheckpoint, MetaStore, ReadError, RequestedSnapshot, StateReader};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, as_savepoint, check_files, copy_as_savepoint,
@@ -297,21 +299,35 @@ pub(crate) fn open_restored(
     settings: &RestoreSettings,
     graph: &mut JobGraph,
 ) -> Result<CompletedCheckpoint, CannotStart> {
+    open_and_compare(places, settings, graph).map(|(restored, _)| restored)
+}
+
+/// Like [`open_restored`], and also returns what happens to each operator's state. Blocks.
+pub(crate) fn open_and_compare(
+    places: &Places,
+    settings: &RestoreSettings,
+    graph: &mut JobGraph,
+) -> Result<(CompletedCheckpoint, Vec<OperatorFit>), CannotStart> {
     // Whoever copies the path of the file means its directory.
     let path = settings.path.trim_end_matches('/');
     let location = path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned();
     let EncodedMetadata { metadata, encoded, crc } = read_metadata(places, &location)?;
     let states = check_files(places, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
-    let fits = adapt(&Taken { metadata: &metadata, keyed: &keyed }, graph, settings.allow_non_restored);
+    let taken = Taken { metadata: &metadata, keyed: &keyed };
+    let fits = adapt(&taken, graph, settings.allow_non_restored);
     fits.map_err(|source| CannotStart::Fit { location: location.clone(), source })?;
+    let operators = compare(&taken, graph);
     let started_ms = metadata.at_ms;
     let kind = match settings.claim {
         ClaimMode::Claim => SnapshotKind::Checkpoint,
         ClaimMode::NoClaim => SnapshotKind::Savepoint,
     };
     let id = metadata.checkpoint;
-    Ok(completed(&StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }))
+    Ok((
+        completed(&StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }),
+        operators,
+    ))
 }
 
 #[cfg(test)]

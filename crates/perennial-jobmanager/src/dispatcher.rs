@@ -11,13 +11,15 @@ use async_trait::async_trait;
 use perennial_meta::{LeadershipRecord, MetaStore, RaftRole};
 use perennial_rpc::dispatcher::query::LeaderChange;
 use perennial_rpc::dispatcher::{
-    Answer, CancelJobError, ClusterStatus, DispatcherClient, DispatcherGateway, DisposeSavepointError, JobDetails,
-    JobSummaries, JobSummary, LeadershipSummary, MemberRole, MemberStatus, MemberSummary, Query, RequestSnapshotError,
-    RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, Unavailable, query,
+    Answer, ApplyDeployment, CancelJobError, ClusterStatus, DeploymentError, DispatcherClient, DispatcherGateway,
+    DisposeSavepointError, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MemberRole, MemberStatus,
+    MemberSummary, Query, RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError,
+    TakeSnapshot, Unavailable, query,
 };
 use perennial_rpc::group::Node;
 use perennial_rpc::taskmanager::{Inquiry, look};
 use perennial_rpc::transport;
+use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::planted::Bug;
 use perennial_types::{JobId, JobManagerId, Parallelism, RequestId};
 use tokio::sync::watch;
@@ -235,6 +237,12 @@ impl OfLeader for RequestSnapshotError {
     }
 }
 
+impl OfLeader for DeploymentError {
+    fn unavailable(&self) -> Option<&Unavailable> {
+        if let Self::Unavailable(error) = self { Some(error) } else { None }
+    }
+}
+
 impl OfLeader for RescaleJobError {
     fn unavailable(&self) -> Option<&Unavailable> {
         if let Self::Unavailable(error) = self { Some(error) } else { None }
@@ -369,6 +377,35 @@ impl DispatcherGateway for DispatcherHandle {
         .await
     }
 
+    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        let apply = &apply;
+        self.at_leader(
+            |leader| async move {
+                self.local.room.check()?;
+                leader.apply_deployment(apply.clone()).await
+            },
+            |client| async move { client.apply_deployment(apply.clone()).await },
+        )
+        .await
+    }
+
+    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
+        let name = &name;
+        self.at_leader(
+            |leader| async move { leader.delete_deployment(name.clone()).await },
+            |client| async move { client.delete_deployment(name.clone()).await },
+        )
+        .await
+    }
+
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        self.at_leader(
+            |leader| async move { leader.deployments().await },
+            |client| async move { client.deployments().await },
+        )
+        .await
+    }
+
     async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
         self.at_leader(
             |leader| {
@@ -447,6 +484,20 @@ impl DispatcherGateway for LeaderOnly {
 
     async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
         lead_here(&self.role).await?.request_snapshot(take).await
+    }
+
+    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        let leader = lead_here(&self.role).await?;
+        self.local.room.check()?;
+        leader.apply_deployment(apply).await
+    }
+
+    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
+        lead_here(&self.role).await?.delete_deployment(name).await
+    }
+
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        lead_here(&self.role).await?.deployments().await
     }
 
     async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {

@@ -1,7 +1,7 @@
 //! The JobMaster: the task that owns the core of one job and performs what it decides.
 
 mod claiming;
-mod crash_points;
+pub(crate) mod crash_points;
 mod probe;
 mod roll_call;
 mod statistics;

@@ -5,6 +5,7 @@
 
 mod answers;
 mod attach;
+mod deployments;
 mod history;
 mod jobs;
 mod metrics;
@@ -56,6 +57,8 @@ pub(crate) struct Leader {
     pub(crate) resources: ResourceManagerHandle,
     /// Woken when a job has ended.
     pub(crate) job_ended: Notify,
+    /// Woken when a deployment was written.
+    deployment_changed: Notify,
     sessions: Arc<Sessions>,
     tasks: TaskGroup,
     /// A committed entry of this epoch: the intent behind stopping what no job owns.
@@ -94,12 +97,14 @@ impl Leader {
         let index = *applied.borrow();
         let (recovered, ledger, lost) = recover::read(&settings.places, &meta)?;
         let jobs = recovered.len();
+        let unverified = deployments::unverified_jobs(&meta.state())?;
         let awaited = recover::awaited(&recovered);
         let expected = awaited.taskmanagers.clone();
         let this = Self::with_ledger((epoch, cluster, index), meta, settings, ended, ledger, expected);
         for job in recovered {
-            this.take_over(job, &lost);
+            this.take_over(job, &lost, &unverified);
         }
+        this.tasks.spawn("deployments", OnError::Report, deployments::supervise(Arc::clone(&this)));
         this.record_take_over(awaited);
         this.clean_up_ended();
         info!(%epoch, jobs, elapsed_ms = begun.elapsed().as_millis() as u64, "leading");
@@ -149,6 +154,7 @@ impl Leader {
             ended,
             resources,
             job_ended: Notify::new(),
+            deployment_changed: Notify::new(),
             sessions,
             tasks: tasks.clone(),
             index,

@@ -55,6 +55,7 @@ enum Request {
     Slots { job: JobId, count: u32, offers: watch::Sender<Offer> },
     Relocate { job: JobId, slots: Vec<Assignment>, faults: Vec<Fault>, offers: watch::Sender<Offer> },
     ReleaseSlot { job: JobId, slot: Assignment },
+    Transfer { job: JobId, successor: JobId },
     ReleaseOn { job: JobId, taskmanager: TaskManagerId },
     Release { job: JobId },
     Describe { answer: oneshot::Sender<Vec<TaskManagerSummary>> },
@@ -97,6 +98,11 @@ impl ResourceManagerHandle {
         offers: watch::Sender<Offer>,
     ) {
         _ = self.inbox.send(Request::Relocate { job, slots, faults, offers }).await;
+    }
+
+    /// Reserves the slots of a job that is about to end for its successor.
+    pub(crate) async fn transfer(&self, job: JobId, successor: JobId) {
+        _ = self.inbox.send(Request::Transfer { job, successor }).await;
     }
 
     /// Gives back one slot.
@@ -263,6 +269,7 @@ impl ResourceManager {
                 let moves = self.relocate(job, &slots, &faults);
                 offers.send_modify(|offer| offer.relocated = Some(moves));
             }
+            Request::Transfer { job, successor } => self.ledger.transfer(job, successor),
             Request::ReleaseSlot { job, slot } => {
                 self.ledger.release_slot(job, &slot);
                 self.grant();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_meta::{Command, JobHead, Outcome, StateReader};
+use perennial_types::deployment::record::Deployment;
 use perennial_types::{Home, JobId};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -66,7 +67,11 @@ async fn forget(leader: &Leader, ended: &mut Ended) {
     let now = Instant::now();
     ended.look(&heads, now);
     let is_old = |job| ended.is_older(job, leader.settings.job_expiration, now);
-    let jobs = to_forget(heads, leader.settings.jobs_kept, is_old);
+    let mut jobs = to_forget(heads, leader.settings.jobs_kept, is_old);
+    // The log would refuse to forget these, in one entry after the other.
+    for pinned in leader.meta.state().deployments().unwrap_or_default().iter().flat_map(Deployment::pinned_jobs) {
+        jobs.retain(|job| *job != pinned);
+    }
     // A job whose executors are still being stopped is not forgotten yet.
     let may_go = |job: &JobId| leader.masters.get(*job).is_none() && !keeps_checkpoints(&leader.meta.state(), *job);
     let jobs: Vec<JobId> = jobs.into_iter().filter(may_go).take(BATCH_MAX).collect();

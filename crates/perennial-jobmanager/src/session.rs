@@ -282,8 +282,13 @@ impl Sessions {
     /// Sends a command without effect, which every version passes on to the job's executor. The token is cancelled when there is nothing
     /// to wait for any more.
     pub(crate) fn ping(&self, to: &Session, index: u64, job: JobId) -> CancellationToken {
-        let (over, nothing) = (to.broken.child_token(), NotifyCheckpoint { completed: None, aborted: Vec::new() });
-        self.order(to, index, job, None, Action::NotifyCheckpoint(nothing), Some(over.clone().drop_guard()));
+        self.call(to, index, job, Action::NotifyCheckpoint(NotifyCheckpoint { completed: None, aborted: Vec::new() }))
+    }
+
+    /// Sends a command that no JobMaster waits for. The token is cancelled when it is answered, overdue or lost.
+    pub(crate) fn call(&self, to: &Session, index: u64, job: JobId, action: Action) -> CancellationToken {
+        let over = to.broken.child_token();
+        self.order(to, index, job, None, action, Some(over.clone().drop_guard()));
         over
     }
 

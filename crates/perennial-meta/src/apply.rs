@@ -4,6 +4,7 @@
 //! command are returned at once and written as one batch; a command never sees its own changes.
 
 mod checkpoint;
+mod deployment;
 mod rescale;
 mod snapshot_request;
 mod upload;
@@ -126,6 +127,9 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         Command::DisposeCheckpoint { job, checkpoint } => checkpoint::dispose(view, job, checkpoint),
         Command::Raise { level } => raise(view, level),
         Command::EnablePacks => raise(view, crate::PACKED_FILES),
+        Command::EnableDeployments => raise(view, crate::DEPLOYMENTS),
+        Command::StoreDeployment { deployment, submit } => deployment::store(view, entry, *deployment, submit),
+        Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
         Command::MeetPredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),
             Some(known) => {
@@ -279,7 +283,8 @@ fn end(
     head.failure = failure.or(head.failure);
     let mut changes = vec![put::<kv::job::Job>(&job, &head)];
     changes.extend(drop_executions(view, job)?);
-    changes.extend(checkpoint::end(view, job, retain_checkpoints)?);
+    let retain = retain_checkpoints || deployment::pinned_jobs(view)?.contains(&job);
+    changes.extend(checkpoint::end(view, job, retain)?);
     changes.extend(snapshot_request::end(view, job, status)?);
     Ok((Outcome::Done, changes))
 }
@@ -287,7 +292,8 @@ fn end(
 fn forget(view: &impl View, jobs: Vec<JobId>) -> Applied {
     let mut changes = Vec::new();
     let mut ended: Vec<JobHead> = Vec::new();
-    for job in jobs {
+    let pinned_jobs = deployment::pinned_jobs(view)?;
+    for job in jobs.into_iter().filter(|job| !pinned_jobs.contains(job)) {
         match read::<kv::job::Job>(view, &job)? {
             Some(head) if head.status.is_globally_terminal() => ended.push(head),
             _ => {}
@@ -311,6 +317,8 @@ fn forget(view: &impl View, jobs: Vec<JobId>) -> Applied {
     let mut artifacts: Vec<_> = ended.iter().map(|head| head.artifact).collect();
     artifacts.sort_unstable();
     artifacts.dedup();
+    let pinned_artifacts = deployment::pinned_artifacts(view)?;
+    artifacts.retain(|digest| !pinned_artifacts.contains(digest));
     let mut unused = Vec::new();
     for digest in artifacts {
         let users = list::<kv::artifact_use::ArtifactUse>(view, digest.as_bytes())?;

@@ -5,6 +5,7 @@
 //! Stored form: one version byte, then postcard. `JobGraph` and `PlanRequest` are JSON inside it, because they gain
 //! fields over time and postcard cannot read a value that lacks one.
 
+use perennial_types::deployment::record::Deployment;
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, JobExceptions, JobGraph, JobId, JobManagerId,
     JobStatus, LeaderEpoch, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest, TakeOver, Upload,
@@ -22,7 +23,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
 /// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 3;
+pub const COMMANDS_READ: u32 = 4;
 
 /// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
 pub const CORRECTIONS: u32 = 1;
@@ -33,6 +34,9 @@ pub const CLUSTER_PLACES: u32 = 2;
 
 /// Members of this level understand checkpoints whose small files are packed, and [`Command::EnablePacks`].
 pub const PACKED_FILES: u32 = 3;
+
+/// Members of this level understand [`Command::EnableDeployments`], [`Command::StoreDeployment`] and [`Command::RemoveDeployment`].
+pub const DEPLOYMENTS: u32 = 4;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,6 +274,26 @@ pub enum Command {
     },
     /// Raises the level to [`PACKED_FILES`]. Members of the level before would apply any [`Command::Raise`], but stop at this entry.
     EnablePacks,
+    /// Raises the level to [`DEPLOYMENTS`]. Older members stop at this entry.
+    EnableDeployments,
+    /// Creates or replaces a deployment. Without effect unless its `index` is that of the stored one.
+    ///
+    /// The jobs that a deployment pins retain their checkpoints when they end, and are not forgotten. Those checkpoints are
+    /// discarded when this command unpins the job.
+    StoreDeployment {
+        /// The new value.
+        #[serde(with = "json")]
+        deployment: Box<Deployment>,
+        /// A [`Command::SubmitJob`]. Both take effect, or neither.
+        submit: Option<Box<Command>>,
+    },
+    /// Removes a deployment. Its retained checkpoints belong to the user then.
+    RemoveDeployment {
+        /// Its name.
+        name: String,
+        /// Without effect unless this is the index of the stored one.
+        index: u64,
+    },
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -376,6 +400,9 @@ impl Command {
             Self::DisposeCheckpoint { .. } => "DisposeCheckpoint",
             Self::Raise { .. } => "Raise",
             Self::EnablePacks => "EnablePacks",
+            Self::EnableDeployments => "EnableDeployments",
+            Self::StoreDeployment { .. } => "StoreDeployment",
+            Self::RemoveDeployment { .. } => "RemoveDeployment",
         }
     }
 }

@@ -29,6 +29,7 @@
 //! | `1d` | [`snapshot_requests`] | job | snapshots that users have asked for |
 //! | `1f` | [`rescale`] | job | the newest wish for another parallelism |
 //! | `20` | [`upload`] | upload | an artifact that was uploaded to be run later |
+//! | `21` | [`deployment`] | name | the desired state and history of a deployment |
 
 pub(crate) mod applied;
 pub(crate) mod artifact;
@@ -37,6 +38,7 @@ pub(crate) mod cancel;
 pub(crate) mod checkpoint;
 pub(crate) mod checkpoint_head;
 pub(crate) mod cluster;
+pub(crate) mod deployment;
 pub(crate) mod discarded;
 pub(crate) mod exceptions;
 pub(crate) mod execution;

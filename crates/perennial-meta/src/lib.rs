@@ -70,7 +70,8 @@ mod trim;
 mod wire;
 
 pub use command::{
-    CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, Command, DecodeCommandError, Outcome, PACKED_FILES,
+    CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, Command, DEPLOYMENTS, DecodeCommandError, Outcome,
+    PACKED_FILES,
 };
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};

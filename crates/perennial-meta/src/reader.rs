@@ -1,5 +1,6 @@
 //! Reads of the applied state.
 
+use perennial_types::deployment::record::Deployment;
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, JobExceptions, JobId, LeaderEpoch, RequestId, Rescale, TakeOver, Upload,
 };
@@ -79,6 +80,16 @@ impl StateReader {
     /// The job a request made.
     pub fn request(&self, request: RequestId) -> Result<Option<JobId>, ReadError> {
         Ok(read::<kv::request::Request>(&Shared(&self.state), &request)?)
+    }
+
+    /// One deployment.
+    pub fn deployment(&self, name: &str) -> Result<Option<Deployment>, ReadError> {
+        Ok(kv::deployment::get(&Shared(&self.state), name)?)
+    }
+
+    /// All deployments, ascending by name.
+    pub fn deployments(&self) -> Result<Vec<Deployment>, ReadError> {
+        Ok(kv::deployment::all(&Shared(&self.state))?)
     }
 
     /// One artifact.

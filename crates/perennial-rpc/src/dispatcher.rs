@@ -3,6 +3,7 @@
 mod access;
 mod client;
 mod convert;
+mod deployment;
 mod metrics;
 pub mod query;
 mod rescale;
@@ -17,6 +18,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio_stream::Stream;
 
+use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::{
     ArtifactDigest, CertificateEnd, ClusterId, ExecutionState, JobGraph, JobId, JobManagerId, JobStatus, LeaderEpoch,
     Parallelism, PlanRequest, ProcessMetrics, RequestId, Rescale, RestoreSettings, StateTimes, TakeOver, TaskManagerId,
@@ -26,6 +28,7 @@ use perennial_types::{
 use crate::taskmanager::Hardware;
 
 pub use client::DispatcherClient;
+pub use deployment::{ApplyDeployment, DeploymentError};
 pub use metrics::cluster_metrics;
 pub use query::{Answer, Ask, Query};
 pub use server::DispatcherServer;
@@ -57,6 +60,23 @@ pub trait DispatcherGateway: Send + Sync + 'static {
     /// Asks a job to run at another parallelism. Resolves once the wish is recorded; it is carried out later, and
     /// [`JobDetails::rescale`] says how far it is.
     async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError>;
+
+    /// Checks and stores the desired state of a deployment. Resolves once it is committed; the leader reaches it later, and
+    /// [`deployments`](Self::deployments) has the outcome.
+    async fn apply_deployment(&self, _apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        Err(DeploymentError::unsupported_by("this gateway"))
+    }
+
+    /// Cancels a deployment's job and then removes the deployment. Resolves once the request is committed, with whether the
+    /// deployment exists.
+    async fn delete_deployment(&self, _name: String) -> Result<bool, DeploymentError> {
+        Err(DeploymentError::unsupported_by("this gateway"))
+    }
+
+    /// All deployments, ordered by name. A release without deployments has none.
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        Ok(Vec::new())
+    }
 
     /// Answers a question; [`Ask::ask`] gives the answer its type.
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable>;

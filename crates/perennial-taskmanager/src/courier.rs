@@ -4,6 +4,7 @@
 //! <dir>/<job>/cluster-<cluster>      the mark that executors look for
 //!            /chk-<number>/<name>    as an executor has written it, or as it was fetched for one
 //!            /shared/<name>
+//!            /offered/<digest>       files of a job that this one may replace
 //! ```
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
@@ -11,6 +12,7 @@
 mod batch;
 mod damage;
 mod extract;
+mod handover;
 mod pack;
 mod relay;
 
@@ -408,6 +410,7 @@ impl Courier {
         uses_relay: bool,
         shared: &HashSet<String>,
     ) -> Result<Way, String> {
+        let was_offered = self.take_offered(job, path, file);
         self.check_local_copy(job, path, file);
         if let Some((pack, packed)) = file.digest.zip(file.packed) {
             let file = Blob { digest: packed.digest, bytes: file.bytes };
@@ -416,7 +419,7 @@ impl Courier {
         let may_come_later = uses_relay && file.is_run();
         match (&file.inline, file.digest) {
             (Some(content), _) => Ok(Way::Inline(content.clone())),
-            _ if may_come_later && self.trusts(job, path, file) => Ok(Way::Here),
+            _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
             (None, None) => Err(format!("it is not known which file {} is", file.name)),

@@ -13,6 +13,7 @@ mod certificate_end;
 mod checkpoint;
 mod checkpoint_statistics;
 pub mod config;
+pub mod deployment;
 mod directory;
 mod error_chain;
 mod exception;

@@ -154,6 +154,21 @@ impl Table {
 }
 
 #[test]
+fn a_delayed_first_checkpoint_waits_across_restarts_unless_the_input_has_ended() {
+    let mut table = Table::new(SETTINGS);
+    table.0.delay_first();
+    table.may_trigger(&["pause 1"]);
+    table.check(Event::TasksLost, &[]);
+    table.may_trigger(&[]);
+    table.check(Event::TimerFired(Timer::Pause(1)), &[]);
+    table.may_trigger(&["reserve 1", "interval 1"]);
+
+    let mut table = Table::new(SETTINGS);
+    table.0.delay_first();
+    table.inputs_ended(&["reserve 1", "interval 1"]);
+}
+
+#[test]
 fn it_is_reserved_then_triggered_then_written_then_completed_then_told() {
     let mut t = Table::triggered(SETTINGS);
     t.acked(0, 1, &[]);

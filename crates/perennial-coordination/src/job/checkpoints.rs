@@ -16,6 +16,12 @@ impl Job {
         &self.checkpoints
     }
 
+    /// Lets the tasks run for one interval, at most ten seconds, before the first periodic checkpoint. Otherwise that checkpoint
+    /// may precede the first record, and would not show that a new version works.
+    pub fn delay_first_checkpoint(&mut self) {
+        self.checkpoints.delay_first();
+    }
+
     /// Tells the coordinator something, and does what it wants done.
     pub(super) fn coordinate(&mut self, event: checkpoint::Event, out: &mut Vec<Effect>) {
         for effect in self.checkpoints.apply(event) {

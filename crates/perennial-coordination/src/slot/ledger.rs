@@ -71,6 +71,8 @@ pub struct Ledger {
     cordoned: BTreeSet<TaskManagerId>,
     /// Whether slots are packed instead of spread.
     packs: bool,
+    /// Jobs that hold transferred slots, which their next grant hands out.
+    successors: BTreeSet<JobId>,
 }
 
 impl Ledger {
@@ -173,6 +175,7 @@ impl Ledger {
 
     /// A job gives back all it holds and wants nothing more.
     pub fn release(&mut self, job: JobId) {
+        self.successors.remove(&job);
         self.waiting.retain(|(waiting, _)| *waiting != job);
         self.holdings.retain(|_, slots| {
             slots.retain(|_, holding| holding.job != job);
@@ -180,11 +183,54 @@ impl Ledger {
         });
     }
 
+    /// Reserves the slots of a job for its successor, so that no waiting job takes them. The successor must ask for slots
+    /// only after the job has ended.
+    pub fn transfer(&mut self, job: JobId, successor: JobId) {
+        let holdings = self.holdings.values_mut().flat_map(BTreeMap::values_mut);
+        holdings.filter(|holding| holding.job == job).for_each(|holding| holding.job = successor);
+        self.request(successor, 0);
+        self.successors.insert(successor);
+    }
+
+    /// Takes `need` slots or none, transferred ones first. Transferred slots that are left over become free.
+    fn take_transferred(
+        &mut self,
+        job: JobId,
+        need: u32,
+        mut allocation: impl FnMut() -> AllocationId,
+    ) -> Option<Vec<Assignment>> {
+        let held: Vec<Assignment> = self.holdings().filter(|(holder, _)| *holder == job).map(|(_, at)| at).collect();
+        let is_offered =
+            |at: &&Assignment| self.registered.get(&at.taskmanager).is_some_and(|total| at.slot.0 < *total);
+        let mut slots: Vec<Assignment> = held.iter().filter(is_offered).cloned().collect();
+        // In the order of their first grant, so that subtasks return to their local state.
+        slots.sort_by_key(|at| at.allocation);
+        slots.truncate(need as usize);
+        let more =
+            self.take(job, need - slots.len() as u32, self.registered.keys().cloned().collect(), &mut allocation)?;
+        held.iter().for_each(|at| self.release_slot(job, at));
+        slots.extend(more);
+        for at in &mut slots {
+            at.allocation = allocation();
+            let holding = Holding { job, allocation: at.allocation };
+            self.holdings.entry(at.taskmanager.clone()).or_default().insert(at.slot, holding);
+        }
+        self.successors.remove(&job);
+        Some(slots)
+    }
+
     /// Serves every waiting job that can be served now. `allocation` makes a fresh id for each slot.
     pub fn grant(&mut self, mut allocation: impl FnMut() -> AllocationId) -> Vec<Grant> {
         let mut grants = Vec::new();
+        // Successors come first, because they may free slots.
+        self.waiting.make_contiguous().sort_by_key(|(job, _)| !self.successors.contains(job));
         for (job, need) in std::mem::take(&mut self.waiting) {
-            match self.take(job, need, self.registered.keys().cloned().collect(), &mut allocation) {
+            let slots = if self.successors.contains(&job) {
+                self.take_transferred(job, need, &mut allocation)
+            } else {
+                self.take(job, need, self.registered.keys().cloned().collect(), &mut allocation)
+            };
+            match slots {
                 Some(slots) => grants.push(Grant { job, slots }),
                 None => self.waiting.push_back((job, need)),
             }
@@ -304,6 +350,35 @@ mod tests {
         ledger.register(tm("tm-a"), 2);
         assert!(ledger.grant(allocations()).is_empty());
         assert_eq!(text(&ledger).as_deref(), Some("needs 8 slots, 4 are free: tm-a 2 of 2, tm-b 2 of 2"));
+    }
+
+    #[test]
+    fn a_successor_gets_the_slots_of_its_predecessor_before_any_waiting_job() {
+        // (slots that the successor needs, whether a TaskManager is lost, jobs that are served)
+        for (need, is_lost, served) in
+            [(4, false, vec![job(2)]), (3, false, vec![job(2), job(3)]), (5, false, vec![]), (4, true, vec![])]
+        {
+            let mut ledger = Ledger::default();
+            let mut allocation = allocations();
+            ledger.register(tm("tm-a"), 2);
+            ledger.register(tm("tm-b"), 2);
+            ledger.request(job(1), 4);
+            ledger.request(job(3), 1);
+            let before = ledger.grant(&mut allocation).remove(0).slots;
+            ledger.transfer(job(1), job(2));
+            ledger.release(job(1));
+            assert!(ledger.grant(&mut allocation).is_empty());
+            if is_lost {
+                ledger.lose(&tm("tm-b"));
+            }
+            ledger.request(job(2), need);
+            let grants = ledger.grant(&mut allocation);
+            assert_eq!(grants.iter().map(|grant| grant.job).collect::<Vec<_>>(), served);
+            for (new, old) in grants.iter().take(1).flat_map(|grant| &grant.slots).zip(&before) {
+                assert_eq!((&new.taskmanager, new.slot), (&old.taskmanager, old.slot));
+                assert!(new.allocation > old.allocation);
+            }
+        }
     }
 
     #[test]

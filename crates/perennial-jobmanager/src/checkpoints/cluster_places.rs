@@ -1,13 +1,13 @@
 //! Whether the cluster keeps its jobs' checkpoints itself. During an upgrade it does not: every member may lead next, and has to know such places.
 //!
 //! A member of a release would read entries that name such places without complaint, and then fail their jobs as a leader. So every voter has to
-//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files.
+//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files and deployments.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{CLUSTER_PLACES, Command, MetaStore, PACKED_FILES};
+use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -37,13 +37,15 @@ impl ClusterPlaces {
                     if logged.replace(level) != Some(level) {
                         if level < CLUSTER_PLACES {
                             info!(reason, "the cluster keeps no checkpoints itself yet");
-                        } else {
+                        } else if level < PACKED_FILES {
                             info!(reason, "small checkpoint files are not packed yet");
+                        } else {
+                            info!(reason, "deployments are not accepted yet");
                         }
                     }
                     tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
-                known.send_replace(Some(PACKED_FILES));
+                known.send_replace(Some(DEPLOYMENTS));
             });
             token.run_until_cancelled(ask).await;
             Ok::<(), Infallible>(())
@@ -72,11 +74,11 @@ impl ClusterPlaces {
 async fn raise(meta: &MetaStore) -> Result<(), String> {
     let state = meta.state();
     let current = state.level().map_err(|error| error.to_string())?;
-    if current >= PACKED_FILES {
+    if current >= DEPLOYMENTS {
         return Ok(());
     }
     let is_founder = state.leaderships().map_err(|error| error.to_string())?.len() == 1;
-    let mut level = PACKED_FILES;
+    let mut level = DEPLOYMENTS;
     let mut result = Ok(());
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
         let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
@@ -98,7 +100,8 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
 fn upgrade(current: u32, supported: u32) -> Option<Command> {
     match supported {
         _ if supported <= current => None,
-        PACKED_FILES.. => Some(Command::EnablePacks),
+        DEPLOYMENTS.. => Some(Command::EnableDeployments),
+        PACKED_FILES => Some(Command::EnablePacks),
         CLUSTER_PLACES => Some(Command::Raise { level: CLUSTER_PLACES }),
         _ => None,
     }
@@ -109,7 +112,7 @@ fn upgrade(current: u32, supported: u32) -> Option<Command> {
 /// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
 fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
     match commands_read {
-        Some(read) if read < PACKED_FILES => Some("is of an older version"),
+        Some(read) if read < DEPLOYMENTS => Some("is of an older version"),
         None if is_voter && !is_founder => Some("does not answer, and may be of an older version"),
         _ => None,
     }
@@ -128,6 +131,9 @@ mod tests {
             (2, 0, None),
             (2, 2, None),
             (2, 3, Some(Command::EnablePacks)),
+            (3, 3, None),
+            (0, 4, Some(Command::EnableDeployments)),
+            (3, 4, Some(Command::EnableDeployments)),
         ] {
             assert_eq!(upgrade(current, supported), entry, "{current} {supported}");
         }
@@ -137,7 +143,8 @@ mod tests {
     fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {
         // (what it says, whether it votes, whether this is the first leader, whether it is waited for)
         for (said, is_voter, is_founder, waits) in [
-            (Some(PACKED_FILES), true, false, false),
+            (Some(DEPLOYMENTS), true, false, false),
+            (Some(PACKED_FILES), true, false, true),
             (Some(CLUSTER_PLACES), true, false, true),
             (Some(0), false, true, true),
             (None, true, false, true),

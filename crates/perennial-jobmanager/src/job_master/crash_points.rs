@@ -1,4 +1,4 @@
-//! Steps of a checkpoint, of a savepoint and of a rescale, at which a JobManager can be made to die, to prove that the next leader goes on from each of them.
+//! Steps of a checkpoint, a savepoint, a rescale and a deployment, at which a JobManager can be made to die, to prove that the next leader goes on from each of them.
 //!
 //! Nothing of this is on unless the process finds a directory in [`DIRECTORY`] in its environment. A file in that directory then arms the
 //! point it is named after and holds a number: the process that reaches the point so many times from then on removes the file and
@@ -50,7 +50,7 @@ pub(super) fn reach_of(point: &str, is_requested: bool) {
 }
 
 /// A step is done.
-pub(super) fn reach(point: &str) {
+pub(crate) fn reach(point: &str) {
     static OF_THIS_PROCESS: OnceLock<Option<CrashPoints>> = OnceLock::new();
     let of_environment = || std::env::var_os(DIRECTORY).map(|directory| CrashPoints::new(directory.as_ref()));
     if let Some(points) = OF_THIS_PROCESS.get_or_init(of_environment)

@@ -194,7 +194,7 @@ impl Leader {
     }
 
     /// The session of a TaskManager. It may still be on its way to a new leader.
-    async fn session(&self, taskmanager: &TaskManagerId) -> Option<Arc<Session>> {
+    pub(super) async fn session(&self, taskmanager: &TaskManagerId) -> Option<Arc<Session>> {
         loop {
             let session = self.sessions.get(taskmanager);
             if session.is_some() || self.have_all_registered() {

@@ -14,7 +14,7 @@ use perennial_meta::{Command, CompletedCheckpoint, Outcome, ReadError, WriteErro
 use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError, Unavailable};
 use perennial_state::Places;
 use perennial_types::config::options;
-use perennial_types::{JobGraph, JobId, RequestId, RestoreSettings, error_chain};
+use perennial_types::{JobGraph, JobId, PlanRequest, RequestId, RestoreSettings, error_chain};
 use tracing::warn;
 
 use super::Leader;
@@ -60,32 +60,8 @@ impl Leader {
         to_the_end(async move { this.write_submission(submit).await }).await
     }
 
-    async fn write_submission(self: Arc<Self>, mut submit: SubmitJob) -> Result<JobId, SubmitJobError> {
-        let restored = match submit.restore.take() {
-            // Said again, it finds its job, whatever has become of the files since.
-            Some(_) if self.meta.state().request(submit.request).map_err(unreadable)?.is_some() => None,
-            Some(restore) => Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?),
-            None => None,
-        };
-        // A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
-        // follows the cluster to another one.
-        let directory = options::CHECKPOINTING_DIR.key;
-        if submit.plan.config.get(directory) == self.settings.cluster_options.get(directory) {
-            submit.plan.config.remove(directory);
-        }
-        // Its first checkpoint may be due before a member that is down has failed to answer.
-        self.cluster_places.known().await;
-        let job = submit.job.unwrap_or_else(JobId::random);
-        self.check_checkpoint_directory(job, &submit).await?;
-        let command = Command::SubmitJob {
-            request: submit.request,
-            job,
-            artifact: submit.artifact,
-            plan: submit.plan,
-            graph: submit.graph,
-            restored: restored.map(Box::new),
-            at_ms: unix_ms(),
-        };
+    async fn write_submission(self: Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
+        let command = self.submission_entry(submit).await?;
         let job = match self.write(command).await?.outcome {
             Outcome::Accepted(job) | Outcome::SameRequest(job) => job,
             Outcome::DuplicateJob(job) => return Err(SubmitJobError::Duplicate { job }),
@@ -96,9 +72,46 @@ impl Leader {
         Ok(job)
     }
 
+    /// Checks a submission, and returns its log entry.
+    pub(super) async fn submission_entry(&self, mut submit: SubmitJob) -> Result<Command, SubmitJobError> {
+        let restored = match submit.restore.take() {
+            // Said again, it finds its job, whatever has become of the files since.
+            Some(_) if self.meta.state().request(submit.request).map_err(unreadable)?.is_some() => None,
+            Some(restore) => Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?),
+            None => None,
+        };
+        self.drop_cluster_directory(&mut submit.plan);
+        // Its first checkpoint may be due before a member that is down has failed to answer.
+        self.cluster_places.known().await;
+        let job = submit.job.unwrap_or_else(JobId::random);
+        self.check_checkpoint_directory(job, &submit).await?;
+        Ok(Command::SubmitJob {
+            request: submit.request,
+            job,
+            artifact: submit.artifact,
+            plan: submit.plan,
+            graph: submit.graph,
+            restored: restored.map(Box::new),
+            at_ms: unix_ms(),
+        })
+    }
+
+    /// A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
+    /// follows the cluster to another one.
+    pub(super) fn drop_cluster_directory(&self, plan: &mut PlanRequest) {
+        let directory = options::CHECKPOINTING_DIR.key;
+        if plan.config.get(directory) == self.settings.cluster_options.get(directory) {
+            plan.config.remove(directory);
+        }
+    }
+
     /// Refuses a job whose checkpoints would lie where those of another cluster do, or at no place there is for them here. That a
     /// storage is not reached is no news of the job: it runs, and its checkpoints fail.
-    async fn check_checkpoint_directory(&self, job: JobId, submit: &SubmitJob) -> Result<(), SubmitJobError> {
+    pub(super) async fn check_checkpoint_directory(
+        &self,
+        job: JobId,
+        submit: &SubmitJob,
+    ) -> Result<(), SubmitJobError> {
         let mut own = submit.plan.config.keys().chain(submit.graph.config.keys());
         if let Some(key) = own.find(|key| key.starts_with(STORE_OPTIONS)) {
             let reason = format!(

@@ -20,6 +20,7 @@ use perennial_types::{
 use tracing::{error, warn};
 
 use super::Leader;
+use super::deployments::unverified_jobs;
 use super::history::Awaited;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
@@ -109,7 +110,8 @@ impl Leader {
     }
 
     /// Gives a job of the log its JobMaster, or ends it with the reason why it cannot have one. `lost` are promises that hold no slot.
-    pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>) {
+    /// `unverified` are jobs that are rolled back unless they complete a checkpoint.
+    pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>, unverified: &[JobId]) {
         let Found { record, executions, artifact, checkpoints, exceptions, rescale, index, is_new, is_inherited } =
             found;
         let job_id = record.job;
@@ -175,7 +177,10 @@ impl Leader {
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed);
         let job = Job::recover(record.graph, self.settings.patience, strategy, checkpointing.when, known);
         let exceptions_kept = self.settings.exceptions_kept;
-        let job = job.with_exceptions(exceptions.entries, exceptions_kept as usize);
+        let mut job = job.with_exceptions(exceptions.entries, exceptions_kept as usize);
+        if unverified.contains(&job_id) {
+            job.delay_first_checkpoint();
+        }
         let origin =
             checkpoints::origin(&self.meta.state(), job_id, job.checkpoints().completed().map(|newest| &**newest));
         let origin = origin.unwrap_or_else(|error| {
@@ -239,7 +244,11 @@ impl Leader {
             match find(&self.settings.places, &self.meta, job)? {
                 // It was submitted to this leader, and has no place yet.
                 Some(found) if !found.record.status.is_globally_terminal() => {
-                    self.take_over(Found { is_new: true, ..found }, &BTreeSet::new());
+                    self.take_over(
+                        Found { is_new: true, ..found },
+                        &BTreeSet::new(),
+                        &unverified_jobs(&self.meta.state())?,
+                    );
                 }
                 _ => return Ok(()),
             }

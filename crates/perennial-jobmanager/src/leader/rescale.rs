@@ -57,7 +57,11 @@ impl Leader {
         Ok(())
     }
 
-    fn plan_rescale(&self, record: &JobRecord, wanted: &Parallelism) -> Result<VertexParallelism, RescaleJobError> {
+    pub(super) fn plan_rescale(
+        &self,
+        record: &JobRecord,
+        wanted: &Parallelism,
+    ) -> Result<VertexParallelism, RescaleJobError> {
         let (job, status) = (record.job, record.status);
         if record.desired.ends(status) {
             return Err(RescaleJobError::AlreadyEnded { job, status });

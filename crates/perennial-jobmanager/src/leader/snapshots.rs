@@ -54,7 +54,7 @@ impl Leader {
     }
 
     /// What the location of a savepoint begins with.
-    async fn savepoint_directory(
+    pub(super) async fn savepoint_directory(
         self: &Arc<Self>,
         job: JobId,
         wanted: Option<String>,
@@ -101,6 +101,11 @@ impl Leader {
     pub(crate) async fn dispose_savepoint(self: &Arc<Self>, path: String) -> Result<(), DisposeSavepointError> {
         self.meta.read_barrier().await.map_err(unwritten)?;
         let location = savepoint_at(&path);
+        let deployments = self.deployment_states().map_err(unreadable)?;
+        if let Some((name, _)) = deployments.iter().find(|(_, needed)| savepoint_at(needed) == location) {
+            let reason = format!("deployment {name} needs {location} to resume or roll back");
+            return Err(DisposeSavepointError::Refused { reason });
+        }
         let state = self.meta.state();
         for head in
             state.job_heads().map_err(unreadable)?.into_iter().filter(|head| !head.status.is_globally_terminal())

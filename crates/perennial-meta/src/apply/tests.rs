@@ -8,6 +8,7 @@ use perennial_types::{
 };
 
 mod checkpoint;
+mod deployment;
 mod rescale;
 mod snapshot_request;
 mod upload;

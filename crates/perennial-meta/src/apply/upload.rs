@@ -2,7 +2,7 @@
 
 use perennial_types::{ArtifactDigest, RequestId, Upload};
 
-use super::Applied;
+use super::{Applied, deployment};
 use crate::command::Outcome;
 use crate::kv::{self, StateError, View, delete, list, put, read};
 
@@ -17,7 +17,7 @@ pub(super) fn add(view: &impl View, upload: &Upload) -> Applied {
     Ok((Outcome::Done, vec![put::<kv::upload::Uploads>(&upload.id, upload)]))
 }
 
-/// Takes one from the list; its artifact goes when neither a job nor another upload has it.
+/// Takes one from the list; its artifact goes when no job, deployment or other upload has it.
 pub(super) fn remove(view: &impl View, id: RequestId) -> Applied {
     let Some(upload) = read::<kv::upload::Uploads>(view, &id)? else {
         return Ok((Outcome::Ignored, Vec::new()));
@@ -25,7 +25,8 @@ pub(super) fn remove(view: &impl View, id: RequestId) -> Applied {
     let mut changes = vec![delete::<kv::upload::Uploads>(&id)];
     let others = list::<kv::upload::Uploads>(view, &[])?;
     let is_used = others.iter().any(|other| other.id != id && other.artifact == upload.artifact)
-        || !list::<kv::artifact_use::ArtifactUse>(view, upload.artifact.as_bytes())?.is_empty();
+        || !list::<kv::artifact_use::ArtifactUse>(view, upload.artifact.as_bytes())?.is_empty()
+        || deployment::pinned_artifacts(view)?.contains(&upload.artifact);
     if !is_used {
         changes.push(delete::<kv::artifact::Artifact>(&upload.artifact));
     }

@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, Parallelism, RequestId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio_stream::StreamExt;
 use tonic::{Code, Response, Status};
 
 use super::convert::{exceptions_from_json, statistics_from_json};
+use super::deployment::{self, ApplyDeployment, DeploymentError};
 use super::{
     Answer, CancelJobError, ClusterStatus, DispatcherGateway, DisposeSavepointError, JobDetails, JobSummaries,
     JobSummary, LeadershipSummary, Query, RequestSnapshotError, RescaleJobError, SnapshotOperation, Stale, SubmitJob,
@@ -185,6 +189,29 @@ impl DispatcherClient {
         }
     }
 
+    async fn change_deployment<T: DeserializeOwned>(
+        &self,
+        change: &str,
+        arguments: impl Serialize,
+    ) -> Result<T, DeploymentError> {
+        use pb::get_answer_response::Result as Answer;
+        let asked = serde_json::to_vec(&arguments).map_err(|error| self.unreachable(error))?;
+        let request = pb::GetAnswerRequest { question: change.to_owned(), asked: asked.into() };
+        let call = async {
+            match self.client.change_deployment(request).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                response => response.map(|response| response.map(Some)),
+            }
+        };
+        match self.answer(call).await?.ok_or_else(|| DeploymentError::unsupported_by(&self.endpoint))?.result {
+            Some(Answer::Answer(json)) => serde_json::from_slice(&json).map_err(|error| self.unreachable(error))?,
+            Some(Answer::Unavailable(error)) => {
+                Err(Unavailable::try_from(error).unwrap_or_else(self.not_understood()).into())
+            }
+            None => Err(self.unreachable(WireError::missing("change_deployment.result")).into()),
+        }
+    }
+
     /// What the member has applied, with the age that it says.
     fn applied<T>(&self, (value, age): (T, Option<pb::StateAge>)) -> Result<Stale<T>, Unavailable> {
         let age = age.ok_or_else(|| self.unreachable(WireError::missing("age")))?;
@@ -220,6 +247,19 @@ impl DispatcherGateway for DispatcherClient {
         let wanted = Some(wanted.into());
         let response = self.answer(self.client.rescale_job(pb::RescaleJobRequest { job, request, wanted })).await?;
         Result::try_from(response).map_err(self.not_understood())?
+    }
+
+    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        self.change_deployment(deployment::APPLY, apply).await
+    }
+
+    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
+        self.change_deployment(deployment::DELETE, name).await
+    }
+
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        let json = self.get_answer(deployment::LIST, b"null".to_vec(), true).await?;
+        serde_json::from_slice(&json).map(Option::unwrap_or_default).map_err(|error| self.unreachable(error))
     }
 
     async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use super::access::{authorize, redact};
 use super::convert::{exceptions_to_json, statistics_to_json};
 use super::rescale::parallelism;
-use super::{Ask, DispatcherGateway, Query, SubmitJob, TakeSnapshot, query};
+use super::{Ask, DispatcherGateway, Query, SubmitJob, TakeSnapshot, deployment, query};
 use crate::WireError;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::server::Answers;
@@ -88,6 +88,26 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         let name = id(&request.request, "rescale_job.request").map_err(malformed)?;
         let wanted = parallelism(request.wanted).map_err(malformed)?;
         Ok(Response::new(self.gateway.rescale_job(job, name, wanted).await.into()))
+    }
+
+    async fn change_deployment(
+        &self,
+        request: Request<pb::GetAnswerRequest>,
+    ) -> Result<Response<pb::GetAnswerResponse>, Status> {
+        let pb::GetAnswerRequest { question, asked } = request.into_inner();
+        let invalid = |error: serde_json::Error| Status::invalid_argument(error.to_string());
+        let response = match question.as_str() {
+            deployment::APPLY => {
+                let apply = serde_json::from_slice(&asked).map_err(invalid)?;
+                deployment::response(self.gateway.apply_deployment(apply).await)
+            }
+            deployment::DELETE => {
+                let name = serde_json::from_slice(&asked).map_err(invalid)?;
+                deployment::response(self.gateway.delete_deployment(name).await)
+            }
+            _ => return Err(Status::unimplemented("unknown change of a deployment")),
+        };
+        response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsResponse>, Status> {
@@ -236,6 +256,10 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         use pb::get_answer_response::Result as Answer;
         let role = request.extensions().get().copied();
         let pb::GetAnswerRequest { question, asked } = request.into_inner();
+        if question == deployment::LIST {
+            let response = deployment::answer(self.gateway.deployments().await);
+            return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
+        }
         // Every role that may call this method may read it.
         if question == query::HEALTH {
             let answer = match self.gateway.health().await {

@@ -240,6 +240,24 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
 }
 
 #[tokio::test]
+async fn the_next_version_of_a_job_downloads_nothing_that_was_offered() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::default();
+    let jobmanagers = vec![store.serve().await];
+    let courier = Courier::new(directory.path().to_owned());
+    courier.bring_out(take(&courier, 1, &[]), jobmanagers.clone()).await;
+    let report = courier.bring_out(take(&courier, 2, &[1]), jobmanagers.clone()).await;
+    let successor = JobId::from_bytes([8; 16]);
+    courier.offer_files(JOB, successor);
+    courier.forget(JOB);
+    for (job, downloads) in [(successor, 0), (JobId::from_bytes([9; 16]), 2)] {
+        courier.bring_in(job, CLUSTER, deployment(&report), true, jobmanagers.clone()).await.unwrap();
+        assert_eq!(store.asked().2, downloads);
+        assert_eq!(fs::read(courier.path(job, CheckpointId(2), &file(1))).unwrap(), content(1));
+    }
+}
+
+#[tokio::test]
 async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
     let (here, there, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Store::default());
     let (jobmanagers, courier) = (vec![store.serve().await], Courier::new(here.path().to_owned()));

@@ -147,6 +147,10 @@ impl Owner {
             return Some(failed(error.to_string()));
         }
         self.ledger.deployed(job, &deploy.tasks);
+        self.courier.drop_offered(job);
+        if let Some(executor) = self.executors.get_mut(&job) {
+            executor.is_standby = false;
+        }
         let deploys = alive.iter().map(|task| task.attempt).collect();
         self.forward(job, fence, ExecutorAction::Deploy(deploy), reply, deploys)
     }
@@ -160,6 +164,11 @@ impl Owner {
     ) -> Option<Result<CommandDone, CommandError>> {
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {
+                for (standby, _) in
+                    self.executors.iter().filter(|(other, executor)| executor.is_standby && **other != job)
+                {
+                    self.courier.offer_files(job, *standby);
+                }
                 let running = attempts.into_iter().filter(|attempt| !self.ledger.has_ended(job, *attempt)).collect();
                 self.forward(job, fence, ExecutorAction::Cancel { attempts: running }, reply, Vec::new())
             }

@@ -33,6 +33,8 @@ pub(super) struct Executor {
     pub(super) measured: Option<MeasuredExecutor>,
     /// Whether it fetches runs by itself.
     pub(super) uses_relay: bool,
+    /// Whether this process has started it and has not given it tasks yet.
+    pub(super) is_standby: bool,
 }
 
 /// How far an executor is.
@@ -81,6 +83,7 @@ impl Owner {
                 data_port,
                 measured: None,
                 uses_relay: false,
+                is_standby: true,
             },
         );
         Ok(())
@@ -163,7 +166,15 @@ impl Owner {
             let handle = self.supervise(job, Origin::Adopt { process: Box::new(process), record: Box::new(record) });
             self.executors.insert(
                 job,
-                Executor { handle, identity, stage: Stage::Adopting, data_port: 0, measured: None, uses_relay: false },
+                Executor {
+                    handle,
+                    identity,
+                    stage: Stage::Adopting,
+                    data_port: 0,
+                    measured: None,
+                    uses_relay: false,
+                    is_standby: false,
+                },
             );
         }
         self.courier.forget_all_but(&self.executors.keys().copied().collect::<Vec<_>>());

@@ -970,6 +970,12 @@ pub mod dispatcher_client {
         ) -> Result<Response<GetAnswerResponse>, Status> {
             self.0.unary("/perennial.v1.Dispatcher/GetAnswer", question).await
         }
+        pub(crate) async fn change_deployment(
+            &self,
+            question: GetAnswerRequest,
+        ) -> Result<Response<GetAnswerResponse>, Status> {
+            self.0.unary("/perennial.v1.Dispatcher/ChangeDeployment", question).await
+        }
     }
 }
 pub mod dispatcher_server {
@@ -1041,6 +1047,10 @@ pub mod dispatcher_server {
             request: Request<ListLeadershipsRequest>,
         ) -> Result<Response<ListLeadershipsResponse>, Status>;
         async fn get_answer(
+            &self,
+            request: Request<GetAnswerRequest>,
+        ) -> Result<Response<GetAnswerResponse>, Status>;
+        async fn change_deployment(
             &self,
             request: Request<GetAnswerRequest>,
         ) -> Result<Response<GetAnswerResponse>, Status>;
@@ -1178,6 +1188,14 @@ pub mod dispatcher_server {
                             call,
                             move |it| Box::pin(async move {
                                 service.get_answer(it).await
+                            }),
+                        )
+                    }
+                    "ChangeDeployment" => {
+                        server::unary(
+                            call,
+                            move |it| Box::pin(async move {
+                                service.change_deployment(it).await
                             }),
                         )
                     }

@@ -1,0 +1,56 @@
+//! Decisions about deployments: what a spec changes ([`action`], [`begin`]), and the next step towards it ([`reconcile`]).
+//!
+//! ```text
+//! Preparing ─> Savepoint ─> Checkpoint ─> Switching ─> Verifying ─ first checkpoint ─> deployed
+//!     └────────────┴────────────┴─> failed    └────────────┴─> RollingBack ─> rolled back
+//! ```
+//! Each step follows from the metadata log, so a new leader repeats it or continues. A job is submitted only after its
+//! predecessor has ended, when that job's checkpoints are final. A rollback thus never goes back behind committed output.
+
+mod plan;
+mod reconcile;
+#[cfg(test)]
+mod tests;
+
+use perennial_types::deployment::record::{Deployment, RestorePoint};
+use perennial_types::{JobId, JobStatus, VertexParallelism};
+
+pub use plan::{action, begin, restore_point, version};
+pub use reconcile::{Observed, RequestState, Step, reconcile, step_failed};
+
+/// What the log says of a deployment's latest job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobState {
+    /// Its id.
+    pub id: JobId,
+    /// Its status.
+    pub status: JobStatus,
+    /// Whether a user has stopped it with a savepoint, before the end of its input.
+    pub is_stopped: bool,
+    /// Its parallelism now.
+    pub parallelism: VertexParallelism,
+    /// Location of the latest checkpoint that it has taken itself. Must be read after the status.
+    pub checkpoint: Option<String>,
+    /// A failure that was caused by the job, not by the loss of a process or machine.
+    pub failure: Option<String>,
+    /// Restarts of any cause.
+    pub restarts: u32,
+}
+
+impl JobState {
+    /// Whether it has not ended.
+    pub fn is_live(&self) -> bool {
+        !self.status.is_globally_terminal()
+    }
+
+    /// Whether its sinks may have committed output, which rules out a rollback.
+    fn has_committed(&self) -> bool {
+        self.checkpoint.is_some() || self.status == JobStatus::Finished
+    }
+}
+
+/// The newest state of a deployment.
+pub fn latest_state(deployment: &Deployment, job: Option<&JobState>) -> Option<RestorePoint> {
+    let own = job.and_then(|job| Some(RestorePoint { location: job.checkpoint.clone()?, job: Some(job.id) }));
+    own.or_else(|| deployment.restore.clone())
+}

@@ -1,0 +1,347 @@
+//! The next step of a deployment.
+
+use std::time::Duration;
+
+use perennial_types::deployment::record::{Deployment, Rollout, Version};
+use perennial_types::deployment::{
+    DeploymentAction, DeploymentState, Revision, RevisionOutcome, RolloutPhase, UpgradeMode,
+};
+use perennial_types::{JobId, JobStatus, RequestId, SnapshotKind, VertexParallelism, format_duration};
+
+use super::{JobState, latest_state, restore_point};
+
+/// Restarts after which a new version is rolled back whatever their cause: a kill for lack of memory looks like any other loss.
+const RESTARTS_MAX: u32 = 3;
+
+/// How long a version without checkpoints must not fail.
+const PROBATION: Duration = Duration::from_secs(3);
+
+/// The inputs of a decision, besides the deployment.
+#[derive(Debug, Clone)]
+pub struct Observed {
+    /// Milliseconds of the Unix epoch.
+    pub now_ms: u64,
+    /// The deployment's latest job.
+    pub job: Option<JobState>,
+    /// The savepoint, checkpoint or rescale of the current phase.
+    pub request: RequestState,
+    /// Whether this leader has completed [`Step::Prepare`].
+    pub is_prepared: bool,
+    /// An unused job id.
+    pub fresh_job: JobId,
+}
+
+/// What the log says of a request to a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RequestState {
+    /// It is not recorded.
+    Absent,
+    /// It has no result yet.
+    Pending,
+    /// A rescale has changed the graph, but not all tasks run yet.
+    Reshaped,
+    /// It has succeeded; a snapshot has a location.
+    Completed(Option<String>),
+    /// It has failed for this reason.
+    Failed(String),
+}
+
+/// What the leader does next. Every step can be repeated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing, until a user changes the deployment.
+    Idle,
+    /// Nothing, until the log changes or time passes.
+    Wait,
+    /// Reserve the slots that the new version needs beyond those of this job, and start its executors.
+    Prepare(JobId),
+    /// Request a savepoint or checkpoint.
+    Snapshot(JobId, RequestId, SnapshotKind),
+    /// Request a rescale.
+    Rescale(JobId, RequestId, VertexParallelism),
+    /// Store the deployment.
+    Store(Box<Deployment>),
+    /// Store the deployment if the new version fits the latest state.
+    StoreIfFits(Box<Deployment>),
+    /// Cancel a job.
+    Cancel {
+        /// The job.
+        job: JobId,
+        /// The job that gets its slots.
+        successor: Option<JobId>,
+    },
+    /// Submit a job and store the deployment, in one log entry.
+    Submit {
+        /// The deployment, which has the id of the job.
+        next: Box<Deployment>,
+        /// What to run.
+        version: Box<Version>,
+        /// The location to start from.
+        restore: Option<String>,
+    },
+    /// Remove the deployment.
+    Remove,
+}
+
+/// Decides the next step.
+pub fn reconcile(deployment: &Deployment, observed: &Observed) -> Step {
+    let job = observed.job.as_ref();
+    if deployment.is_deleting {
+        return job
+            .filter(|job| job.is_live())
+            .map_or(Step::Remove, |job| Step::Cancel { job: job.id, successor: None });
+    }
+    if let Some(rollout) = &deployment.rollout {
+        return Decision { deployment, rollout, observed }.step();
+    }
+    // After a rollback, the restore point is needed until the job has its own checkpoint.
+    match job.filter(|_| deployment.restore.is_some()) {
+        Some(job) if job.checkpoint.is_some() => store(Deployment { restore: None, ..deployment.clone() }),
+        Some(job) if job.is_live() => Step::Wait,
+        _ => Step::Idle,
+    }
+}
+
+/// The deployment after its step has failed; `None` if the step should be retried.
+pub fn step_failed(
+    deployment: &Deployment,
+    observed: &Observed,
+    reason: &str,
+    is_transient: bool,
+) -> Option<Deployment> {
+    let rollout = deployment.rollout.as_ref().filter(|_| !deployment.is_deleting)?;
+    let decision = Decision { deployment, rollout, observed };
+    if is_transient && !decision.has_timed_out() {
+        return None;
+    }
+    match rollout.phase {
+        RolloutPhase::Verifying => None,
+        RolloutPhase::Switching | RolloutPhase::RollingBack if decision.live_job().is_some() => None,
+        RolloutPhase::Switching => Some(decision.roll_back(reason)),
+        RolloutPhase::RollingBack if decision.has_target_committed() => Some(decision.verified()),
+        RolloutPhase::RollingBack => {
+            let cause = deployment.history.last().and_then(|revision| revision.reason.as_deref()).unwrap_or_default();
+            Some(decision.failed(&format!("{cause}; the rollback failed too: {reason}")))
+        }
+        _ => Some(decision.failed(reason)),
+    }
+}
+
+struct Decision<'a> {
+    deployment: &'a Deployment,
+    rollout: &'a Rollout,
+    observed: &'a Observed,
+}
+
+impl Decision<'_> {
+    fn step(&self) -> Step {
+        let phase = self.rollout.phase;
+        // The clock of an earlier leader was far ahead, and the timeout would be as late.
+        if Duration::from_millis(self.rollout.since_ms.saturating_sub(self.observed.now_ms)) > self.timeout() {
+            return store(self.enter(phase));
+        }
+        match (phase, self.live_job()) {
+            (RolloutPhase::Verifying, _) => self.verify(),
+            (RolloutPhase::Switching | RolloutPhase::RollingBack, Some(job)) => {
+                Step::Cancel { job: job.id, successor: self.should_run().then_some(self.rollout.next_job) }
+            }
+            (RolloutPhase::Switching, None) => self.start_target(),
+            (RolloutPhase::RollingBack, None) => self.start_previous(),
+            (RolloutPhase::Rescaling, Some(job)) => self.rescale(job),
+            (RolloutPhase::Rescaling, None) => store(self.failed("the job ended before it was rescaled")),
+            (_, None) => self.switch(),
+            (_, Some(job)) if self.should_run() && !self.observed.is_prepared && !self.has_timed_out() => {
+                Step::Prepare(job.id)
+            }
+            (RolloutPhase::Savepoint, Some(job)) => self.savepoint(job),
+            (RolloutPhase::Checkpoint, Some(job)) => self.checkpoint(job),
+            (_, Some(_)) => self.leave_preparing(),
+        }
+    }
+
+    fn rescale(&self, job: &JobState) -> Step {
+        match &self.observed.request {
+            RequestState::Absent => {
+                Step::Rescale(job.id, self.rollout.request, self.rollout.target.parallelism.clone())
+            }
+            // A rescale has its own timeouts, but never ends in a job that keeps failing.
+            RequestState::Pending => Step::Wait,
+            RequestState::Reshaped if !self.has_timed_out() => Step::Wait,
+            RequestState::Reshaped | RequestState::Completed(_) => {
+                store(revise(self.deployed(), |revision| revision.job = Some(job.id)))
+            }
+            RequestState::Failed(reason) => store(self.failed(reason)),
+        }
+    }
+
+    fn leave_preparing(&self) -> Step {
+        if self.should_run() && !self.observed.is_prepared {
+            let timeout = format_duration(self.timeout());
+            return store(
+                self.failed(&format!("the new version did not get its slots and executors within {timeout}")),
+            );
+        }
+        match self.rollout.target.spec.upgrade_mode {
+            UpgradeMode::Savepoint => store(self.enter(RolloutPhase::Savepoint)),
+            UpgradeMode::Stateless => self.switch(),
+            _ => store(self.enter(RolloutPhase::Checkpoint)),
+        }
+    }
+
+    fn savepoint(&self, job: &JobState) -> Step {
+        let problem = match &self.observed.request {
+            RequestState::Completed(location) => {
+                let next = self.enter(RolloutPhase::Checkpoint);
+                return store(revise(next, |revision| revision.savepoint.clone_from(location)));
+            }
+            RequestState::Failed(reason) => format!("the savepoint failed: {reason}"),
+            _ if self.has_timed_out() => {
+                format!("no savepoint was completed within {}", format_duration(self.timeout()))
+            }
+            RequestState::Absent => return Step::Snapshot(job.id, self.rollout.request, SnapshotKind::Savepoint),
+            _ => return Step::Wait,
+        };
+        store(self.failed(&format!("{problem}; the upgrade mode last-state needs none")))
+    }
+
+    /// The fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it.
+    fn checkpoint(&self, job: &JobState) -> Step {
+        match self.observed.request {
+            _ if job.status != JobStatus::Running || self.has_timed_out() => self.switch(),
+            RequestState::Absent => Step::Snapshot(job.id, self.rollout.checkpoint_request, SnapshotKind::Checkpoint),
+            RequestState::Pending => Step::Wait,
+            _ => self.switch(),
+        }
+    }
+
+    fn switch(&self) -> Step {
+        Step::StoreIfFits(Box::new(self.enter(RolloutPhase::Switching)))
+    }
+
+    fn start_target(&self) -> Step {
+        if !self.should_run() {
+            return store(self.deployed());
+        }
+        let Rollout { target, next_job, .. } = self.rollout;
+        let restore = restore_point(self.deployment, self.observed.job.as_ref(), &target.spec);
+        let next = revise(self.enter(RolloutPhase::Verifying), |revision| revision.job = Some(*next_job));
+        self.submit(next, target, restore.map(|restore| restore.location))
+    }
+
+    fn verify(&self) -> Step {
+        let Some(job) = &self.observed.job else { return store(self.roll_back("the job is not known")) };
+        let interval = self.rollout.checkpoint_interval;
+        let timeout = self.timeout().saturating_add(interval.unwrap_or(PROBATION));
+        let problem = if job.has_committed() {
+            return store(self.verified());
+        } else if let Some(failure) = &job.failure {
+            failure.clone()
+        } else if !job.is_live() {
+            format!("the job was {} before its first checkpoint", job.status)
+        } else if job.restarts >= RESTARTS_MAX {
+            format!("the job restarted {} times before its first checkpoint", job.restarts)
+        } else if interval.is_none() && job.status == JobStatus::Running && self.elapsed() >= PROBATION {
+            return store(self.verified());
+        } else if self.elapsed() >= timeout {
+            format!("the job completed no checkpoint within {}; it was {}", format_duration(timeout), job.status)
+        } else {
+            return Step::Wait;
+        };
+        store(self.roll_back(&problem))
+    }
+
+    fn start_previous(&self) -> Step {
+        let job = self.observed.job.as_ref();
+        let restore = latest_state(self.deployment, job).map(|restore| restore.location);
+        // Its first checkpoint was committed before the cancellation took effect.
+        if self.has_target_committed() {
+            if job.is_some_and(|job| job.status == JobStatus::Finished) {
+                return store(self.verified());
+            }
+            let next = revise(self.verified(), |revision| revision.job = Some(self.rollout.next_job));
+            return self.submit(next, &self.rollout.target, restore);
+        }
+        let was_running = self.deployment.history.last().is_some_and(|last| last.action == DeploymentAction::Upgrade);
+        match self.deployment.current.as_ref().filter(|_| was_running) {
+            Some(previous) => self.submit(self.conclude(RevisionOutcome::RolledBack), previous, restore),
+            None => store(self.conclude(RevisionOutcome::Failed)),
+        }
+    }
+
+    fn submit(&self, mut next: Deployment, version: &Version, restore: Option<String>) -> Step {
+        // Also for a stateless version, which may be rolled back.
+        next.restore = latest_state(self.deployment, self.observed.job.as_ref());
+        next.job = Some(self.rollout.next_job);
+        Step::Submit { next: Box::new(next), version: Box::new(version.clone()), restore }
+    }
+
+    fn enter(&self, phase: RolloutPhase) -> Deployment {
+        let mut next = self.deployment.clone();
+        if let Some(rollout) = &mut next.rollout {
+            rollout.phase = phase;
+            rollout.since_ms = self.observed.now_ms;
+            if phase == RolloutPhase::RollingBack {
+                rollout.next_job = self.observed.fresh_job;
+            }
+        }
+        next
+    }
+
+    fn roll_back(&self, reason: &str) -> Deployment {
+        revise(self.enter(RolloutPhase::RollingBack), |revision| revision.reason = Some(reason.to_owned()))
+    }
+
+    fn conclude(&self, outcome: RevisionOutcome) -> Deployment {
+        revise(Deployment { rollout: None, ..self.deployment.clone() }, |revision| revision.outcome = outcome)
+    }
+
+    fn failed(&self, reason: &str) -> Deployment {
+        revise(self.conclude(RevisionOutcome::Failed), |revision| revision.reason = Some(reason.to_owned()))
+    }
+
+    fn deployed(&self) -> Deployment {
+        let next = revise(self.conclude(RevisionOutcome::Deployed), |revision| revision.reason = None);
+        Deployment { current: Some(self.rollout.target.clone()), ..next }
+    }
+
+    fn verified(&self) -> Deployment {
+        Deployment { has_run: true, restore: None, ..self.deployed() }
+    }
+
+    fn has_target_committed(&self) -> bool {
+        let started = self.deployment.history.last().and_then(|revision| revision.job);
+        self.observed.job.as_ref().is_some_and(|job| Some(job.id) == started && job.has_committed())
+    }
+
+    fn live_job(&self) -> Option<&JobState> {
+        self.observed.job.as_ref().filter(|job| job.is_live())
+    }
+
+    fn should_run(&self) -> bool {
+        self.rollout.target.spec.state == DeploymentState::Running
+    }
+
+    fn timeout(&self) -> Duration {
+        self.rollout.target.spec.timeout
+    }
+
+    fn elapsed(&self) -> Duration {
+        Duration::from_millis(self.observed.now_ms.saturating_sub(self.rollout.since_ms))
+    }
+
+    fn has_timed_out(&self) -> bool {
+        self.elapsed() >= self.timeout()
+    }
+}
+
+fn store(next: Deployment) -> Step {
+    Step::Store(Box::new(next))
+}
+
+/// Changes the newest revision.
+fn revise(mut deployment: Deployment, change: impl FnOnce(&mut Revision)) -> Deployment {
+    if let Some(revision) = deployment.history.last_mut() {
+        change(revision);
+    }
+    deployment
+}

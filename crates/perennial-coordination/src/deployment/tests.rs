@@ -1,0 +1,229 @@
+//! Tables of events, and random histories with leader losses.
+
+mod world;
+
+use perennial_types::deployment::DeploymentAction::{Rescale, Start, Suspend, Unchanged, Upgrade};
+use perennial_types::deployment::RevisionOutcome::{Deployed, Failed, InProgress, RolledBack};
+use perennial_types::deployment::UpgradeMode::{LastState, Savepoint, Stateless};
+use perennial_types::deployment::{DeploymentSpec, DeploymentState, RevisionOutcome, UpgradeMode};
+use perennial_types::{ArtifactDigest, PlanRequest};
+use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
+
+use self::world::Event::{self, *};
+use self::world::World;
+use super::*;
+use crate::job::testing::graph;
+
+fn spec(artifact: u8, parallelism: u32, mode: UpgradeMode) -> DeploymentSpec {
+    let config = [("parallelism.default".to_owned(), parallelism.to_string())].into();
+    let plan = PlanRequest { config, ..PlanRequest::default() };
+    let mut spec =
+        DeploymentSpec::new(ArtifactDigest::from_bytes([artifact; 32]), plan, graph(&[("a", parallelism, "default")]));
+    spec.upgrade_mode = mode;
+    spec
+}
+
+fn suspended(mut spec: DeploymentSpec) -> DeploymentSpec {
+    spec.state = DeploymentState::Suspended;
+    spec
+}
+
+/// Artifact 1 runs at parallelism 2, and has completed `chk-1`.
+fn running() -> World {
+    let mut world = World::default();
+    assert_eq!(world.apply(&spec(1, 2, LastState)), Some(Start));
+    world.play(&[Runs, Checkpoints]);
+    assert_eq!(result(&world), (Deployed, "1 from nothing".to_owned()));
+    world.submitted.clear();
+    world
+}
+
+/// The outcome of the newest revision, and the jobs that were submitted.
+fn result(world: &World) -> (RevisionOutcome, String) {
+    let submitted = world.submitted.iter().map(|(artifact, restore)| {
+        format!("{} from {}", artifact.as_bytes()[0], restore.as_deref().unwrap_or("nothing"))
+    });
+    (world.deployment.history.last().unwrap().outcome, submitted.collect::<Vec<_>>().join(", "))
+}
+
+#[test]
+fn the_action_follows_from_the_stored_spec_and_the_job() {
+    let mut rechained = spec(1, 3, LastState);
+    rechained.graph = graph(&[("a", 1, "default"), ("b", 3, "default")]);
+    for (status, is_stopped, spec, expected) in [
+        (JobStatus::Running, false, spec(1, 2, Savepoint), Unchanged),
+        (JobStatus::Restarting, false, spec(1, 2, LastState), Unchanged),
+        (JobStatus::Finished, false, spec(1, 2, LastState), Unchanged),
+        (JobStatus::Finished, true, spec(1, 2, LastState), Start),
+        (JobStatus::Failed, false, spec(1, 2, LastState), Start),
+        (JobStatus::Canceled, false, spec(1, 3, LastState), Start),
+        (JobStatus::Running, false, spec(1, 3, LastState), Rescale),
+        (JobStatus::Running, false, rechained, Upgrade),
+        (JobStatus::Running, false, spec(2, 3, LastState), Upgrade),
+        (JobStatus::Running, false, suspended(spec(1, 2, LastState)), Suspend),
+    ] {
+        let mut world = running();
+        world.job = world.job.map(|job| JobState { status, is_stopped, ..job });
+        assert_eq!(world.apply(&spec), Some(expected), "{status}");
+        assert_eq!(world.apply(&spec), Some(Unchanged));
+        assert_eq!(world.apply(&self::spec(9, 2, LastState)).is_some(), expected == Unchanged);
+    }
+}
+
+#[test]
+fn the_old_job_stops_only_when_the_new_one_can_start() {
+    let rows: [(_, &[Event], _, _); 12] = [
+        (LastState, &[RequestCompletes], InProgress, ""),
+        (LastState, &[Seconds(300)], Failed, ""),
+        (LastState, &[Prepared], InProgress, ""),
+        (LastState, &[Prepared, LeaderLost, RequestCompletes], InProgress, ""),
+        (LastState, &[Prepared, Checkpoints, RequestCompletes], InProgress, "2 from chk-2"),
+        (LastState, &[Prepared, RequestCompletes, Checkpoints], InProgress, "2 from chk-2"),
+        (LastState, &[Fails, Prepared], InProgress, "2 from chk-1"),
+        (LastState, &[Prepared, Seconds(300)], InProgress, "2 from chk-1"),
+        (Savepoint, &[Prepared, RequestFails], Failed, ""),
+        (Savepoint, &[Fails, Prepared, Seconds(300)], Failed, ""),
+        (Savepoint, &[Prepared, RequestCompletes, Checkpoints, RequestCompletes], InProgress, "2 from chk-2"),
+        (Stateless, &[Prepared], InProgress, "2 from nothing"),
+    ];
+    for (mode, events, outcome, submitted) in rows {
+        let mut world = running();
+        world.apply(&spec(2, 2, mode));
+        world.play(events);
+        world.play(&[Ends]);
+        assert_eq!(result(&world), (outcome, submitted.to_owned()), "{mode} {events:?}");
+        assert!(world.job.unwrap().is_live());
+    }
+}
+
+#[test]
+fn a_version_is_rolled_back_only_before_its_first_checkpoint() {
+    let rows: [(&[Event], _, _); 9] = [
+        (&[Runs, Checkpoints, Fails], Deployed, ""),
+        (&[Checkpoints, Finishes], Deployed, ""),
+        (&[LosesMachine, Runs, Checkpoints], Deployed, ""),
+        (&[Runs, Seconds(309)], InProgress, ""),
+        (&[Seconds(300), LeaderLost, Seconds(10), Ends], RolledBack, "1 from chk-1"),
+        (&[Fails], InProgress, ""),
+        (&[Fails, Ends], RolledBack, "1 from chk-1"),
+        (&[LosesMachine, LosesMachine, LosesMachine, Ends], RolledBack, "1 from chk-1"),
+        (&[Fails, Checkpoints, Ends], Deployed, "2 from chk-2"),
+    ];
+    for (events, outcome, submitted) in rows {
+        for mode in [LastState, Stateless] {
+            let mut world = running();
+            world.apply(&spec(2, 2, mode));
+            world.play(&[Prepared, RequestCompletes, Ends]);
+            world.submitted.clear();
+            world.play(events);
+            assert_eq!(result(&world), (outcome, submitted.to_owned()), "{mode} {events:?}");
+        }
+    }
+}
+
+#[test]
+fn a_rescaled_job_keeps_its_parallelism_unless_the_spec_changes_it() {
+    let parallelism = |world: &World| world.job.as_ref().unwrap().parallelism[0].1;
+    for (in_spec, upgraded) in [(2, 7), (3, 3)] {
+        let mut world = running();
+        world.job.as_mut().unwrap().parallelism[0].1 = 7;
+        assert_eq!(world.apply(&spec(1, 2, LastState)), Some(Unchanged));
+        world.apply(&spec(2, in_spec, LastState));
+        world.play(&[Prepared, RequestCompletes, Ends]);
+        assert_eq!(parallelism(&world), upgraded);
+        world.play(&[Fails, Ends]);
+        assert_eq!(parallelism(&world), 7);
+    }
+}
+
+#[test]
+fn the_initial_savepoint_is_used_until_a_version_has_run() {
+    let mut world = World::default();
+    let mut spec = spec(1, 2, LastState);
+    spec.initial_savepoint = Some("initial".to_owned());
+    let rows: [(_, &[Event], _, _); 5] = [
+        (spec.clone(), &[Fails, Ends], Failed, "1 from initial"),
+        (spec.clone(), &[Runs, Checkpoints], Deployed, "1 from initial"),
+        (suspended(spec.clone()), &[RequestCompletes, Ends], Deployed, ""),
+        (spec.clone(), &[Fails, Ends], Failed, "1 from chk-1"),
+        (spec, &[Runs, Checkpoints], Deployed, "1 from chk-1"),
+    ];
+    for (spec, events, outcome, submitted) in rows {
+        world.submitted.clear();
+        world.apply(&spec);
+        world.play(events);
+        assert_eq!(result(&world), (outcome, submitted.to_owned()));
+    }
+}
+
+#[test]
+fn a_deployment_is_removed_after_its_job_has_ended() {
+    let mut world = running();
+    world.apply(&spec(2, 2, LastState));
+    world.deployment.is_deleting = true;
+    assert!(matches!(world.decide(), Step::Cancel { successor: None, .. }));
+    world.play(&[Ends]);
+    assert_eq!(world.decide(), Step::Remove);
+}
+
+#[test]
+fn the_history_is_bounded_and_keeps_the_deployed_revision() {
+    let mut world = running();
+    for _ in 0..100 {
+        world.apply(&spec(2, 2, LastState));
+        world.fail_step(false);
+    }
+    let numbers: Vec<u64> = world.deployment.history.iter().map(|revision| revision.number).collect();
+    assert_eq!((numbers.len(), numbers.first(), numbers.last()), (plan::HISTORY_MAX, Some(&1), Some(&101)));
+}
+
+/// An event falls between each decision and its step, and the leader may be lost before or after the step.
+#[test]
+fn every_change_is_applied_once_or_undone_whenever_leaders_are_lost() {
+    let events = vec![
+        Runs,
+        Checkpoints,
+        Fails,
+        LosesMachine,
+        Ends,
+        Ends,
+        RequestCompletes,
+        RequestFails,
+        Prepared,
+        Prepared,
+        Seconds(100),
+    ];
+    let modes = prop::sample::select(vec![LastState, Savepoint, Stateless]);
+    let round = (1u8..4, 1u32..3, modes, prop::bool::weighted(0.15), prop::sample::select(events), 0..16);
+    let check = |rounds: Vec<(u8, u32, UpgradeMode, bool, Event, i32)>| {
+        let mut world = World::default();
+        for (artifact, parallelism, mode, suspends, event, fate) in rounds {
+            let spec = spec(artifact, parallelism, mode);
+            world.apply(&if suspends { suspended(spec) } else { spec });
+            let step = world.decide();
+            world.happen(event);
+            match fate {
+                0 | 1 => {}
+                4 | 5 => world.fail_step(fate == 4),
+                _ => world.perform(step),
+            }
+            if fate < 4 {
+                world.happen(LeaderLost);
+            }
+        }
+        world.settle();
+        let Deployment { history, current, .. } = &world.deployment;
+        prop_assert!(history.iter().all(|revision| revision.outcome != InProgress));
+        let deployed = history.iter().rfind(|revision| revision.outcome == Deployed);
+        prop_assert_eq!(deployed.map(|revision| revision.number), current.as_ref().map(|current| current.revision));
+        if world.job.as_ref().is_some_and(JobState::is_live) {
+            let spec = &current.as_ref().unwrap().spec;
+            prop_assert_eq!((spec.artifact, spec.state), (world.submitted.last().unwrap().0, DeploymentState::Running));
+        } else if history.last().unwrap().outcome != Failed {
+            prop_assert_eq!(current.as_ref().unwrap().spec.state, DeploymentState::Suspended);
+        }
+        Ok(())
+    };
+    TestRunner::deterministic().run(&prop::collection::vec(round, 1..300), check).unwrap();
+}

@@ -1,0 +1,189 @@
+//! A model of the log, the leader and the jobs of one deployment.
+
+use std::time::Duration;
+
+use perennial_types::deployment::record::{Deployment, Rollout};
+use perennial_types::deployment::{DeploymentAction, DeploymentSpec, Revision, RolloutPhase, UpgradeMode};
+use perennial_types::{ArtifactDigest, ClusterId, JobId, JobStatus, RequestId};
+
+use crate::deployment::{JobState, Observed, RequestState, Step, action, begin, reconcile, step_failed, version};
+
+/// What happens between the leader's steps.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Event {
+    Runs,
+    Checkpoints,
+    Fails,
+    LosesMachine,
+    Finishes,
+    /// A cancellation takes effect.
+    Ends,
+    RequestCompletes,
+    RequestFails,
+    Prepared,
+    LeaderLost,
+    Seconds(u64),
+}
+
+#[derive(Default)]
+pub(super) struct World {
+    pub(super) deployment: Deployment,
+    pub(super) job: Option<JobState>,
+    /// Artifact and restore point of each submitted job.
+    pub(super) submitted: Vec<(ArtifactDigest, Option<String>)>,
+    /// The last checkpoint that sinks have committed, with its job.
+    committed: Option<(String, JobId)>,
+    request: Option<(RequestId, RequestState)>,
+    prepared: Option<JobId>,
+    checkpoints: u32,
+    now_ms: u64,
+    ids: u128,
+}
+
+impl World {
+    fn id(&mut self) -> [u8; 16] {
+        self.ids += 1;
+        self.ids.to_be_bytes()
+    }
+
+    pub(super) fn apply(&mut self, spec: &DeploymentSpec) -> Option<DeploymentAction> {
+        let action = action(&self.deployment, self.job.as_ref(), spec)?;
+        if action != DeploymentAction::Unchanged {
+            let target = version(&self.deployment, self.job.as_ref(), spec.clone());
+            let revision = Revision::new(target.revision, RequestId::from_bytes(self.id()), self.now_ms, action, spec);
+            let rollout = Rollout {
+                target,
+                checkpoint_interval: Some(Duration::from_secs(10)),
+                phase: if action == DeploymentAction::Rescale {
+                    RolloutPhase::Rescaling
+                } else {
+                    RolloutPhase::Preparing
+                },
+                since_ms: self.now_ms,
+                next_job: JobId::from_bytes(self.id()),
+                request: RequestId::from_bytes(self.id()),
+                checkpoint_request: RequestId::from_bytes(self.id()),
+                cluster: ClusterId::from_bytes([1; 16]),
+            };
+            self.deployment = begin(self.deployment.clone(), self.job.as_ref(), revision, rollout);
+        }
+        Some(action)
+    }
+
+    pub(super) fn happen(&mut self, event: Event) {
+        match (event, &mut self.request, self.job.as_mut().filter(|job| job.is_live())) {
+            (Event::Seconds(seconds), ..) => self.now_ms += seconds * 1000,
+            (Event::LeaderLost, ..) => self.prepared = None,
+            (Event::Prepared, ..) => self.prepared = self.deployment.rollout.as_ref().map(|rollout| rollout.next_job),
+            (Event::RequestCompletes, Some((_, state @ RequestState::Pending)), _) => {
+                *state = RequestState::Completed(Some("snapshot".to_owned()));
+            }
+            (Event::RequestFails, Some((_, state @ RequestState::Pending)), _) => {
+                *state = RequestState::Failed("disk full".to_owned());
+            }
+            // Also while the job is being cancelled, as in the log.
+            (Event::Checkpoints, _, Some(job)) => {
+                self.checkpoints += 1;
+                job.checkpoint = Some(format!("chk-{}", self.checkpoints));
+                self.committed = job.checkpoint.clone().zip(Some(job.id));
+            }
+            (Event::Ends, _, Some(job)) if job.status == JobStatus::Cancelling => job.status = JobStatus::Canceled,
+            (_, _, Some(job)) if job.status == JobStatus::Cancelling => {}
+            (Event::Runs, _, Some(job)) => job.status = JobStatus::Running,
+            (Event::Finishes, _, Some(job)) => job.status = JobStatus::Finished,
+            (Event::Fails | Event::LosesMachine, _, Some(job)) => {
+                job.status = JobStatus::Restarting;
+                job.restarts += 1;
+                if matches!(event, Event::Fails) {
+                    job.failure = Some("division by zero".to_owned());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn observe(&mut self) -> Observed {
+        let fresh_job = JobId::from_bytes(self.id());
+        let rollout = self.deployment.rollout.as_ref();
+        let awaited =
+            rollout.map(|it| if it.phase == RolloutPhase::Checkpoint { it.checkpoint_request } else { it.request });
+        let request = self.request.clone().filter(|(id, _)| Some(*id) == awaited);
+        Observed {
+            now_ms: self.now_ms,
+            job: self.job.clone(),
+            request: request.map_or(RequestState::Absent, |(_, state)| state),
+            is_prepared: rollout.is_some_and(|rollout| Some(rollout.next_job) == self.prepared),
+            fresh_job,
+        }
+    }
+
+    pub(super) fn decide(&mut self) -> Step {
+        let observed = self.observe();
+        reconcile(&self.deployment, &observed)
+    }
+
+    pub(super) fn fail_step(&mut self, is_transient: bool) {
+        let observed = self.observe();
+        if let Some(next) = step_failed(&self.deployment, &observed, "it does not fit", is_transient) {
+            self.perform(Step::Store(Box::new(next)));
+        }
+    }
+
+    /// Performs a step, and checks what exact output depends on.
+    pub(super) fn perform(&mut self, step: Step) {
+        match step {
+            Step::Idle | Step::Wait | Step::Prepare(_) | Step::Remove => {}
+            Step::Snapshot(_, id, _) | Step::Rescale(_, id, _) => {
+                let before = self.request.replace((id, RequestState::Pending));
+                assert!(before.is_none_or(|(before, _)| before != id), "requested twice");
+            }
+            Step::Store(next) | Step::StoreIfFits(next) => self.deployment = *next,
+            Step::Cancel { .. } => {
+                if let Some(job) = self.job.as_mut().filter(|job| job.is_live()) {
+                    job.status = JobStatus::Cancelling;
+                }
+            }
+            Step::Submit { next, version, restore } => {
+                let id = next.job.unwrap();
+                assert!(self.job.as_ref().is_none_or(|job| !job.is_live() && job.id != id), "two jobs at once");
+                let is_stateless = next.rollout.is_some() && version.spec.upgrade_mode == UpgradeMode::Stateless;
+                if let Some((committed, _)) = &self.committed {
+                    assert_eq!(restore.as_ref(), (!is_stateless).then_some(committed));
+                }
+                self.submitted.push((version.spec.artifact, restore));
+                self.deployment = *next;
+                self.job = Some(JobState {
+                    id,
+                    status: JobStatus::Initializing,
+                    is_stopped: false,
+                    parallelism: version.parallelism,
+                    checkpoint: None,
+                    failure: None,
+                    restarts: 0,
+                });
+            }
+        }
+        if let Some((_, owner)) = self.committed {
+            assert!(self.deployment.pinned_jobs().any(|job| job == owner), "the latest state is not protected");
+        }
+    }
+
+    /// After each event, the leader takes all steps that it can.
+    pub(super) fn play(&mut self, events: &[Event]) {
+        for event in [Event::Seconds(0)].iter().chain(events) {
+            self.happen(*event);
+            for _ in 0..8 {
+                let step = self.decide();
+                self.perform(step);
+            }
+        }
+    }
+
+    /// Nothing fails any more.
+    pub(super) fn settle(&mut self) {
+        for _ in 0..3 {
+            self.play(&[Event::Prepared, Event::RequestCompletes, Event::Ends, Event::Runs, Event::Checkpoints]);
+        }
+        assert_eq!(self.decide(), Step::Idle);
+    }
+}

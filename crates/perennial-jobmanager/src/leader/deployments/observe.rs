@@ -1,0 +1,76 @@
+//! Reads the inputs of a deployment's decisions from the log.
+
+use perennial_base::unix_ms;
+use perennial_coordination::deployment::{JobState, Observed, RequestState};
+use perennial_meta::{ReadError, SnapshotOutcome, StateReader};
+use perennial_types::deployment::RolloutPhase;
+use perennial_types::deployment::record::Deployment;
+use perennial_types::{ExceptionKind, JobId, JobStatus, RequestId, RescaleStep, SnapshotKind};
+
+/// Characters of a failure that a revision keeps. The whole history is rewritten with each step.
+const FAILURE_CHARS_MAX: usize = 1000;
+
+pub(super) fn all(state: &StateReader, deployment: &Deployment, is_prepared: bool) -> Result<Observed, ReadError> {
+    let request = match deployment.job.zip(deployment.rollout.as_ref()) {
+        Some((job, rollout)) => match rollout.phase {
+            RolloutPhase::Rescaling => rescale(state, job, rollout.request)?,
+            RolloutPhase::Savepoint => snapshot(state, job, rollout.request)?,
+            RolloutPhase::Checkpoint => snapshot(state, job, rollout.checkpoint_request)?,
+            _ => RequestState::Absent,
+        },
+        None => RequestState::Absent,
+    };
+    Ok(Observed { now_ms: unix_ms(), job: job(state, deployment)?, request, is_prepared, fresh_job: JobId::random() })
+}
+
+pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option<JobState>, ReadError> {
+    use ExceptionKind::{DeploymentFailed, ExecutorFailed, JobFailed, TaskFailed};
+
+    let Some(id) = deployment.job else { return Ok(None) };
+    let Some(record) = state.job(id)? else { return Ok(None) };
+    // What the job was started from is listed as a savepoint, which is no recovery point.
+    let checkpoint = state.checkpoints(id)?.into_iter().rfind(|checkpoint| checkpoint.kind.is_recovery_point());
+    let mut causes = state.exceptions(id)?.unwrap_or_default().entries.into_iter().map(|entry| entry.root);
+    let own = causes.find(|cause| matches!(cause.kind, TaskFailed | ExecutorFailed | DeploymentFailed | JobFailed));
+    let failure = own.map(|cause| cause.text).or(record.failure.filter(|_| record.status == JobStatus::Failed));
+    Ok(Some(JobState {
+        id,
+        status: record.status,
+        is_stopped: checkpoint.as_ref().is_some_and(|last| last.kind == SnapshotKind::Suspend { drain: false }),
+        parallelism: record.graph.parallelism(),
+        checkpoint: checkpoint.map(|checkpoint| checkpoint.location),
+        failure: failure.map(|text| text.chars().take(FAILURE_CHARS_MAX).collect()),
+        restarts: record.restarts,
+    }))
+}
+
+/// The jobs of revisions that are still in progress.
+pub(in crate::leader) fn unverified_jobs(state: &StateReader) -> Result<Vec<JobId>, ReadError> {
+    let changing = state.deployments()?.into_iter().filter(|deployment| deployment.rollout.is_some());
+    Ok(changing.filter_map(|deployment| deployment.history.last()?.job).collect())
+}
+
+fn snapshot(state: &StateReader, job: JobId, request: RequestId) -> Result<RequestState, ReadError> {
+    let known = state.snapshot_requests(job)?.into_iter().find(|known| known.request.request == request);
+    Ok(known.map_or(RequestState::Absent, |known| match known.outcome {
+        None => RequestState::Pending,
+        Some(SnapshotOutcome::Completed { location, .. }) => RequestState::Completed(Some(location)),
+        Some(SnapshotOutcome::Failed { reason }) => RequestState::Failed(reason),
+    }))
+}
+
+fn rescale(state: &StateReader, job: JobId, request: RequestId) -> Result<RequestState, ReadError> {
+    if !state.knows_rescale(job, request)? {
+        return Ok(RequestState::Absent);
+    }
+    let Some((rescale, _)) = state.rescale(job)?.filter(|(newest, _)| newest.request == request) else {
+        // A later rescale has superseded it.
+        return Ok(RequestState::Completed(None));
+    };
+    Ok(match (rescale.given_up, rescale.step) {
+        (Some(reason), _) => RequestState::Failed(reason),
+        (None, RescaleStep::Done) => RequestState::Completed(None),
+        (None, RescaleStep::Reshaped) => RequestState::Reshaped,
+        (None, RescaleStep::Wanted | RescaleStep::Stopping) => RequestState::Pending,
+    })
+}

@@ -1,0 +1,264 @@
+//! Performs the steps that `coordination` decides, in one task for each deployment that has any.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial_base::{boxed, spawn_blocking};
+use perennial_coordination::deployment::{Step, reconcile, step_failed};
+use perennial_meta::{Command, DesiredState, ReadError};
+use perennial_rpc::dispatcher::{
+    CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
+};
+use perennial_types::deployment::record::Deployment;
+use perennial_types::{Home, JobId, Parallelism, RequestId};
+use tokio::task::{Id, JoinSet};
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+use super::standby::Standby;
+use super::{FitError, observe, submission};
+use crate::checkpoints::{self, CannotStart, JobDirectory};
+use crate::leader::Leader;
+
+/// How often all deployments are read. A write with an unknown outcome notifies nobody when it is committed.
+const RESYNC: Duration = Duration::from_secs(5);
+
+/// Longest time between two decisions. Timeouts, slots and executors do not change the log.
+const POLL: Duration = Duration::from_millis(100);
+
+/// Shortest time between two decisions, however busy the log is.
+const PACE: Duration = Duration::from_millis(5);
+
+/// Pause after a failed step.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Limit for one step, which may read from a storage that does not answer.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error(transparent)]
+    Store(#[from] DeploymentError),
+    #[error(transparent)]
+    Fit(#[from] FitError),
+    #[error(transparent)]
+    Snapshot(#[from] RequestSnapshotError),
+    #[error(transparent)]
+    Rescale(#[from] RescaleJobError),
+    #[error(transparent)]
+    Cancel(#[from] CancelJobError),
+    #[error(transparent)]
+    Submit(#[from] SubmitJobError),
+    #[error("a step took more than {} s", STEP_TIMEOUT.as_secs())]
+    TimedOut,
+}
+
+impl StepError {
+    fn is_transient(&self) -> bool {
+        !matches!(
+            self,
+            Self::Fit(FitError::CannotStart(CannotStart::Fit { .. }))
+                | Self::Submit(SubmitJobError::CannotCheckpoint { .. })
+        )
+    }
+}
+
+/// Runs the reconcilers until the leadership ends.
+pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infallible> {
+    let mut tasks = JoinSet::new();
+    let mut running = HashMap::<Id, String>::new();
+    loop {
+        let state = leader.meta.state();
+        let all = state.deployments().inspect_err(|error| warn!(%error, "deployments cannot be read"));
+        for deployment in all.unwrap_or_default() {
+            let is_idle =
+                || observe::all(&state, &deployment, false).is_ok_and(|it| reconcile(&deployment, &it) == Step::Idle);
+            if running.values().all(|name| *name != deployment.name) && !is_idle() {
+                let name = deployment.name;
+                let reconciler =
+                    Reconciler { leader: Arc::clone(&leader), name: name.clone(), standbys: BTreeMap::new() };
+                running.insert(tasks.spawn(boxed(reconciler.run())).id(), name);
+            }
+        }
+        tokio::select! {
+            () = leader.token().cancelled() => return Ok(()),
+            () = leader.deployment_changed.notified() => {}
+            () = sleep(RESYNC) => {}
+            Some(ended) = tasks.join_next_with_id() => match ended {
+                Ok((id, ())) => _ = running.remove(&id),
+                Err(panic) => {
+                    let deployment = running.remove(&panic.id());
+                    error!(deployment, %panic, "reconciler failed");
+                    sleep(RETRY).await;
+                }
+            },
+        }
+    }
+}
+
+struct Reconciler {
+    leader: Arc<Leader>,
+    name: String,
+    standbys: BTreeMap<JobId, Standby>,
+}
+
+impl Reconciler {
+    async fn run(mut self) {
+        let mut applied = self.leader.meta.applied();
+        loop {
+            applied.mark_unchanged();
+            match self.advance().await {
+                Ok(true) if self.standbys.is_empty() => return,
+                Ok(_) => _ = tokio::join!(sleep(PACE), timeout(POLL, applied.changed())),
+                Err(error) => {
+                    warn!(deployment = self.name, %error, "a step of a deployment failed, and is retried");
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Takes one step. Returns whether the deployment is idle.
+    async fn advance(&mut self) -> Result<bool, StepError> {
+        let state = self.leader.meta.state();
+        let deployment = state.deployment(&self.name)?.map(Box::new);
+        let next_job = deployment.as_ref().and_then(|deployment| Some(deployment.rollout.as_ref()?.next_job));
+        self.release_standbys(next_job).await?;
+        let Some(deployment) = deployment else { return Ok(true) };
+        if self.may_run_elsewhere(&deployment).await {
+            return Ok(false);
+        }
+        let is_prepared = next_job.and_then(|job| self.standbys.get(&job)).is_some_and(Standby::is_prepared);
+        let observed = observe::all(&state, &deployment, is_prepared)?;
+        let step = reconcile(&deployment, &observed);
+        let is_idle = step == Step::Idle;
+        let performed = timeout(STEP_TIMEOUT, Box::pin(self.perform(&deployment, step))).await;
+        if let Err(error) = performed.unwrap_or(Err(StepError::TimedOut)) {
+            let next = step_failed(&deployment, &observed, &error.to_string(), error.is_transient()).ok_or(error)?;
+            self.store(&deployment, Box::new(next), None).await?;
+        }
+        Ok(is_idle)
+    }
+
+    /// Whether the rollout comes from the backup of a cluster that may be alive. Both would write to the same sinks.
+    async fn may_run_elsewhere(&self, deployment: &Deployment) -> bool {
+        let is_inherited = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster != self.leader.cluster);
+        if !is_inherited || deployment.is_deleting {
+            return false;
+        }
+        let head = deployment.job.and_then(|job| self.leader.meta.state().checkpoint_head(job).ok()?);
+        let directory = head.map(|head| head.directory).filter(|directory| !directory.is_empty());
+        !matches!(self.leader.predecessors.alive(directory.as_deref().unwrap_or(Home::CLUSTER)).await, Ok(None))
+    }
+
+    async fn release_standbys(&mut self, needed: Option<JobId>) -> Result<(), ReadError> {
+        let mut released = Vec::new();
+        for (job, standby) in &self.standbys {
+            if Some(*job) != needed && standby.release(&self.leader, *job).await? {
+                released.push(*job);
+            }
+        }
+        self.standbys.retain(|job, _| !released.contains(job));
+        Ok(())
+    }
+
+    async fn perform(&mut self, deployment: &Deployment, step: Step) -> Result<(), StepError> {
+        let leader = &self.leader;
+        match step {
+            Step::Idle | Step::Wait => {}
+            Step::Prepare(old) => {
+                if let Some(rollout) = &deployment.rollout {
+                    let standby = self.standbys.entry(rollout.next_job).or_default();
+                    standby.prepare(leader, old, rollout.next_job, &rollout.target).await?;
+                }
+            }
+            Step::Snapshot(job, request, kind) => {
+                leader.request_snapshot(TakeSnapshot { job, request, kind, directory: None }).await?;
+            }
+            Step::Rescale(job, request, wanted) => {
+                leader.rescale(job, request, Parallelism::Vertices(wanted.into_iter().collect())).await?;
+            }
+            Step::Store(next) => self.store(deployment, next, None).await?,
+            Step::StoreIfFits(next) => {
+                if let Some(rollout) = &deployment.rollout {
+                    leader.check_fit(deployment, &rollout.target).await?;
+                }
+                self.store(deployment, next, None).await?;
+            }
+            Step::Cancel { job, successor } => self.cancel(job, successor).await?,
+            Step::Submit { next, version, restore } => {
+                let submit = leader.submission_entry(submission(&version, next.job, restore)).await;
+                if matches!(submit, Err(SubmitJobError::CannotRestore { .. })) {
+                    // Tells state that does not fit from a storage that is down.
+                    leader.check_fit(deployment, &version).await?;
+                }
+                self.store(deployment, next, Some(Box::new(submit?))).await?;
+            }
+            Step::Remove => {
+                leader.write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn cancel(&mut self, job: JobId, successor: Option<JobId>) -> Result<(), StepError> {
+        if let Some(successor) = successor {
+            // The standby frees the slots if the successor is never submitted.
+            self.standbys.entry(successor).or_default();
+            self.leader.resources.transfer(job, successor).await;
+        }
+        if self.leader.meta.state().job_head(job)?.is_none_or(|head| head.desired == DesiredState::Canceled) {
+            return Ok(());
+        }
+        match self.leader.cancel(job, RequestId::random()).await {
+            Ok(()) | Err(CancelJobError::AlreadyEnded { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn store(
+        &self,
+        before: &Deployment,
+        next: Box<Deployment>,
+        submit: Option<Box<Command>>,
+    ) -> Result<(), StepError> {
+        let submitted = next.job.filter(|_| submit.is_some());
+        if !self.leader.store_deployment(next.clone(), submit).await? {
+            return Ok(());
+        }
+        if let Some(job) = submitted {
+            self.leader.catch_up(job).await?;
+        }
+        if let Some(revision) = next.history.last().filter(|_| before.rollout.is_some()) {
+            info!(
+                deployment = self.name,
+                revision = revision.number,
+                phase = next.rollout.as_ref().map(|rollout| rollout.phase.to_string()),
+                outcome = %revision.outcome,
+                reason = revision.reason,
+                "deployment advanced"
+            );
+        }
+        for job in before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)) {
+            self.delete_checkpoints(job)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the files of the checkpoints that the log has just discarded. A new leader repeats this for all ended jobs.
+    fn delete_checkpoints(&self, job: JobId) -> Result<(), ReadError> {
+        let state = self.leader.meta.state();
+        if let Some(head) = state.checkpoint_head(job)? {
+            let places = self.leader.settings.places.clone();
+            let directory = JobDirectory { job, cluster: self.leader.cluster, path: head.directory, places };
+            drop(spawn_blocking(move || checkpoints::clean_up(&state, &directory)));
+        }
+        Ok(())
+    }
+}

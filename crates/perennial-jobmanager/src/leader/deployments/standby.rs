@@ -1,0 +1,104 @@
+//! Slots and executors of a job that is not submitted yet.
+//!
+//! None of this is in the log. A new leader stops such executors as orphans, and prepares again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_meta::ReadError;
+use perennial_rpc::taskmanager::{Action, StartExecutor};
+use perennial_types::config::options;
+use perennial_types::deployment::record::Version;
+use perennial_types::{JobId, JobStatus, TaskManagerId};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::leader::Leader;
+use crate::resource_manager::Offer;
+use crate::settings::{checkpointing, default_to_incremental};
+
+/// What is held for one job.
+#[derive(Default)]
+pub(super) struct Standby {
+    /// The answer to the request for additional slots.
+    offer: Option<watch::Receiver<Offer>>,
+    has_slots: bool,
+    /// Each token is cancelled when its TaskManager has answered. A start that failed is repeated by the JobMaster.
+    executors: BTreeMap<TaskManagerId, CancellationToken>,
+}
+
+impl Standby {
+    pub(super) fn is_prepared(&self) -> bool {
+        self.has_slots && self.executors.values().all(CancellationToken::is_cancelled)
+    }
+
+    /// Reserves the slots that `job` needs beyond those of `old`, and starts its executors where it will run. Waits for neither.
+    pub(super) async fn prepare(
+        &mut self,
+        leader: &Leader,
+        old: JobId,
+        job: JobId,
+        version: &Version,
+    ) -> Result<(), ReadError> {
+        let state = leader.meta.state();
+        let held = state.job(old)?.map_or(0, |old| old.graph.slots_needed());
+        let missing = version.graph().slots_needed().saturating_sub(held);
+        if missing > 0 && self.offer.is_none() {
+            let (sender, offer) = watch::channel(Offer::default());
+            leader.resources.request(job, missing, sender).await;
+            self.offer = Some(offer);
+        }
+        let granted = self.offer.as_ref().map(|offer| offer.borrow().granted.clone()).unwrap_or_default();
+        self.has_slots = missing == 0 || !granted.is_empty();
+
+        let mut taskmanagers = taskmanagers_of(leader, old)?;
+        taskmanagers.extend(granted.into_iter().map(|slot| slot.assignment.taskmanager));
+        taskmanagers.retain(|taskmanager| !self.executors.contains_key(taskmanager));
+        let Some(start) = start_executor(leader, version)? else { return Ok(()) };
+        for taskmanager in taskmanagers {
+            if let Some(session) = leader.session(&taskmanager).await {
+                let answered =
+                    leader.sessions.call(&session, state.applied(), job, Action::StartExecutor(start.clone()));
+                self.executors.insert(taskmanager, answered);
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees what the job does not use, after it was submitted or abandoned. Returns false while that is not known.
+    pub(super) async fn release(&self, leader: &Leader, job: JobId) -> Result<bool, ReadError> {
+        match leader.meta.state().job_head(job)?.map(|head| head.status) {
+            None => leader.resources.release(job).await,
+            Some(status) if status.is_globally_terminal() => leader.resources.release(job).await,
+            Some(JobStatus::Running) => {}
+            Some(_) => return Ok(false),
+        }
+        let used = taskmanagers_of(leader, job)?;
+        for unused in self.executors.keys().filter(|taskmanager| !used.contains(taskmanager)) {
+            leader.stop_orphan(unused, job);
+        }
+        Ok(true)
+    }
+}
+
+fn taskmanagers_of(leader: &Leader, job: JobId) -> Result<BTreeSet<TaskManagerId>, ReadError> {
+    Ok(leader.meta.state().executions(job)?.into_iter().map(|placed| placed.record.taskmanager).collect())
+}
+
+/// The command that the job's JobMaster will send, which then finds the executor running.
+fn start_executor(leader: &Leader, version: &Version) -> Result<Option<StartExecutor>, ReadError> {
+    let spec = &version.spec;
+    let mut request = spec.plan.clone();
+    leader.drop_cluster_directory(&mut request);
+    let mut config = leader.effective_config(&request, &spec.graph);
+    default_to_incremental(&mut config);
+    let directory = checkpointing(&config, &leader.settings.checkpoint_dir).directory;
+    config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory);
+    Ok(leader.meta.state().artifact(spec.artifact)?.map(|artifact| StartExecutor {
+        artifact: artifact.digest,
+        artifact_size: artifact.size,
+        artifact_name: artifact.name,
+        request,
+        structural_hash: spec.graph.structural_hash,
+        config,
+    }))
+}

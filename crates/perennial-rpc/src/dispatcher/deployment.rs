@@ -1,0 +1,98 @@
+//! Requests that change deployments, and their wire format.
+
+use perennial_types::deployment::DeploymentSpec;
+use perennial_types::{ArtifactDigest, RequestId};
+use serde::{Deserialize, Serialize};
+
+use super::Unavailable;
+use crate::wire::pb;
+
+/// Name of the query that lists deployments.
+pub(super) const LIST: &str = "Deployments";
+/// Names of the changes.
+pub(super) const APPLY: &str = "Apply";
+pub(super) const DELETE: &str = "Delete";
+
+/// A desired state to apply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ApplyDeployment {
+    /// The same id again finds the same revision.
+    pub request: RequestId,
+    /// Name of the deployment, which is created if it does not exist.
+    pub name: String,
+    /// The desired state. Its artifact must be uploaded, except for a dry run.
+    pub spec: DeploymentSpec,
+    /// Whether to check and plan only.
+    pub dry_run: bool,
+}
+
+impl ApplyDeployment {
+    /// A request with a new id.
+    pub fn new(name: impl Into<String>, spec: DeploymentSpec) -> Self {
+        Self { request: RequestId::random(), name: name.into(), spec, dry_run: false }
+    }
+}
+
+/// Why a deployment was not changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DeploymentError {
+    /// The artifact has to be uploaded first.
+    #[error("artifact {digest} is not in the artifact store")]
+    UnknownArtifact {
+        /// Its digest.
+        digest: ArtifactDigest,
+    },
+    /// Another revision or a deletion is in progress; try again later.
+    #[error("another change of deployment {name} is in progress")]
+    Busy {
+        /// The deployment.
+        name: String,
+    },
+    /// The state does not fit the new version, or cannot be read.
+    #[error("{reason}")]
+    CannotRestore {
+        /// Why, and what to do.
+        reason: String,
+    },
+    /// The spec is not valid in this cluster.
+    #[error("{reason}")]
+    Refused {
+        /// Why, and what to do.
+        reason: String,
+    },
+    /// A JobManager is too old.
+    #[error("deployments need all JobManagers to be upgraded: {reason}")]
+    Unsupported {
+        /// Which one.
+        reason: String,
+    },
+    /// Nothing is known to have been written; try again with the same request id.
+    #[error(transparent)]
+    #[serde(skip)]
+    Unavailable(#[from] Unavailable),
+}
+
+impl DeploymentError {
+    pub(super) fn unsupported_by(who: &str) -> Self {
+        Self::Unsupported { reason: format!("{who} is of an older version") }
+    }
+}
+
+/// The response to a change. [`Unavailable`] has its own field, as in other calls.
+pub(super) fn response<T: Serialize>(result: Result<T, DeploymentError>) -> serde_json::Result<pb::GetAnswerResponse> {
+    answer(match result {
+        Err(DeploymentError::Unavailable(error)) => Err(error),
+        result => Ok(result),
+    })
+}
+
+pub(super) fn answer<T: Serialize>(result: Result<T, Unavailable>) -> serde_json::Result<pb::GetAnswerResponse> {
+    use pb::get_answer_response::Result as Answer;
+    let answer = match result {
+        Ok(value) => Answer::Answer(serde_json::to_vec(&value)?.into()),
+        Err(error) => Answer::Unavailable(error.into()),
+    };
+    Ok(pb::GetAnswerResponse { result: Some(answer) })
+}

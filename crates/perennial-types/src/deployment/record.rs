@@ -1,0 +1,108 @@
+//! A deployment as the metadata log stores it, in JSON. Clients do not see these types.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{DeploymentSpec, DeploymentStatus, Revision, RolloutPhase};
+use crate::{ArtifactDigest, ClusterId, JobGraph, JobId, JobStatus, RequestId, VertexParallelism};
+
+/// Everything that a new leader needs to continue with a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deployment {
+    /// Its name.
+    pub name: String,
+    /// Log index of its last change, for compare-and-swap; 0 if it is not stored.
+    pub index: u64,
+    /// The last version that was deployed.
+    pub current: Option<Version>,
+    /// The change in progress, which belongs to the newest revision.
+    pub rollout: Option<Rollout>,
+    /// Its latest job. All earlier ones have ended.
+    pub job: Option<JobId>,
+    /// Its state, unless that job has completed a checkpoint.
+    pub restore: Option<RestorePoint>,
+    /// Whether any version has run successfully.
+    pub has_run: bool,
+    /// Whether it is removed when its job has ended.
+    pub is_deleting: bool,
+    /// The latest revisions, oldest first.
+    pub history: Vec<Revision>,
+}
+
+/// A spec that can be started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// The revision that introduced it.
+    pub revision: u64,
+    /// As it was applied.
+    pub spec: DeploymentSpec,
+    /// The parallelism to start with. It differs from the spec's if a user or the autoscaler has rescaled the job.
+    pub parallelism: VertexParallelism,
+}
+
+/// A change in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    /// The new version.
+    pub target: Version,
+    /// Its checkpoint interval, if it takes checkpoints.
+    pub checkpoint_interval: Option<Duration>,
+    /// How far the change is.
+    pub phase: RolloutPhase,
+    /// When that phase began, in milliseconds of the Unix epoch.
+    pub since_ms: u64,
+    /// The id for the job that is submitted next.
+    pub next_job: JobId,
+    /// The id for the savepoint or rescale request.
+    pub request: RequestId,
+    /// The id for the request of the final checkpoint.
+    pub checkpoint_request: RequestId,
+    /// The cluster that accepted the change; another one after a backup was restored.
+    pub cluster: ClusterId,
+}
+
+/// A checkpoint or savepoint to start from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePoint {
+    /// Its location.
+    pub location: String,
+    /// The deployment's job that took it; none for an initial savepoint.
+    pub job: Option<JobId>,
+}
+
+impl Version {
+    /// The graph to submit.
+    pub fn graph(&self) -> JobGraph {
+        let mut graph = self.spec.graph.clone();
+        graph.set_parallelism(&self.parallelism);
+        graph
+    }
+}
+
+impl Deployment {
+    /// The jobs whose records and checkpoints it needs, also after they have ended.
+    pub fn pinned_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.job.into_iter().chain(self.restore.as_ref().and_then(|restore| restore.job))
+    }
+
+    /// The artifacts that it may have to start.
+    pub fn pinned_artifacts(&self) -> impl Iterator<Item = ArtifactDigest> {
+        let target = self.rollout.as_ref().map(|rollout| &rollout.target);
+        self.current.iter().chain(target).map(|version| version.spec.artifact)
+    }
+
+    /// What users see of it.
+    pub fn into_status(self, job_status: Option<JobStatus>) -> DeploymentStatus {
+        DeploymentStatus {
+            name: self.name,
+            revision: self.current.as_ref().map(|current| current.revision),
+            state: self.current.map(|current| current.spec.state).unwrap_or_default(),
+            job: self.job,
+            job_status,
+            phase: self.rollout.map(|rollout| rollout.phase),
+            is_deleting: self.is_deleting,
+            history: self.history,
+        }
+    }
+}
