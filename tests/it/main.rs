@@ -13,6 +13,7 @@ mod command_line;
 mod damage;
 mod demo;
 mod deploy;
+mod deployments;
 mod exceptions;
 mod explain;
 mod files;

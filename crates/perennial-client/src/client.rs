@@ -12,14 +12,16 @@ use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, PutArtifactError}
 use perennial_rpc::blob::BlobClient;
 use perennial_rpc::dispatcher::query::ClusterHealth;
 use perennial_rpc::dispatcher::{
-    Answer, CancelJobError, ClusterStatus, DispatcherClient, DispatcherGateway, DisposeSavepointError, JobSummaries,
-    Query, RequestSnapshotError, RescaleJobError, SubmitJob, SubmitJobError, TakeSnapshot, Unavailable,
+    Answer, ApplyDeployment, CancelJobError, ClusterStatus, DeploymentError, DispatcherClient, DispatcherGateway,
+    DisposeSavepointError, JobSummaries, Query, RequestSnapshotError, RescaleJobError, SubmitJob, SubmitJobError,
+    TakeSnapshot, Unavailable,
 };
 use perennial_rpc::group::{
     ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
     Place, SnapshotContent,
 };
 use perennial_rpc::transport::{self, AddressError, Channel, GetError, channel};
+use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::{JobId, Parallelism, RequestId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -94,6 +96,7 @@ refusal!(
     RequestSnapshotError,
     DisposeSavepointError,
     RescaleJobError,
+    DeploymentError,
     PutArtifactError,
     GetError,
     GroupError
@@ -343,6 +346,26 @@ impl DispatcherGateway for Client {
             async move { endpoint.dispatcher.rescale_job(job, request, wanted).await }
         })
         .await
+    }
+
+    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        self.at_any("deploy", |endpoint| {
+            let apply = apply.clone();
+            async move { endpoint.dispatcher.apply_deployment(apply).await }
+        })
+        .await
+    }
+
+    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
+        self.at_any("delete", |endpoint| {
+            let name = name.clone();
+            async move { endpoint.dispatcher.delete_deployment(name).await }
+        })
+        .await
+    }
+
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.deployments().await }).await
     }
 
     async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {

@@ -21,10 +21,11 @@ pub use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
 };
 pub use perennial_rpc::dispatcher::{
-    Answer, Ask, CancelJobError, ClusterStatus, DispatcherGateway, DisposeSavepointError, ExecutionSummary, JobDetails,
-    JobSummaries, JobSummary, LeadershipSummary, MemberRole, MemberStatus, MemberSummary, Query, RequestSnapshotError,
-    RescaleJobError, SnapshotOperation, SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError,
-    TakeSnapshot, TaskManagerSummary, Unavailable, cluster_metrics,
+    Answer, ApplyDeployment, Ask, CancelJobError, ClusterStatus, DeploymentError, DispatcherGateway,
+    DisposeSavepointError, ExecutionSummary, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MemberRole,
+    MemberStatus, MemberSummary, Query, RequestSnapshotError, RescaleJobError, SnapshotOperation, SnapshotProgress,
+    SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable,
+    cluster_metrics,
 };
 pub use perennial_rpc::group::{
     ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,

@@ -204,11 +204,18 @@ impl Client {
                 Ok(job) => return Ok(job),
                 Err(error) => return Err(error.into()),
             }
-            self.upload(&prepared.artifact).await.map_err(|source| match source {
-                PutArtifactError::Unavailable(error) => SubmitError::Unavailable(error),
-                source => SubmitError::Upload { path: prepared.artifact.path().display().to_string(), source },
-            })?;
+            self.upload_for_job(&prepared.artifact).await?;
             Ok(self.submit_job(job).await?)
+        })
+    }
+
+    /// Like [`upload`](Self::upload), with an error that names the file.
+    pub fn upload_for_job<'a>(&'a self, artifact: &'a Artifact) -> BoxFuture<'a, Result<(), SubmitError>> {
+        Box::pin(async move {
+            self.upload(artifact).await.map_err(|source| match source {
+                PutArtifactError::Unavailable(error) => SubmitError::Unavailable(error),
+                source => SubmitError::Upload { path: artifact.path().display().to_string(), source },
+            })
         })
     }
 

@@ -7,6 +7,7 @@ mod backup;
 mod chaos;
 mod cluster;
 mod demo;
+mod deploy;
 mod jobs;
 mod snapshots;
 
@@ -27,6 +28,7 @@ pub use cluster::{
     RaftCommand, RecoverCommand, SnapshotCommand, Status, TaskManagersCommand,
 };
 pub use demo::{Demo, DemoCommand};
+pub use deploy::{Deploy, DeploymentCommand};
 pub use jobs::{Cancel, Info, JobChoice, JobCommand, List, Rescale, Restore, Run, StandaloneJob};
 pub use snapshots::{SavepointCommand, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
 
@@ -181,6 +183,14 @@ pub enum ClientCommand {
     New(New),
     /// Submit a job and wait until it ends
     Run(Run),
+    /// Start, upgrade, rescale or suspend a job to match a file; a version that fails is rolled back
+    Deploy(Deploy),
+    /// List, show and delete the deployments that `deploy` has created
+    #[command(visible_alias = "deployments")]
+    Deployment {
+        #[command(subcommand)]
+        command: DeploymentCommand,
+    },
     /// List jobs; by default, those that have not ended
     List(List),
     /// Explain what takes the place of Flink's command

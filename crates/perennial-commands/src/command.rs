@@ -5,6 +5,8 @@ mod bundle;
 mod cancel;
 mod completion;
 mod config;
+mod deploy;
+mod deployment;
 mod endpoint;
 mod exceptions;
 mod fetch;
@@ -62,6 +64,8 @@ pub fn run(command: ClientCommand, global: &Global, sources: &[u8]) -> Result<Ex
     match command {
         ClientCommand::Demo(options) => client(&config, demo::run(options, &config)),
         ClientCommand::Run(options) => asking(global, &config, run::run(options, global, &config)),
+        ClientCommand::Deploy(options) => asking(global, &config, deploy::run(options, global, &config)),
+        ClientCommand::Deployment { command } => asking(global, &config, deployment::run(command, global, &config)),
         ClientCommand::List(options) => asking(global, &config, list::run(options, global, &config)),
         ClientCommand::RunApplication { .. } => Err(run::no_application()),
         ClientCommand::Cancel(options) => asking(global, &config, cancel::run(options, global, &config)),

@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use perennial_client::{
-    AddressError, ArtifactFileError, CancelJobError, DisposeSavepointError, GetError, GroupError, PrepareError,
-    PutArtifactError, RequestSnapshotError, RescaleJobError, RoleError, SubmitError, SubmitJobError, Unavailable,
+    AddressError, ArtifactFileError, CancelJobError, DeploymentError, DisposeSavepointError, GetError, GroupError,
+    PrepareError, PutArtifactError, RequestSnapshotError, RescaleJobError, RoleError, SubmitError, SubmitJobError,
+    Unavailable,
 };
 
 use perennial_security::SecurityError;
+use perennial_types::config::Origin;
 
 /// How a command ended. The numbers are in `--help`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +65,11 @@ impl Failure {
     /// The same with the next step.
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
+    }
+
+    /// The same with the line of a file that caused it.
+    pub(crate) fn at(self, origin: Origin) -> Self {
+        Self { error: self.error.context(origin), ..self }
     }
 
     /// Whether no leader answered.
@@ -149,6 +156,23 @@ impl From<RescaleJobError> for Failure {
             }
             RescaleJobError::AlreadyEnded { .. } | RescaleJobError::Refused { .. } => Self::new(Exit::Refused, error),
         }
+    }
+}
+
+impl From<DeploymentError> for Failure {
+    fn from(error: DeploymentError) -> Self {
+        let hint = match error {
+            DeploymentError::Unavailable(error) => return error.into(),
+            DeploymentError::Busy { .. } => {
+                "perennial deployment list shows its phase; run this again when it has ended"
+            }
+            DeploymentError::CannotRestore { .. } => {
+                "nothing was changed; in the job file, `allow-non-restored-state: true` drops the state of removed \
+                 operators, and `upgrade-mode: stateless` drops all state"
+            }
+            _ => "nothing was changed",
+        };
+        Self::new(Exit::Refused, error).hint(hint)
     }
 }
 

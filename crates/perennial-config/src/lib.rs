@@ -5,6 +5,7 @@
 
 mod expand;
 mod flink;
+pub mod job_file;
 mod yaml;
 
 use std::borrow::Cow;

@@ -4,7 +4,7 @@
 //! read, so their text is cut from the source.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::{DuplicateKeyPolicy, Spanned};
+use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy, Spanned};
 
 /// One option of a text.
 #[derive(Debug)]
@@ -39,24 +39,36 @@ pub(super) enum YamlError {
 
 /// The options in a text; none in an empty one.
 pub(super) fn entries(text: &str) -> Result<Vec<Entry>, YamlError> {
+    let mut found = Vec::new();
+    flatten(text, "", root(text)?, &mut found);
+    Ok(found)
+}
+
+/// The keys and values of a map in their order, duplicates included.
+pub(super) type Map = Vec<(Spanned<String>, Spanned<Node>)>;
+
+/// The top-level map of a text.
+pub(super) fn root(text: &str) -> Result<Map, YamlError> {
     if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
         return Ok(Vec::new());
     }
-    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::PassThrough };
+    let options = serde_saphyr::options! {
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        // A commit hash such as `12e4567` looks like a float that overflows.
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+    };
     let root: Spanned<Node> = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(0, |location| location.line());
         let problem = error.without_snippet().to_string();
         YamlError::Invalid { line: line_number(line), problem: problem.lines().next().unwrap_or_default().to_owned() }
     })?;
     let line = line_number(root.referenced.line());
-    let mut found = Vec::new();
     match root.value {
-        Node::Null => {}
-        Node::Map(children) => flatten(text, "", children, &mut found),
-        Node::List(_) => return Err(YamlError::NotAMap { line, found: "a list" }),
-        Node::Text(_) | Node::Number => return Err(YamlError::NotAMap { line, found: "a string" }),
+        Node::Null => Ok(Vec::new()),
+        Node::Map(children) => Ok(children),
+        Node::List(_) => Err(YamlError::NotAMap { line, found: "a list" }),
+        Node::Text(_) | Node::Number => Err(YamlError::NotAMap { line, found: "a string" }),
     }
-    Ok(found)
 }
 
 /// The options of a text that is read line by line, as Flink 1 does: `key: value`, and a comment behind `#`. Tells the lines that are neither.
@@ -75,7 +87,7 @@ pub(super) fn lines(text: &str, mut other: impl FnMut(u32)) -> Vec<Entry> {
     found
 }
 
-fn flatten(text: &str, prefix: &str, children: Vec<(Spanned<String>, Spanned<Node>)>, found: &mut Vec<Entry>) {
+pub(super) fn flatten(text: &str, prefix: &str, children: Map, found: &mut Vec<Entry>) {
     for (name, node) in children {
         let line = line_number(name.referenced.line());
         let key = if prefix.is_empty() { name.value } else { format!("{prefix}.{}", name.value) };
@@ -103,7 +115,7 @@ fn list(text: &str, items: Vec<Spanned<Node>>) -> Value {
     Value::Text(joined.join(","))
 }
 
-fn scalar(text: &str, node: Spanned<Node>) -> Value {
+pub(super) fn scalar(text: &str, node: Spanned<Node>) -> Value {
     match node.value {
         Node::Null => Value::Unset,
         Node::Text(text) => Value::Text(text),
@@ -119,18 +131,18 @@ fn scalar(text: &str, node: Spanned<Node>) -> Value {
     }
 }
 
-fn line_number(line: u64) -> u32 {
+pub(super) fn line_number(line: u64) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
 
 /// A YAML node.
-enum Node {
+pub(super) enum Node {
     Null,
     Text(String),
     /// A number or a boolean, whose text is in the source.
     Number,
     List(Vec<Spanned<Node>>),
-    Map(Vec<(Spanned<String>, Spanned<Node>)>),
+    Map(Map),
 }
 
 impl<'de> Deserialize<'de> for Node {

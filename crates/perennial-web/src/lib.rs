@@ -14,6 +14,7 @@ pub mod archive;
 mod cancel_with_savepoint;
 mod checkpoints;
 mod cluster;
+mod deployments;
 mod exceptions;
 pub mod history;
 mod jars;

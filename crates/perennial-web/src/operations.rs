@@ -13,8 +13,8 @@ use perennial_security::Role;
 
 use crate::answer::Refusal;
 use crate::{
-    Web, checkpoints, cluster, exceptions, jars, job, jobmanager, logs, metrics, openapi, options, ours, resources,
-    snapshots, taskmanager, vertex,
+    Web, checkpoints, cluster, deployments, exceptions, jars, job, jobmanager, logs, metrics, openapi, options, ours,
+    resources, snapshots, taskmanager, vertex,
 };
 
 /// An operation of the REST API.
@@ -234,6 +234,9 @@ pub static OPERATIONS: &[Operation] = &[
         .of(Of::Ours("the JobManager group as the asked member sees it, with or without a leader")),
     read("/cluster/leaderships", || get(cluster::leaderships))
         .of(Of::Ours("recent leader elections and the duration of each failover phase")),
+    read("/cluster/deployments", || get(deployments::list))
+        .of(Of::Ours("the deployments of `perennial deploy`, each with its job and the outcomes of its revisions")),
+    read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment")),
     of_jobs("/cluster/jobs", || get(ours::jobs))
         .of(Of::Ours("`/jobs/overview` with what a job waits for, its slots, restarts and failure")),
     of_jobs("/cluster/jobs/{jobid}", || get(ours::job))

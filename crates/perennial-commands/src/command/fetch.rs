@@ -27,17 +27,26 @@ const REDIRECTS_MAX: u32 = 5;
 pub(crate) async fn file(address: &str, to: &Path, config: &Configuration) -> Result<()> {
     let bytes_max = config.get(&options::REST_MAX_CONTENT_LENGTH).0;
     if address.starts_with("http://") || address.starts_with("https://") {
-        let uri: Uri = address.parse().with_context(|| format!("{address} is not a valid URL"))?;
+        let shown = without_credentials(address);
+        let uri: Uri = address.parse().with_context(|| format!("{shown} is not a valid URL"))?;
         let agent = agent(&uri, config)?;
         let into = to.to_owned();
         let fetched = perennial_base::spawn_blocking(move || from_server(&agent, uri, &into, bytes_max)).await?;
-        fetched.with_context(|| format!("cannot fetch {address}"))?;
+        fetched.with_context(|| format!("cannot fetch {shown}"))?;
     } else {
         let (places, from, into) = (Places::new(config), address.to_owned(), to.to_owned());
         perennial_base::spawn_blocking(move || from_store(&places, &from, &into, bytes_max)).await??;
     }
     // It may be a program.
     Ok(std::fs::set_permissions(to, std::fs::Permissions::from_mode(0o700))?)
+}
+
+/// A URL without its user, password and query, which has the signature of a presigned URL.
+fn without_credentials(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let rest = rest.split('?').next().unwrap_or_default();
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
 }
 
 fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
@@ -110,6 +119,13 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_error_shows_no_credentials() {
+        let url = "http://user:hunter2@127.0.0.1/my job@2?signature=hunter2";
+        let error = file(url, Path::new("unused"), &Configuration::new()).await.unwrap_err();
+        assert_eq!(error.to_string(), "http://127.0.0.1/my job@2 is not a valid URL");
+    }
     use crate::args::TlsCommand;
 
     fn config(options: &[(&str, &str)]) -> Configuration {

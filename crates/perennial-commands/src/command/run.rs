@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use perennial_client::{Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable};
+use perennial_base::BoxFuture;
+use perennial_client::{
+    Artifact, Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable,
+};
 use perennial_state::{MetadataError, Places, read_metadata};
 use perennial_types::config::options;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
@@ -26,11 +29,7 @@ const START_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
     let restore = restore_settings(&run.restore, config)?;
-    // The connection is made while the artifact plans. What is wrong with the artifact is told first.
-    let until = Instant::now() + START_PATIENCE;
-    let (prepared, connected) = tokio::join!(prepare(&run.choice, global, config), client.connect());
-    let (prepared, made) = prepared?;
-    wait_for_start(connected, until, || client.connect()).await?;
+    let (prepared, made) = connect_during(&client, Box::pin(prepare(&run.choice, global, config))).await?;
     let job = match submit(&client, &prepared, restore.clone()).await {
         Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
             let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
@@ -44,6 +43,18 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
         return say_what_it_waits_for(&client, job).await;
     }
     follow(&client, job, run.cancel_on_exit).await
+}
+
+/// Connects while the artifact plans. An error of the artifact is reported first.
+pub(super) async fn connect_during<T>(
+    client: &Client,
+    planning: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let until = Instant::now() + START_PATIENCE;
+    let (planned, connected) = tokio::join!(planning, client.connect());
+    let planned = planned?;
+    wait_for_start(connected, until, || client.connect()).await?;
+    Ok(planned)
 }
 
 /// Connects again while nobody listens, up to a deadline.
@@ -60,7 +71,7 @@ async fn wait_for_start<F: Future<Output = Result<(), Unavailable>>>(
 }
 
 /// Brings a savepoint to the cluster that is on this machine alone. Fails with what the cluster has said of any other.
-async fn bring(
+pub(super) async fn bring(
     places: Places,
     restore: Option<RestoreSettings>,
     refused: String,
@@ -84,11 +95,15 @@ const UPLOAD_LOOK: Duration = Duration::from_millis(100);
 
 /// Submits the job, and shows how far its artifact is if that has to be uploaded.
 async fn submit(client: &Client, prepared: &Prepared, restore: Option<RestoreSettings>) -> Result<JobId, SubmitError> {
-    let (mut shown, artifact) = (output::Progress::new(), &prepared.artifact);
-    let mut submitted = std::pin::pin!(client.submit(prepared, restore));
+    with_upload_progress(&prepared.artifact, client.submit(prepared, restore)).await
+}
+
+/// Waits for a request that may upload the artifact.
+pub(super) async fn with_upload_progress<T>(artifact: &Artifact, mut request: BoxFuture<'_, T>) -> T {
+    let mut shown = output::Progress::new();
     loop {
-        match tokio::time::timeout(UPLOAD_LOOK, &mut submitted).await {
-            Ok(submitted) => return submitted,
+        match tokio::time::timeout(UPLOAD_LOOK, &mut request).await {
+            Ok(response) => return response,
             Err(_) if artifact.sent() == 0 => {}
             Err(_) => shown.show(&upload(artifact.name(), artifact.sent(), artifact.size())),
         }

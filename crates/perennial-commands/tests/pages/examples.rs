@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use perennial_commands::args::Cli;
 use perennial_config::Loader;
+use perennial_config::job_file::JobFile;
 
 use crate::page::{Page, Part};
 
@@ -89,9 +90,13 @@ fn refused_options(page: &str, line: usize, text: &str) -> Vec<(usize, String)> 
     if text.lines().any(|line| OF_OTHERS.iter().any(|key| line.starts_with(key))) {
         return Vec::new();
     }
-    let mut loader = Loader::new();
     // So that the texts name lines of the page.
-    loader.file(page, &("\n".repeat(line) + text));
+    let text = "\n".repeat(line) + text;
+    if text.lines().any(|line| line.starts_with("artifact:")) {
+        return Vec::from_iter(JobFile::parse(page, text.as_bytes()).err().map(|error| (0, error.to_string())));
+    }
+    let mut loader = Loader::new();
+    loader.file(page, &text);
     let faults: Vec<String> = match loader.finish() {
         Ok(loaded) => loaded.unknown.iter().map(ToString::to_string).collect(),
         Err(errors) => errors.errors.iter().map(ToString::to_string).collect(),

@@ -8,7 +8,21 @@ use perennial_commands::args::{Format, definition};
 const SUBJECTS: [(&str, &[&str]); 6] = [
     (
         "Jobs",
-        &["new", "run", "list", "job", "exceptions", "cancel", "stop", "savepoint", "checkpoint", "rescale", "info"],
+        &[
+            "new",
+            "run",
+            "deploy",
+            "deployment",
+            "list",
+            "job",
+            "exceptions",
+            "cancel",
+            "stop",
+            "savepoint",
+            "checkpoint",
+            "rescale",
+            "info",
+        ],
     ),
     ("Processes", &["jobmanager", "taskmanager", "standalone-job", "history-server", "demo", "chaos"]),
     ("The cluster", &["status", "health", "tm", "log", "debug"]),

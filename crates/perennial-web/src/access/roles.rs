@@ -62,6 +62,7 @@ pub(super) const GRPC: &[(&str, Role, &[&str])] = &[
     ("Dispatcher", Viewer, &["GetAnswer", "GetCheckpoints", "GetClusterStatus", "GetExceptions", "GetJob"]),
     ("Dispatcher", Viewer, &["GetSnapshot", "Inspect", "ListJobs", "ListLeaderships", "ListTaskManagers", "WatchJob"]),
     ("Dispatcher", Submitter, &["CancelJob", "DisposeSavepoint", "RequestSnapshot", "RescaleJob", "SubmitJob"]),
+    ("Dispatcher", Submitter, &["ChangeDeployment"]),
     // Artifacts and job state may contain secrets, so viewers cannot read them.
     ("Artifacts", Submitter, &["GetArtifact", "HasArtifact", "PutArtifact", "PutPiece"]),
     ("Blobs", Submitter, &["ClaimBlobs", "GetBlob", "ListBlobs", "PutBlob"]),

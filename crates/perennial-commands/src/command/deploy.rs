@@ -1,0 +1,180 @@
+//! `perennial deploy`: sends the desired state of a job to the leader, and waits for the outcome.
+
+mod spec;
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use perennial_client::{ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, query};
+use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase};
+use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::deployment::{POLL, find};
+use super::kept;
+use super::run::{bring, connect_during, with_upload_progress};
+use super::signals::StopSignals;
+use crate::args::{Deploy, Global};
+use crate::failure::{Exit, Failure};
+use crate::{output, settings};
+
+/// Time between attempts while another change is in progress.
+const BUSY_RETRY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Serialize)]
+struct Answer {
+    name: String,
+    #[serde(flatten)]
+    plan: DeploymentPlan,
+    /// `None` for a dry run.
+    outcome: Option<RevisionOutcome>,
+    reason: Option<String>,
+    /// The deployment's current job. After a rollback it runs the previous version.
+    job: Option<JobId>,
+    savepoint: Option<String>,
+}
+
+pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    let file = spec::read(&options.file, config)?;
+    let client = settings::client(global, config)?;
+    let scratch = tempfile::tempdir().context("no temporary directory")?;
+    let prepared = connect_during(&client, Box::pin(spec::prepare(&file, scratch.path(), config))).await?;
+    let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
+    request.dry_run = options.dry_run;
+    let plan = apply(&client, request, &prepared.artifact, config).await?;
+    drop(scratch);
+
+    let mut answer = Answer { name: file.name, plan, outcome: None, reason: None, job: None, savepoint: None };
+    let details = format!("perennial deployment get {} shows its revisions", answer.name);
+    if !options.dry_run {
+        let continues = format!("the change continues without this command; {details}");
+        let mut signals = StopSignals::listen()?;
+        tokio::select! {
+            followed = follow(&client, &mut answer, options.detached) => {
+                followed.map_err(|failure| if failure.is_unavailable() { failure.hint(&continues) } else { failure })?;
+            }
+            _ = signals.next() => {
+                eprintln!("interrupted; {continues}");
+                return Ok(Exit::Interrupted);
+            }
+        }
+    }
+    output::show(options.output.format, [&answer.name], &answer, || answer.text())?;
+    let verb = match answer.outcome {
+        Some(RevisionOutcome::RolledBack) => "was rolled back",
+        Some(RevisionOutcome::Failed) => "failed",
+        _ => return Ok(Exit::Done),
+    };
+    let error =
+        anyhow!("revision {} of {} {verb}: {}", answer.plan.revision, answer.name, answer.reason.unwrap_or_default());
+    Err(Failure::new(Exit::Failed, error).hint(details))
+}
+
+/// Uploads the artifact and the initial savepoint if the cluster lacks them, and waits for an earlier change to end.
+async fn apply(
+    client: &Client,
+    mut request: ApplyDeployment,
+    artifact: &Artifact,
+    config: &Configuration,
+) -> Result<DeploymentPlan, Failure> {
+    let mut savepoint = request.spec.initial_savepoint.clone();
+    let mut is_uploaded = false;
+    let mut busy_since: Option<Instant> = None;
+    loop {
+        let may_wait = !request.dry_run && busy_since.is_none_or(|since| since.elapsed() < request.spec.timeout);
+        match client.apply_deployment(request.clone()).await {
+            Err(DeploymentError::UnknownArtifact { .. }) if !is_uploaded => {
+                with_upload_progress(artifact, client.upload_for_job(artifact)).await?;
+                is_uploaded = true;
+            }
+            Err(DeploymentError::CannotRestore { reason }) if savepoint.is_some() => {
+                let restore = savepoint.take().map(|path| RestoreSettings {
+                    path,
+                    allow_non_restored: false,
+                    claim: ClaimMode::NoClaim,
+                });
+                let uploaded = bring(kept::places(config, client.clone()), restore, reason).await?;
+                request.spec.initial_savepoint = Some(uploaded.path);
+            }
+            Err(busy @ DeploymentError::Busy { .. }) if may_wait => {
+                if busy_since.is_none() {
+                    eprintln!("waiting: {busy}");
+                    busy_since = Some(Instant::now());
+                }
+                sleep(BUSY_RETRY).await;
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
+/// Fills in the outcome. The leader times out each phase, and the client retries across elections.
+async fn follow(client: &Client, answer: &mut Answer, is_detached: bool) -> Result<(), Failure> {
+    let number = answer.plan.revision;
+    let mut printed = String::new();
+    loop {
+        let status = find(client, &answer.name).await?;
+        let revision = status.history.into_iter().find(|revision| revision.number == number);
+        let revision = revision.with_context(|| format!("revision {number} of {} is no longer listed", answer.name))?;
+        if is_detached || revision.outcome != RevisionOutcome::InProgress {
+            answer.outcome = Some(revision.outcome);
+            answer.reason = revision.reason;
+            answer.savepoint = revision.savepoint;
+            answer.job = status.job;
+            return Ok(());
+        }
+        let mut progress = describe(status.phase).to_owned();
+        if let Some(job) = status.job
+            && let Some(details) = client.ask(query::Job(job)).await?
+            && !details.summary.waiting_for.is_empty()
+        {
+            progress += &format!(" ({})", details.summary.waiting_for);
+        }
+        if progress != printed {
+            eprintln!("revision {number}: {progress}");
+            printed = progress;
+        }
+        sleep(POLL).await;
+    }
+}
+
+fn describe(phase: Option<RolloutPhase>) -> &'static str {
+    match phase {
+        Some(RolloutPhase::Rescaling) => "rescaling",
+        Some(RolloutPhase::Preparing) => "reserving slots and starting executors",
+        Some(RolloutPhase::Savepoint) => "taking a savepoint",
+        Some(RolloutPhase::Checkpoint) => "taking a final checkpoint",
+        Some(RolloutPhase::Switching) => "switching versions",
+        Some(RolloutPhase::Verifying) => "waiting for the first checkpoint",
+        Some(RolloutPhase::RollingBack) => "rolling back",
+        _ => "in progress",
+    }
+}
+
+impl Answer {
+    fn text(&self) -> String {
+        let outcome = match self.outcome {
+            None => "dry run; nothing was changed".to_owned(),
+            Some(RevisionOutcome::Deployed) if self.plan.action == DeploymentAction::Unchanged => {
+                "up to date".to_owned()
+            }
+            Some(outcome) => outcome.to_string(),
+        };
+        let fields = [
+            ("Deployment", Some(self.name.clone())),
+            ("Revision", Some(self.plan.revision.to_string())),
+            ("Action", Some(self.plan.action.to_string())),
+            ("Outcome", Some(outcome)),
+            ("Job", self.job.map(|job| job.to_string())),
+            ("Savepoint", self.savepoint.clone()),
+            ("Checked against", self.plan.checked_against.clone()),
+        ];
+        let fields = output::fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        if self.plan.operators.is_empty() {
+            return fields;
+        }
+        let rows = self.plan.operators.iter().map(|operator| [operator.uid.clone(), operator.state.to_string()]);
+        format!("{fields}\n\n{}", output::table(["UID", "STATE"], rows))
+    }
+}

@@ -1,0 +1,148 @@
+//! From a job file to the spec that the cluster stores.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use perennial_client::{PrepareError, Prepared, RoleError};
+use perennial_config::job_file::{Field, JobFile};
+use perennial_types::config::{Origin, options};
+use perennial_types::deployment::DeploymentSpec;
+use perennial_types::{Configuration, PlanRequest, local_path};
+
+use crate::command::jars::Jars;
+use crate::failure::{Exit, Failure};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Parses a job file and makes its paths absolute.
+pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failure> {
+    let name = path.display().to_string();
+    let usage = |error| Failure::new(Exit::Usage, error).hint("name a YAML file with at least `name` and `artifact`");
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.with_context(|| format!("cannot read {name}")).map_err(usage)? as u64 > FILE_BYTES_MAX {
+        return Err(usage(anyhow!("{name} is larger than 1 MiB, so it is not a job file")));
+    }
+    let mut file = JobFile::parse(&name, &bytes).map_err(|error| {
+        Failure::new(Exit::Usage, error).hint("nothing was changed; fix the file and run this again")
+    })?;
+    file.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    apply_flags(&mut file, client)?;
+    file.initial_savepoint = file.initial_savepoint.take().or(file.options.get(&options::STATE_RECOVERY_PATH));
+    file.allow_non_restored_state |= file.options.get(&options::STATE_RECOVERY_IGNORE_UNCLAIMED);
+
+    let mut directory = std::path::absolute(path).with_context(|| format!("`{name}` is not a valid path"))?;
+    directory.pop();
+    for location in [&mut file.artifact].into_iter().chain(&mut file.files).chain(&mut file.initial_savepoint) {
+        if let Some(local) = location.strip_prefix("local://").or(local_path(location).ok()) {
+            *location = directory.join(local).display().to_string();
+        }
+    }
+    let attached = file.files.iter().map(|location| (Field::Files, location));
+    for (field, location) in [(Field::Artifact, &file.artifact)].into_iter().chain(attached) {
+        if let Ok(Err(error)) = local_path(location).map(std::fs::metadata) {
+            let error = anyhow!("{}: cannot read {location}: {error}", file.origin(field));
+            return Err(Failure::new(Exit::Usage, error)
+                .hint("build it first, or correct the path; it is relative to the job file"));
+        }
+    }
+    Ok(file)
+}
+
+/// Assembles the artifact in `scratch` and plans its job. An error names the line that probably caused it.
+pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configuration) -> Result<Prepared, Failure> {
+    let locations: Vec<String> = [&file.artifact].into_iter().chain(&file.files).cloned().collect();
+    let jars = Jars::new(&locations, &[]).map_err(|failure| failure.at(file.origin(Field::Files)))?;
+    let artifact = jars.artifact(scratch, config).await.context(file.origin(Field::Artifact))?;
+    let timeout = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
+    Prepared::new(&artifact, request(file), timeout).await.map_err(|error| match error {
+        PrepareError::UnknownJob { jobs, .. } | PrepareError::AmbiguousJob { jobs, .. } => {
+            Failure::new(Exit::Usage, anyhow!("`entry` must name a job of the artifact"))
+                .at(file.origin(Field::Entry))
+                .hint(format!("its jobs are: {}", jobs.join(", ")))
+        }
+        PrepareError::Role(RoleError::Failed { .. }) => Failure::new(Exit::Usage, error)
+            .at(file.origin(Field::Args))
+            .hint("nothing was changed; check `arguments` and `options`"),
+        _ => Failure::from(error).at(file.origin(Field::Artifact)),
+    })
+}
+
+/// Unlike `run`, it ignores the client's configuration file and environment: a job file must mean the same on every machine.
+fn apply_flags(file: &mut JobFile, client: &Configuration) -> anyhow::Result<()> {
+    let of_jobs = client.of_jobs();
+    for (option, value, origin) in client.effective() {
+        if matches!(origin, Origin::Flag(_)) && of_jobs.contains_key(option.key) {
+            file.options.set(option.key, value, origin.clone())?;
+        }
+    }
+    Ok(())
+}
+
+fn request(file: &JobFile) -> PlanRequest {
+    let mut config = file.options.overrides();
+    config.retain(|key, value| perennial_config::translated(key, value).is_some());
+    config.entry(options::PIPELINE_NAME.key.to_owned()).or_insert_with(|| file.name.clone());
+    config.extend(file.parallelism.map(|count| (options::PARALLELISM_DEFAULT.key.to_owned(), count.to_string())));
+    // The spec has fields for these, and editing them must not restart the job.
+    config.remove(options::STATE_RECOVERY_PATH.key);
+    config.remove(options::STATE_RECOVERY_IGNORE_UNCLAIMED.key);
+    PlanRequest { job: file.entry.clone(), args: file.args.clone(), config }
+}
+
+pub(super) fn of(file: &JobFile, prepared: &Prepared) -> DeploymentSpec {
+    let mut spec =
+        DeploymentSpec::new(prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
+    spec.state = file.state;
+    spec.upgrade_mode = file.upgrade_mode;
+    spec.initial_savepoint.clone_from(&file.initial_savepoint);
+    spec.allow_non_restored_state = file.allow_non_restored_state;
+    spec.timeout = file.timeout.unwrap_or(spec.timeout);
+    spec
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_config::Loader;
+
+    use super::*;
+
+    fn flags(flags: &[&str]) -> Configuration {
+        let mut loader = Loader::new();
+        loader.file("config.yaml", "restart-strategy.type: none");
+        flags.iter().for_each(|flag| loader.flag(flag));
+        loader.finish().unwrap().config
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let text = "name: a\nartifact: job\nfiles: [rules, 's3://bucket/more']\ninitial-savepoint: saved\n";
+        std::fs::write(path("job.yaml"), text).unwrap();
+        for (missing, line) in [("job", 2), ("rules", 3)] {
+            let reason = read(&path("job.yaml"), &flags(&[])).unwrap_err().reason();
+            assert!(reason.contains(&format!("job.yaml:{line}: cannot read {}:", path(missing).display())), "{reason}");
+            std::fs::write(path(missing), "").unwrap();
+        }
+        let file = read(&path("job.yaml"), &flags(&[])).unwrap();
+        assert_eq!(file.files[1], "s3://bucket/more");
+        assert_eq!(file.initial_savepoint.as_deref(), path("saved").to_str());
+    }
+
+    #[test]
+    fn only_the_file_and_flags_with_job_options_define_the_job() {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let text =
+            "name: a\nartifact: s3://bucket/job\nparallelism: 3\noptions: {execution.checkpointing.interval: 1s}\n";
+        std::fs::write(&path, text).unwrap();
+        let client =
+            flags(&["client.timeout=5s", "execution.checkpointing.interval=2s", "execution.savepoint.path=/s/1"]);
+        let file = read(path.path(), &client).unwrap();
+        let options: Vec<String> = request(&file).config.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        assert_eq!(options, ["execution.checkpointing.interval=2s", "parallelism.default=3", "pipeline.name=a"]);
+        assert_eq!(file.initial_savepoint.as_deref(), Some("/s/1"));
+    }
+}

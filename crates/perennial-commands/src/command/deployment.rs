@@ -1,0 +1,89 @@
+//! `perennial deployment`: lists, shows and deletes what `perennial deploy` has created.
+
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use perennial_client::{Client, DispatcherGateway};
+use perennial_types::Configuration;
+use perennial_types::config::options;
+use perennial_types::deployment::DeploymentStatus;
+
+use crate::args::{DeploymentCommand, Global};
+use crate::failure::{Exit, Failure};
+use crate::{output, settings};
+
+/// Time between status requests while a change is in progress.
+pub(super) const POLL: Duration = Duration::from_millis(100);
+
+pub(crate) async fn run(command: DeploymentCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    let client = settings::client(global, config)?;
+    match command {
+        DeploymentCommand::List { output } => {
+            let all = client.deployments().await?;
+            output::show(output.format, all.iter().map(|status| &status.name), &all, || overview(&all))?;
+        }
+        DeploymentCommand::Get { name, output } => {
+            let status = find(&client, &name).await?;
+            output::show(output.format, [&name], &status, || {
+                format!("{}\n\n{}", overview(std::slice::from_ref(&status)), history(&status))
+            })?;
+        }
+        DeploymentCommand::Delete { name } => delete(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn find(client: &Client, name: &str) -> Result<DeploymentStatus, Failure> {
+    client.deployments().await?.into_iter().find(|status| status.name == name).ok_or_else(|| {
+        Failure::new(Exit::NotFound, anyhow!("deployment `{name}` does not exist"))
+            .hint("perennial deployment list shows the deployments")
+    })
+}
+
+async fn delete(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+    // The response to a retried deletion cannot tell whether the deployment existed.
+    find(client, name).await?;
+    client.delete_deployment(name.to_owned()).await?;
+    let start = Instant::now();
+    while client.deployments().await?.iter().any(|status| status.name == name && status.is_deleting) {
+        if start.elapsed() > timeout {
+            let error = anyhow!("the job of deployment {name} has not ended yet");
+            return Err(Failure::new(Exit::TimedOut, error).hint("the deletion continues without this command"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    output::line(format_args!("Deleted deployment {name}."))
+}
+
+fn overview(all: &[DeploymentStatus]) -> String {
+    let rows = all.iter().map(|status| {
+        let change = status.history.last().map(|last| {
+            let progress = status.phase.map_or_else(|| last.outcome.to_string(), |phase| phase.to_string());
+            format!("{}: {progress}", last.action)
+        });
+        let state = if status.is_deleting { "deleting".to_owned() } else { status.state.to_string() };
+        [status.name.clone(), cell(status.revision), state, cell(status.job), cell(status.job_status), cell(change)]
+    });
+    output::table(["NAME", "REVISION", "DESIRED", "JOB", "STATUS", "LAST CHANGE"], rows)
+}
+
+fn history(status: &DeploymentStatus) -> String {
+    let rows = status.history.iter().map(|revision| {
+        let reason = revision.reason.as_deref().and_then(|reason| reason.lines().next());
+        [
+            revision.number.to_string(),
+            output::date(revision.at_ms),
+            revision.action.to_string(),
+            revision.parallelism.to_string(),
+            revision.outcome.to_string(),
+            cell(revision.job),
+            cell(revision.savepoint.as_ref()),
+            cell(reason),
+        ]
+    });
+    output::table(["REVISION", "TIME", "ACTION", "PARALLELISM", "OUTCOME", "JOB", "SAVEPOINT", "REASON"], rows)
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
