@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use perennial::testing::wire::{self, Task};
 use perennial_client::query::Reason;
+use perennial_types::deployment::DeploymentStatus;
 use perennial_types::{JobId, JobStatus};
 use perennial_ui::faults::Fault;
 
@@ -37,6 +38,10 @@ pub(crate) struct Now {
     /// The job that is verified.
     pub(crate) job: Option<JobId>,
     pub(crate) seen: Option<Seen>,
+    /// The name of the job's deployment, if it has one.
+    pub(crate) deployment: Option<String>,
+    /// When the leader was last asked about that deployment, and its answer.
+    pub(crate) deployment_status: Option<(Instant, DeploymentStatus)>,
     /// When the leader was last asked for its health verdict, and its reasons.
     pub(crate) health: Option<(Instant, Vec<Reason>)>,
     /// The clients' job that is not cancelled yet.
@@ -98,6 +103,8 @@ impl Journal {
             views: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             job: None,
+            deployment: None,
+            deployment_status: None,
             seen: None,
             health: None,
             waiting: None,

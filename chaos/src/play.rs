@@ -6,6 +6,7 @@
 mod claims;
 mod commands;
 mod containers;
+mod deploy;
 mod faults;
 mod health;
 mod steps;
@@ -31,6 +32,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use self::claims::Claims;
+use self::deploy::Rollout;
 use self::faults::Active;
 use crate::backend::{Backend, Compose, Driver, Node, Processes, Script};
 use crate::check::Comparison;
@@ -92,6 +94,7 @@ struct Play<'a> {
     variables: BTreeMap<String, Vec<Node>>,
     active: Vec<Active>,
     claims: Claims,
+    rollout: Rollout,
     /// When a fault last began or ended. Answers to earlier questions may be outdated.
     changed: Instant,
     /// Restarts of the job when the last fault began.
@@ -217,6 +220,7 @@ impl<'a> Play<'a> {
             variables: BTreeMap::new(),
             active: Vec::new(),
             claims: Claims::default(),
+            rollout: Rollout::default(),
             changed: Instant::now(),
             restarts: 0,
             may_restart: false,

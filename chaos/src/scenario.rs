@@ -15,7 +15,7 @@ use serde::Deserialize;
 pub(crate) use self::catalog::{BUILT_IN, find, of_faults};
 pub(crate) use self::lint::CHECKPOINT_POINTS;
 use self::step::Written;
-pub(crate) use self::step::{Condition, DiskFault, Fault, Link, Step, Target};
+pub(crate) use self::step::{Change, Condition, DiskFault, Fault, Link, Step, Target};
 pub(crate) use self::values::{Count, Size, Span};
 
 use crate::parts::KEYS;
@@ -290,6 +290,7 @@ mod tests {
             ("about: x\nsteps: [kill leader for ever]", "`ever`"),
             ("about: x\nsteps: [cut tm-1 from tm-2 above many bytes]", "`many` is not a number of bytes"),
             ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
+            ("about: x\nsteps: [deploy brokn]", "`deploy broken`"),
             ("about: x\nsteps: [try heal]", "only a fault"),
             ("about: x\nsteps: [heal]\nload: {graph: [lsit]}", "`lsit`"),
             ("about: x\nsteps: [{repeat: 2}]", "a block is"),

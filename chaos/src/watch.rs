@@ -81,7 +81,13 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal, poll: Duration) 
         loop {
             sleep(poll * 5 / 2).await;
             let (asked, Some(job)) = (Instant::now(), journal.now().job) else { continue };
-            let Some(Some(details)) = member.ask(query::Job(job)).await else { break };
+            let Some(details) = member.ask(query::Job(job)).await else { break };
+            // Asked second, so that a job that an upgrade has cancelled never counts as the current one.
+            let Some(is_current) = follow_deployment(member, &journal, job).await else { break };
+            if !is_current {
+                continue;
+            }
+            let Some(details) = details else { break };
             let Some(taskmanagers) = member.ask(query::TaskManagers).await else { break };
             let what = changed(job, &details);
             let has_changed = journal.now().job == Some(job) && last.replace(what.clone()).as_ref() != Some(&what);
@@ -119,6 +125,19 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal, poll: Duration) 
             now.seen = Some(Seen { status, restarts, failure, hosts, registered, asked });
         }
     }
+}
+
+/// Makes the deployment's job the verified one. Returns whether that is still `job` and no rollout is in progress.
+async fn follow_deployment(member: &Member, journal: &Journal, job: JobId) -> Option<bool> {
+    let Some(name) = journal.now().deployment.clone() else { return Some(true) };
+    let asked = Instant::now();
+    let all = timeout(ANSWER_LIMIT, member.client.deployments()).await.ok()?.ok()?;
+    let status = all.into_iter().find(|status| status.name == name)?;
+    let is_current = status.phase.is_none() && status.job == Some(job);
+    let mut now = journal.now();
+    now.job = status.job.or(now.job);
+    now.deployment_status = Some((asked, status));
+    Some(is_current)
 }
 
 /// Notes the health verdict of a member while it leads.

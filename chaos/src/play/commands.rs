@@ -15,6 +15,7 @@ use super::Play;
 use crate::backend::Backend;
 use crate::evidence::{SINK, SINK_EXPECTED, Stop};
 use crate::parts;
+use crate::scenario::Fault;
 use crate::shell::Program;
 
 /// Options of a job that neither the scenario nor the job sets.
@@ -22,6 +23,11 @@ const OPTIONS: [(&str, &str); 1] = [("execution.checkpointing.interval", "250ms"
 
 /// Time to cancel a job when a run ends early.
 const CANCEL_LIMIT: Duration = Duration::from_secs(60);
+
+/// The object that `-o json` has printed among warnings.
+pub(super) fn json_in(printed: &str) -> Option<Value> {
+    serde_json::Deserializer::from_str(printed.get(printed.find("{\n")?..)?).into_iter().next()?.ok()
+}
 
 impl Play<'_> {
     /// A program that finds this cluster and today's `perennial`.
@@ -34,7 +40,7 @@ impl Play<'_> {
     }
 
     /// `perennial` with the user's flags. They may have the certificates for a cluster that already runs.
-    fn perennial(&self) -> Command {
+    pub(super) fn perennial(&self) -> Command {
         let (mut command, global) = (self.command(self.scratch.join("bin/perennial")), self.plan.global);
         command.envs(global.config.iter().map(|file| ("PERENNIAL_CONFIG", file)));
         command.envs(global.config_dir.iter().map(|directory| ("PERENNIAL_CONF_DIR", directory)));
@@ -43,7 +49,7 @@ impl Play<'_> {
     }
 
     /// Runs a program while faults go on. The inner result has what the program has printed.
-    fn run(&mut self, command: &mut Command) -> Result<Result<String>, Stop> {
+    pub(super) fn run(&mut self, command: &mut Command) -> Result<Result<String>, Stop> {
         let mut program = Program::start(command)?;
         loop {
             if let Some(said) = program.ended() {
@@ -134,6 +140,12 @@ impl Play<'_> {
         Ok(())
     }
 
+    pub(super) fn job_options(&self) -> BTreeMap<String, String> {
+        let mut options = BTreeMap::from(OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        options.extend(self.load.options.clone());
+        options
+    }
+
     fn run_detached(
         &mut self,
         artifact: &Path,
@@ -143,8 +155,7 @@ impl Play<'_> {
     ) -> Result<JobId, Stop> {
         let mut command = self.perennial();
         command.args(["run", "-d", "-c", name, "-p", &self.load.parallelism.to_string()]);
-        let mut options = BTreeMap::from(OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        options.extend(self.load.options.clone());
+        let options = self.job_options();
         command.args(options.iter().flat_map(|(key, value)| ["-D".to_owned(), format!("{key}={value}")]));
         command.args(savepoint.into_iter().flat_map(|path| ["-s", path])).arg(artifact).arg("--").args(args);
         let said = match self.run(&mut command)? {
@@ -159,6 +170,9 @@ impl Play<'_> {
 
     /// Submits the job that is verified.
     pub(super) fn submit(&mut self, savepoint: Option<&str>) -> Result<(), Stop> {
+        if self.plan.scenario.faults().any(|fault| matches!(fault, Fault::Deploy(_))) {
+            return self.create_deployment(savepoint);
+        }
         let job = self.plan.job;
         let id =
             self.run_detached(&job.artifact, job.name(&self.load), savepoint, job.arguments(&self.load, &self.store))?;
@@ -188,8 +202,7 @@ impl Play<'_> {
         }
         let said =
             self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` has failed: {said:#}")))?;
-        let json = said.get(said.find('{').unwrap_or_default()..).unwrap_or_default();
-        let told = serde_json::Deserializer::from_str(json).into_iter::<Value>().next().and_then(Result::ok);
+        let told = json_in(&said);
         let location = told.as_ref().and_then(|told| told.get("location")?.as_str());
         Ok(location.with_context(|| format!("no location in: {said}"))?.to_owned())
     }
@@ -205,12 +218,13 @@ impl Play<'_> {
     pub(super) fn cancel_own_jobs(&mut self) {
         let now = self.journal.now();
         let has_ended = now.seen.as_ref().is_some_and(|seen| seen.status.is_globally_terminal());
-        let jobs = [now.job.filter(|_| !has_ended), now.waiting];
+        let jobs = [now.job.filter(|_| !has_ended && now.deployment.is_none()), now.waiting];
+        let delete = now.deployment.as_ref().map(|name| format!("deployment delete {name}"));
         drop(now);
-        for job in jobs.into_iter().flatten() {
-            let cancel = Program::start(self.perennial().args(["cancel", &job.to_string()]));
+        for words in delete.into_iter().chain(jobs.into_iter().flatten().map(|job| format!("cancel {job}"))) {
+            let cancel = Program::start(self.perennial().args(words.split(' ')));
             if let Err(error) = cancel.and_then(|mut cancel| cancel.wait(CANCEL_LIMIT, || false)) {
-                eprintln!("left for you to do: perennial cancel {job}\n{error:#}");
+                eprintln!("left for you to do: perennial {words}\n{error:#}");
             }
         }
     }

@@ -74,7 +74,9 @@ impl Play<'_> {
             Fault::Skew(target, seconds) => self.skew(target, *seconds),
             Fault::Network { from, to, link, is_mutual } => self.break_network(from, to, *link, *is_mutual),
             Fault::Crash => self.crash(),
+            Fault::Deploy(change) => self.deploy(*change).map(|()| true),
             Fault::Resubmit(parallelism) => {
+                self.check_rollout()?;
                 self.begin(format!("resubmit with parallelism {parallelism}"), true);
                 self.resubmit(*parallelism).map(|()| true)
             }
@@ -99,7 +101,7 @@ impl Play<'_> {
     }
 
     /// Notes that a fault begins now.
-    fn begin(&mut self, text: String, may_restart: bool) {
+    pub(super) fn begin(&mut self, text: String, may_restart: bool) {
         if self.plan.is_told {
             eprintln!("{:7.1} s  {text}", self.journal.us() as f64 / 1e6);
         }
@@ -108,6 +110,7 @@ impl Play<'_> {
         self.active.push(Active { number: now.faults.len(), until: None, is_injected: false, cures: Vec::new() });
         now.faults.push(perennial_ui::faults::Fault { what: text, from_ms: unix_ms(), until_ms: u64::MAX });
         self.may_restart |= may_restart;
+        self.rollout.is_disturbed |= may_restart;
         self.restarts = now.seen.as_ref().map_or(0, |seen| seen.restarts);
     }
 

@@ -92,6 +92,7 @@ impl Play<'_> {
         while self.background.iter().any(Option::is_some) {
             self.tick()?;
         }
+        self.check_rollout()?;
         self.wait_whole()
     }
 

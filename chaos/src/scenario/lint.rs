@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use perennial_config::Loader;
 
-use super::{Condition, DiskFault, Fault, Scenario, Step, Target};
+use super::{Change, Condition, DiskFault, Fault, Scenario, Step, Target};
 
 /// The crash points of a checkpoint. Those of a savepoint have the prefix `requested-`.
 pub(crate) const CHECKPOINT_POINTS: &str =
     "reserved triggered acknowledged all-acknowledged written completing completed";
 /// `nowhere` is never reached: `crash` then waits for a JobManager that exits for another reason.
-const OTHER_POINTS: &str = "nowhere notified discarded ended requested placed rescale-wanted rescale-stopping rescale-stopped rescale-reshaped";
+const OTHER_POINTS: &str = "nowhere notified discarded ended requested placed rescale-wanted rescale-stopping rescale-stopped rescale-reshaped \
+    deploy-preparing deploy-checkpoint deploy-switching deploy-verifying deploy-rolling-back deploy-rescaling deploy-done";
 
 impl Scenario {
     /// One sentence for each mistake.
@@ -66,6 +67,9 @@ impl Scenario {
             }
             Step::Fault(Fault::Resubmit(parallelism), _) if !(1..=slots).contains(parallelism) => {
                 format!("cannot resubmit with parallelism {parallelism} on {slots} slots")
+            }
+            Step::Fault(Fault::Deploy(Change::Parallelism(parallelism)), _) if !(1..=slots).contains(parallelism) => {
+                format!("cannot deploy parallelism {parallelism} on {slots} slots")
             }
             _ => return None,
         })
@@ -129,6 +133,7 @@ mod tests {
             ("[power-off leader]", "cluster.disks"),
             ("[try fill-disk leader]", "cluster.disks"),
             ("[resubmit with parallelism 5]", "on 4 slots"),
+            ("[deploy parallelism 5]", "on 4 slots"),
             ("[heal]\ncluster: {options: {heartbeat.timout: 1s}}", "did you mean `heartbeat.timeout`?"),
             ("[heal]\nload: {options: {execution.checkpointing.interval: soon}}", "load.options"),
             ("[pause leader for 5, sh sleep 5, sleep 0..1s]", "`pause leader for 5` has a time without a unit"),

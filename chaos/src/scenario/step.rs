@@ -72,12 +72,24 @@ pub(crate) enum Fault {
     Crash,
     /// Stops the job with a savepoint, and starts it from there with this parallelism.
     Resubmit(u32),
+    /// Applies a changed job file. The rollout runs beside the next steps.
+    Deploy(Change),
     /// A script.
     Do(String),
     /// A script that runs beside the next steps, and may fail.
     Background(String),
     /// The person at the terminal does something.
     Ask(String),
+}
+
+/// A change of the job file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A new version with the same results.
+    Upgrade,
+    /// A version whose tasks fail when they open.
+    Broken,
+    Parallelism(u32),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -261,6 +273,10 @@ impl Compiler {
             },
             ["ask", _, ..] => Step::Fault(Fault::Ask(rest()), None),
             ["resubmit", "with", "parallelism", count] => Step::Fault(Fault::Resubmit(count.parse()?), None),
+            ["deploy", "upgrade"] => Step::Fault(Fault::Deploy(Change::Upgrade), None),
+            ["deploy", "broken"] => Step::Fault(Fault::Deploy(Change::Broken), None),
+            ["deploy", "parallelism", count] => Step::Fault(Fault::Deploy(Change::Parallelism(count.parse()?)), None),
+            ["deploy", ..] => bail!("expected `deploy upgrade`, `deploy broken` or `deploy parallelism N`"),
             ["heal"] => Step::Heal,
             ["start", who] => Step::Start(self.target(who)?),
             ["forget", who] => Step::Forget(self.target(who)?),

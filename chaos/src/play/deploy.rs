@@ -1,0 +1,123 @@
+//! The `deploy` steps. In a scenario that has one, the verified job is a deployment.
+
+use std::fs;
+
+use anyhow::{Context, ensure};
+use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome};
+use serde_json::{Value, json};
+
+use super::Play;
+use super::commands::json_in;
+use crate::evidence::Stop;
+use crate::scenario::Change;
+
+/// What the run has asked of its deployment.
+#[derive(Debug, Default)]
+pub(super) struct Rollout {
+    /// Part of the job's name, so that any job can be upgraded.
+    version: u64,
+    /// The number that the newest revision must have.
+    revision: u64,
+    /// The change whose outcome is not checked yet.
+    pending: Option<Change>,
+    /// Another fault may have hit tasks, so a good change may fail too.
+    pub(super) is_disturbed: bool,
+}
+
+impl Play<'_> {
+    /// Unique, because several runs may share a cluster.
+    fn deployment_name(&self) -> String {
+        self.scratch.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    /// Replaces the deployment if there is one, because only a new one starts from a savepoint.
+    pub(super) fn create_deployment(&mut self, savepoint: Option<&str>) -> Result<(), Stop> {
+        let name = self.deployment_name();
+        let exists = self.journal.now().deployment.replace(name.clone()).is_some();
+        if exists {
+            self.run(self.perennial().args(["deployment", "delete", &name]))?
+                .context("cannot delete the deployment")?;
+        }
+        let answer = self.apply(None, savepoint)?;
+        self.rollout = Rollout { revision: 1, ..self.rollout };
+        let job = answer.get("job").and_then(|job| job.as_str()?.parse().ok());
+        let mut now = self.journal.now();
+        now.job = Some(job.with_context(|| format!("no job in: {answer}"))?);
+        now.seen = None;
+        Ok(())
+    }
+
+    /// Returns once the leader has accepted the change, so that the next faults hit its rollout.
+    pub(super) fn deploy(&mut self, change: Change) -> Result<(), Stop> {
+        self.check_rollout()?;
+        let is_disturbed = self.may_restart || self.has_damaged_state;
+        let text = match change {
+            Change::Upgrade => {
+                self.rollout.version += 1;
+                format!("deploy version {}", self.rollout.version)
+            }
+            Change::Broken => "deploy a broken version".to_owned(),
+            Change::Parallelism(parallelism) => {
+                self.load.parallelism = parallelism;
+                format!("deploy parallelism {parallelism}")
+            }
+        };
+        self.begin(text, true);
+        let plan: DeploymentPlan =
+            serde_json::from_value(self.apply(Some(change), None)?).context("no plan was printed")?;
+        if plan.action != DeploymentAction::Unchanged || !matches!(change, Change::Parallelism(_)) {
+            self.rollout =
+                Rollout { revision: self.rollout.revision + 1, pending: Some(change), is_disturbed, ..self.rollout };
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, change: Option<Change>, savepoint: Option<&str>) -> Result<Value, Stop> {
+        let job = self.plan.job;
+        let mut arguments = job.arguments(&self.load, &self.store);
+        if change == Some(Change::Broken) {
+            // Planning does not parse the store's address, but every verifiable source and sink does when it opens.
+            let [_, address] = self.store.arguments();
+            arguments.iter_mut().filter(|it| **it == address).for_each(|it| *it = "broken".to_owned());
+        }
+        let mut options = self.job_options();
+        options.insert("pipeline.name".to_owned(), format!("{}-{}", job.name(&self.load), self.rollout.version));
+        let file = json!({
+            "name": self.deployment_name(),
+            "artifact": std::path::absolute(&job.artifact).context("cannot find the artifact")?.to_string_lossy(),
+            "entry": job.name(&self.load),
+            "arguments": arguments,
+            "parallelism": self.load.parallelism,
+            "options": options,
+            "initial-savepoint": savepoint,
+        });
+        let path = self.scratch.join("deployment.yaml");
+        fs::write(&path, format!("{file:#}")).context("cannot write the job file")?;
+        let printed = self.run(self.perennial().args(["deploy", "-o", "json"]).args(change.map(|_| "-d")).arg(path))?;
+        let printed = printed.map_err(|error| Stop::Failed(format!("`perennial deploy` has failed: {error:#}")))?;
+        Ok(json_in(&printed).with_context(|| format!("no JSON in: {printed}"))?)
+    }
+
+    /// Waits for the outcome of the last change. It must be exactly one revision, which is rolled back if it is broken.
+    pub(super) fn check_rollout(&mut self) -> Result<(), Stop> {
+        let Some(change) = self.rollout.pending.take() else { return Ok(()) };
+        let number = self.rollout.revision;
+        let last = self.wait(&format!("the outcome of revision {number}"), |play, now| {
+            let fresh = now.deployment_status.as_ref().filter(|(asked, _)| *asked > play.changed);
+            let (_, status) = fresh.context("no leader answers")?;
+            let last = status.history.last().context("there is no revision")?;
+            ensure!(last.outcome != RevisionOutcome::InProgress, "its phase is {:?}", status.phase);
+            Ok(last.clone())
+        })?;
+        let expected = if change == Change::Broken { RevisionOutcome::RolledBack } else { RevisionOutcome::Deployed };
+        let is_excused = self.rollout.is_disturbed && last.outcome != RevisionOutcome::Deployed;
+        if last.number == number && (last.outcome == expected || is_excused) {
+            return Ok(());
+        }
+        let reason = last.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Err(Stop::Failed(format!(
+            "expected revision {number} to be {expected}, but revision {} is {}{reason}",
+            last.number, last.outcome
+        )))
+    }
+}
