@@ -9,6 +9,7 @@ mod count;
 mod restore;
 mod shapes;
 mod timers;
+mod upgrade;
 
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -74,6 +75,15 @@ enum Other {
         #[arg(long)]
         timers: bool,
     },
+    /// The pause in processing when `perennial deploy` upgrades and rescales a job.
+    Upgrade {
+        /// Sizes of the state.
+        #[arg(default_values_t = [10, 1000])]
+        megabytes: Vec<u64>,
+        /// Upgrade mode.
+        #[arg(long, default_value = "last-state")]
+        mode: String,
+    },
     /// Ten timers for each of so many keys: all wait, and then all fire.
     Timers { keys: u64 },
     /// Memory and pauses of the count for so many minutes, with all loads in turns.
@@ -118,12 +128,16 @@ impl Cli {
 fn main() -> Result<ExitCode> {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if JobRegistry::is_cluster_role(&arguments) {
-        return Ok(JobRegistry::new().job(restore::JOB, restore::build).run_with(&arguments));
+        return Ok(JobRegistry::new()
+            .job(restore::JOB, restore::build)
+            .job(upgrade::JOB, upgrade::build)
+            .run_with(&arguments));
     }
     let cli = Cli::parse();
     let report = match &cli.other {
         None => compare(&cli)?,
         Some(Other::Restore { timers }) => restore::run(cli.budget, cli.keys(), *timers)?,
+        Some(Other::Upgrade { megabytes, mode }) => upgrade::run(cli.budget, megabytes, mode)?,
         Some(Other::Timers { keys }) => timers::run(cli.budget, *keys)?,
         Some(Other::Endurance { minutes, checkpoint_interval }) => endure(&cli, *minutes, *checkpoint_interval)?,
         Some(Other::Shapes) => shapes::run(cli.budget, cli.times)?,
