@@ -7,7 +7,7 @@ mod roll_call;
 mod statistics;
 mod storage;
 mod view;
-mod wire;
+pub(crate) mod wire;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;

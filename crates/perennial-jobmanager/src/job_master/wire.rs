@@ -1,17 +1,19 @@
 //! What the core decides, as TaskManagers are told it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::{StateAssigner, StoredCheckpoint};
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::Command;
+use perennial_meta::ArtifactRecord;
 use perennial_rpc::taskmanager::{
     Action, Deploy, ExecutorAddress, NotifyCheckpoint, StartExecutor, TaskDeployment, TaskPlacement, TriggerCheckpoint,
     VertexShape,
 };
 use perennial_types::config::CheckpointingMode;
-use perennial_types::{JobGraph, SnapshotKind};
+use perennial_types::{JobGraph, PlanRequest, SnapshotKind};
 
 use super::About;
 
@@ -24,14 +26,7 @@ pub(super) fn action(
     command: Command,
 ) -> Result<Action, String> {
     Ok(match command {
-        Command::StartExecutor => Action::StartExecutor(StartExecutor {
-            artifact: about.artifact.digest,
-            artifact_size: about.artifact.size,
-            artifact_name: about.artifact.name.clone(),
-            request: about.plan.clone(),
-            structural_hash: graph.structural_hash,
-            config: about.config.clone(),
-        }),
+        Command::StartExecutor => start_executor(&about.artifact, &about.plan, graph, &about.config),
         Command::Deploy { tasks, placement, executors, restore } => Action::Deploy(Deploy {
             tasks: tasks
                 .into_iter()
@@ -60,6 +55,23 @@ pub(super) fn action(
             Action::NotifyCheckpoint(NotifyCheckpoint { completed, aborted })
         }
         Command::StopExecutor => Action::StopExecutor,
+    })
+}
+
+/// The command that starts an executor. `config` has the job's effective options.
+pub(crate) fn start_executor(
+    artifact: &ArtifactRecord,
+    plan: &PlanRequest,
+    graph: &JobGraph,
+    config: &BTreeMap<String, String>,
+) -> Action {
+    Action::StartExecutor(StartExecutor {
+        artifact: artifact.digest,
+        artifact_size: artifact.size,
+        artifact_name: artifact.name.clone(),
+        request: plan.clone(),
+        structural_hash: graph.structural_hash,
+        config: config.clone(),
     })
 }
 

@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_meta::ReadError;
-use perennial_rpc::taskmanager::{Action, StartExecutor};
+use perennial_rpc::taskmanager::Action;
 use perennial_types::config::options;
 use perennial_types::deployment::record::Version;
 use perennial_types::{JobId, JobStatus, TaskManagerId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::job_master::wire;
 use crate::leader::Leader;
 use crate::resource_manager::Offer;
 use crate::settings::{checkpointing, default_to_incremental};
@@ -56,8 +57,7 @@ impl Standby {
         let Some(start) = start_executor(leader, version)? else { return Ok(()) };
         for taskmanager in taskmanagers {
             if let Some(session) = leader.session(&taskmanager).await {
-                let answered =
-                    leader.sessions.call(&session, state.applied(), job, Action::StartExecutor(start.clone()));
+                let answered = leader.sessions.call(&session, state.applied(), job, start.clone());
                 self.executors.insert(taskmanager, answered);
             }
         }
@@ -85,7 +85,7 @@ fn taskmanagers_of(leader: &Leader, job: JobId) -> Result<BTreeSet<TaskManagerId
 }
 
 /// The command that the job's JobMaster will send, which then finds the executor running.
-fn start_executor(leader: &Leader, version: &Version) -> Result<Option<StartExecutor>, ReadError> {
+fn start_executor(leader: &Leader, version: &Version) -> Result<Option<Action>, ReadError> {
     let spec = &version.spec;
     let mut request = spec.plan.clone();
     leader.drop_cluster_directory(&mut request);
@@ -93,12 +93,9 @@ fn start_executor(leader: &Leader, version: &Version) -> Result<Option<StartExec
     default_to_incremental(&mut config);
     let directory = checkpointing(&config, &leader.settings.checkpoint_dir).directory;
     config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory);
-    Ok(leader.meta.state().artifact(spec.artifact)?.map(|artifact| StartExecutor {
-        artifact: artifact.digest,
-        artifact_size: artifact.size,
-        artifact_name: artifact.name,
-        request,
-        structural_hash: spec.graph.structural_hash,
-        config,
-    }))
+    Ok(leader
+        .meta
+        .state()
+        .artifact(spec.artifact)?
+        .map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))
 }
