@@ -144,6 +144,8 @@ fn a_submitted_job_becomes_a_deployment_through_its_savepoint() -> Result<()> {
     let savepoint = path_in(&cluster.run_cli(&["stop", "-p", "savepoints", &job.job])?)?;
     let initial = format!("initial-savepoint: {}\n", savepoint.display());
     deploy(&cluster, &(job_file(&cluster, 2, 200) + &initial), "start", 1)?;
+    write(&cluster, &(job_file(&cluster, 2, 200).replace("exactly_once", "running_sums") + &initial))?;
+    refused(&cluster, &DEPLOY, &["allow-non-restored-state: true"])?;
     // The field stays in the file, and must not take the next version back in time.
     deploy(&cluster, &(job_file(&cluster, 2, 201) + &initial), "upgrade", 2)?;
     finish(&mut cluster, 3)

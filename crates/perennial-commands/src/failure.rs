@@ -168,7 +168,7 @@ impl From<DeploymentError> for Failure {
             }
             DeploymentError::CannotRestore { .. } => {
                 "nothing was changed; in the job file, `allow-non-restored-state: true` drops the state of removed \
-                 operators, and `upgrade-mode: stateless` drops all state"
+                 operators, and `upgrade-mode: stateless` drops all state; remove either line afterwards"
             }
             _ => "nothing was changed",
         };

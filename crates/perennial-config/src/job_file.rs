@@ -39,7 +39,7 @@ pub struct JobFile {
     pub allow_non_restored_state: bool,
     /// Limit for each phase of a change.
     pub timeout: Option<Duration>,
-    /// One sentence for each ignored option.
+    /// One sentence for each ignored field or option.
     pub warnings: Vec<String>,
     path: String,
     lines: BTreeMap<Field, u32>,
@@ -84,7 +84,7 @@ const FIELDS: [(Field, &[&str]); 12] = [
 const OPERATOR_SECTIONS: [&str; 3] = ["metadata", "spec", "job"];
 
 /// Keys of a `FlinkSessionJob` that do not describe the job.
-const OPERATOR_KEYS: [&str; 6] = ["apiVersion", "kind", "namespace", "labels", "annotations", "deploymentName"];
+const OPERATOR_KEYS: [&str; 4] = ["apiVersion", "kind", "labels", "annotations"];
 
 /// One mistake in a job file. It never quotes arguments or secret options.
 #[derive(Debug, thiserror::Error)]
@@ -199,6 +199,9 @@ impl Parser<'_> {
             let Some(&(field, _)) = FIELDS.iter().find(|(_, names)| names.contains(&key.as_str())) else {
                 match node.value {
                     Node::Map(map) if OPERATOR_SECTIONS.contains(&key.as_str()) => self.fields(map),
+                    _ if key == "namespace" || key == "deploymentName" => self.file.warnings.push(format!(
+                        "{origin}: `{key}` is ignored; --endpoints selects the cluster, and `name` the deployment in it"
+                    )),
                     _ if OPERATOR_KEYS.contains(&key.as_str()) => {}
                     _ => self.mistakes.push(Mistake::Unknown { origin, key }),
                 }
@@ -301,7 +304,7 @@ impl Parser<'_> {
             self.mistakes.extend(errors.map(Mistake::Load));
         }
         self.file.options = loader.config;
-        self.file.warnings = loader.warnings;
+        self.file.warnings.extend(loader.warnings);
     }
 }
 

@@ -298,6 +298,19 @@ impl Fake {
 
 #[async_trait]
 impl DispatcherGateway for Fake {
+    async fn deployments(&self) -> Result<Vec<perennial_types::deployment::DeploymentStatus>, Unavailable> {
+        self.led()?;
+        let revision = json!({
+            "number": 1, "request": RequestId::from_bytes([2; 16]), "at_ms": 3, "action": "start", "parallelism": 2,
+            "artifact": perennial_types::ArtifactDigest::from_bytes([4; 32]), "outcome": "deployed", "job": RUNNING,
+        });
+        let status = json!({
+            "name": "orders", "revision": 1, "state": "running", "job": RUNNING, "job_status": JobStatus::Running,
+            "is_deleting": false, "history": [revision],
+        });
+        Ok(vec![serde_json::from_str(&status.to_string()).unwrap()])
+    }
+
     async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
         Err(SubmitJobError::UnknownArtifact { digest: job.artifact })
     }

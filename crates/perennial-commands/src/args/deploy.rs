@@ -38,7 +38,8 @@ pub enum DeploymentCommand {
         #[command(flatten)]
         output: Output,
     },
-    /// Cancel a deployment's job and remove the deployment
+    /// Cancel a deployment's job and remove the deployment. By default its checkpoints are deleted too; to keep its
+    /// state, `stop` the job first
     Delete {
         /// Name of the deployment
         #[arg(value_name = "NAME")]

@@ -5,8 +5,10 @@ mod spec;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use perennial_client::{ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, query};
-use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase};
+use perennial_client::{
+    ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, SubmitError, SubmitJobError, query,
+};
+use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase, UpgradeMode};
 use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -94,7 +96,14 @@ async fn apply(
                     allow_non_restored: false,
                     claim: ClaimMode::NoClaim,
                 });
-                let uploaded = bring(kept::places(config, client.clone()), restore, reason).await?;
+                let uploaded = bring(kept::places(config, client.clone()), restore, reason).await;
+                let uploaded = uploaded.map_err(|error| match error {
+                    SubmitError::Submit(SubmitJobError::CannotRestore { reason }) => {
+                        Failure::from(DeploymentError::CannotRestore { reason })
+                    }
+                    error => Failure::from(error),
+                })?;
+                eprintln!("uploaded a copy of the initial savepoint, because the JobManagers cannot read it");
                 request.spec.initial_savepoint = Some(uploaded.path);
             }
             Err(busy @ DeploymentError::Busy { .. }) if may_wait => {
@@ -104,9 +113,28 @@ async fn apply(
                 }
                 sleep(BUSY_RETRY).await;
             }
-            result => return Ok(result?),
+            Err(error) => return Err(error.into()),
+            Ok(plan) => {
+                if let Some(note) = note_on_state(&request, &plan) {
+                    eprintln!("note: {note}");
+                }
+                return Ok(plan);
+            }
         }
     }
+}
+
+/// Points out that the job's state is not what the user may expect.
+fn note_on_state(request: &ApplyDeployment, plan: &DeploymentPlan) -> Option<&'static str> {
+    let starts_job = matches!(plan.action, DeploymentAction::Start | DeploymentAction::Upgrade);
+    let initial = &request.spec.initial_savepoint;
+    if starts_job && plan.checked_against.is_none() {
+        // The response to a retried request names no checkpoint either.
+        let is_certain = request.dry_run || request.spec.upgrade_mode == UpgradeMode::Stateless;
+        return is_certain.then_some("the job starts with empty state");
+    }
+    (initial.is_some() && *initial != plan.checked_against)
+        .then_some("`initial-savepoint` applies only to the first version of a deployment")
 }
 
 /// Fills in the outcome. The leader times out each phase, and the client retries across elections.

@@ -119,13 +119,6 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-
-    #[tokio::test]
-    async fn an_error_shows_no_credentials() {
-        let url = "http://user:hunter2@127.0.0.1/my job@2?signature=hunter2";
-        let error = file(url, Path::new("unused"), &Configuration::new()).await.unwrap_err();
-        assert_eq!(error.to_string(), "http://127.0.0.1/my job@2 is not a valid URL");
-    }
     use crate::args::TlsCommand;
 
     fn config(options: &[(&str, &str)]) -> Configuration {
@@ -139,6 +132,13 @@ mod tests {
     async fn refused(address: &str, to: &Path, config: &Configuration, reason: &str) {
         let error = format!("{:#}", file(address, to, config).await.unwrap_err());
         assert!(error.contains(reason), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_error_shows_no_credentials() {
+        let url = "http://user:hunter2@127.0.0.1/my job@2?signature=hunter2";
+        let error = file(url, Path::new("unused"), &Configuration::new()).await.unwrap_err();
+        assert_eq!(error.to_string(), "http://127.0.0.1/my job@2 is not a valid URL");
     }
 
     #[tokio::test]

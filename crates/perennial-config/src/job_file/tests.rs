@@ -42,6 +42,7 @@ spec:
         assert_eq!(file.args, ["--factor", "1.20", "", "a,b", "no", "007", "12e4567"]);
         assert_eq!(file.parallelism, NonZeroU32::new(4));
         assert_eq!(file.options.overrides()["execution.checkpointing.interval"], "5s");
+        assert_eq!(file.warnings.len(), usize::from(text == flinks), "only `deploymentName` is ignored");
         assert_eq!(file.upgrade_mode, UpgradeMode::Stateless);
         assert_eq!(file.initial_savepoint.as_deref(), Some("/s/1"));
         assert_eq!(file.state, DeploymentState::Suspended);

@@ -42,7 +42,9 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
     }
     let attached = file.files.iter().map(|location| (Field::Files, location));
     for (field, location) in [(Field::Artifact, &file.artifact)].into_iter().chain(attached) {
-        if let Ok(Err(error)) = local_path(location).map(std::fs::metadata) {
+        Jars::new(std::slice::from_ref(location), &[]).map_err(|failure| failure.at(file.origin(field)))?;
+        // Only a read fails for a directory.
+        if let Ok(Err(error)) = local_path(location).map(|path| File::open(path).and_then(|mut it| it.read(&mut [0]))) {
             let error = anyhow!("{}: cannot read {location}: {error}", file.origin(field));
             return Err(Failure::new(Exit::Usage, error)
                 .hint("build it first, or correct the path; it is relative to the job file"));
@@ -55,7 +57,10 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
 pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configuration) -> Result<Prepared, Failure> {
     let locations: Vec<String> = [&file.artifact].into_iter().chain(&file.files).cloned().collect();
     let jars = Jars::new(&locations, &[]).map_err(|failure| failure.at(file.origin(Field::Files)))?;
-    let artifact = jars.artifact(scratch, config).await.context(file.origin(Field::Artifact))?;
+    let artifact = jars
+        .artifact(scratch, config)
+        .await
+        .map_err(|error| Failure::new(Exit::Usage, error).hint("nothing was changed; check `artifact` and `files`"))?;
     let timeout = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Prepared::new(&artifact, request(file), timeout).await.map_err(|error| match error {
         PrepareError::UnknownJob { jobs, .. } | PrepareError::AmbiguousJob { jobs, .. } => {
