@@ -3,7 +3,8 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome};
+use perennial_types::JobId;
+use perennial_types::deployment::RevisionOutcome;
 use serde_json::{Value, json};
 
 use super::Play;
@@ -18,9 +19,13 @@ pub(super) struct Rollout {
     version: u64,
     /// The number that the newest revision must have.
     revision: u64,
+    /// The version and parallelism that were last deployed.
+    deployed: (u64, u32),
+    /// The job before the last change.
+    previous_job: Option<JobId>,
     /// The change whose outcome is not checked yet.
     pending: Option<Change>,
-    /// Another fault may have hit tasks, so a good change may fail too.
+    /// Another fault may have hit tasks since the cluster was last whole, so a good change may fail too.
     pub(super) is_disturbed: bool,
 }
 
@@ -39,7 +44,7 @@ impl Play<'_> {
                 .context("cannot delete the deployment")?;
         }
         let answer = self.apply(None, savepoint)?;
-        self.rollout = Rollout { revision: 1, ..self.rollout };
+        self.rollout = Rollout { revision: 1, deployed: (self.rollout.version, self.load.parallelism), ..self.rollout };
         let job = answer.get("job").and_then(|job| job.as_str()?.parse().ok());
         let mut now = self.journal.now();
         now.job = Some(job.with_context(|| format!("no job in: {answer}"))?);
@@ -50,7 +55,7 @@ impl Play<'_> {
     /// Returns once the leader has accepted the change, so that the next faults hit its rollout.
     pub(super) fn deploy(&mut self, change: Change) -> Result<(), Stop> {
         self.check_rollout()?;
-        let is_disturbed = self.may_restart || self.has_damaged_state;
+        let is_disturbed = self.rollout.is_disturbed || self.has_damaged_state;
         let text = match change {
             Change::Upgrade => {
                 self.rollout.version += 1;
@@ -63,11 +68,13 @@ impl Play<'_> {
             }
         };
         self.begin(text, true);
-        let plan: DeploymentPlan =
-            serde_json::from_value(self.apply(Some(change), None)?).context("no plan was printed")?;
-        if plan.action != DeploymentAction::Unchanged || !matches!(change, Change::Parallelism(_)) {
-            self.rollout =
-                Rollout { revision: self.rollout.revision + 1, pending: Some(change), is_disturbed, ..self.rollout };
+        // Its own change excuses nothing.
+        self.rollout.is_disturbed = is_disturbed;
+        self.rollout.previous_job = self.journal.now().job;
+        self.apply(Some(change), None)?;
+        if change == Change::Broken || self.rollout.deployed != (self.rollout.version, self.load.parallelism) {
+            self.rollout.revision += 1;
+            self.rollout.pending = Some(change);
         }
         Ok(())
     }
@@ -82,6 +89,7 @@ impl Play<'_> {
         }
         let mut options = self.job_options();
         options.insert("pipeline.name".to_owned(), format!("{}-{}", job.name(&self.load), self.rollout.version));
+        let needs_savepoint = self.armed.as_ref().is_some_and(|point| point.starts_with("deploy-savepoint"));
         let file = json!({
             "name": self.deployment_name(),
             "artifact": std::path::absolute(&job.artifact).context("cannot find the artifact")?.to_string_lossy(),
@@ -89,6 +97,7 @@ impl Play<'_> {
             "arguments": arguments,
             "parallelism": self.load.parallelism,
             "options": options,
+            "upgrade-mode": needs_savepoint.then_some("savepoint"),
             "initial-savepoint": savepoint,
         });
         let path = self.scratch.join("deployment.yaml");
@@ -109,6 +118,12 @@ impl Play<'_> {
             ensure!(last.outcome != RevisionOutcome::InProgress, "its phase is {:?}", status.phase);
             Ok(last.clone())
         })?;
+        if last.outcome == RevisionOutcome::Deployed {
+            self.rollout.deployed = (self.rollout.version, self.load.parallelism);
+            if change == Change::Upgrade && self.journal.now().job == self.rollout.previous_job {
+                return Err(Stop::Failed(format!("revision {number} is deployed, but the old job still runs")));
+            }
+        }
         let expected = if change == Change::Broken { RevisionOutcome::RolledBack } else { RevisionOutcome::Deployed };
         let is_excused = self.rollout.is_disturbed && last.outcome != RevisionOutcome::Deployed;
         if last.number == number && (last.outcome == expected || is_excused) {

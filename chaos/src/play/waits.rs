@@ -162,6 +162,7 @@ impl Play<'_> {
         })?;
         // A task that was hit may have had its part in the first checkpoint before.
         let count = 1 + u64::from(std::mem::take(&mut self.may_restart));
+        self.rollout.is_disturbed = false;
         self.wait_checkpoints(count)?;
         self.changed = Instant::now();
         self.wait_running()?;

@@ -11,7 +11,8 @@ pub(crate) const CHECKPOINT_POINTS: &str =
     "reserved triggered acknowledged all-acknowledged written completing completed";
 /// `nowhere` is never reached: `crash` then waits for a JobManager that exits for another reason.
 const OTHER_POINTS: &str = "nowhere notified discarded ended requested placed rescale-wanted rescale-stopping rescale-stopped rescale-reshaped \
-    deploy-preparing deploy-checkpoint deploy-switching deploy-verifying deploy-rolling-back deploy-rescaling deploy-done";
+    deploy-preparing deploy-savepoint deploy-checkpoint deploy-switching deploy-verifying deploy-rolling-back \
+    deploy-rescaling deploy-done";
 
 impl Scenario {
     /// One sentence for each mistake.
