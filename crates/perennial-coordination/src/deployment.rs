@@ -25,6 +25,8 @@ pub struct JobState {
     pub id: JobId,
     /// Its status.
     pub status: JobStatus,
+    /// Since when it is RUNNING, if it is.
+    pub running_since_ms: Option<u64>,
     /// Whether a user has stopped it with a savepoint, before the end of its input.
     pub is_stopped: bool,
     /// Its parallelism now.

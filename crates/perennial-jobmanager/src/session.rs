@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use perennial_coordination::job::CommandKind;
@@ -74,7 +74,22 @@ pub(crate) struct Pending {
     pub(crate) kind: Option<CommandKind>,
     due: Instant,
     /// Tells whoever waits that the command is off the list.
-    _waited_for: Option<DropGuard>,
+    pub(crate) caller: Option<Caller>,
+}
+
+/// A command that no JobMaster waits for.
+pub(crate) struct Call {
+    /// Cancelled when it is answered, overdue or lost.
+    pub(crate) over: CancellationToken,
+    /// Set before that, if the TaskManager could not carry it out.
+    pub(crate) failure: Arc<OnceLock<String>>,
+}
+
+/// The other end of a [`Call`].
+#[derive(Debug)]
+pub(crate) struct Caller {
+    _over: DropGuard,
+    pub(crate) failure: Arc<OnceLock<String>>,
 }
 
 impl Session {
@@ -283,13 +298,15 @@ impl Sessions {
     /// to wait for any more.
     pub(crate) fn ping(&self, to: &Session, index: u64, job: JobId) -> CancellationToken {
         self.call(to, index, job, Action::NotifyCheckpoint(NotifyCheckpoint { completed: None, aborted: Vec::new() }))
+            .over
     }
 
-    /// Sends a command that no JobMaster waits for. The token is cancelled when it is answered, overdue or lost.
-    pub(crate) fn call(&self, to: &Session, index: u64, job: JobId, action: Action) -> CancellationToken {
-        let over = to.broken.child_token();
-        self.order(to, index, job, None, action, Some(over.clone().drop_guard()));
-        over
+    /// Sends a command that no JobMaster waits for.
+    pub(crate) fn call(&self, to: &Session, index: u64, job: JobId, action: Action) -> Call {
+        let call = Call { over: to.broken.child_token(), failure: Arc::default() };
+        let caller = Caller { _over: call.over.clone().drop_guard(), failure: Arc::clone(&call.failure) };
+        self.order(to, index, job, None, action, Some(caller));
+        call
     }
 
     fn order(
@@ -299,7 +316,7 @@ impl Sessions {
         job: JobId,
         kind: Option<CommandKind>,
         mut action: Action,
-        guard: Option<DropGuard>,
+        caller: Option<Caller>,
     ) {
         if to.is_superseded() {
             return;
@@ -308,12 +325,7 @@ impl Sessions {
             deploy.compact = to.reads_compact_deploy;
         }
         let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
-        let pending = Pending {
-            job,
-            kind,
-            due: Instant::now() + self.command_deadline + fetch_time(&action),
-            _waited_for: guard,
-        };
+        let pending = Pending { job, kind, due: Instant::now() + self.command_deadline + fetch_time(&action), caller };
         to.pending.lock().unwrap_or_else(PoisonError::into_inner).insert(id, pending);
         let fence = Fence { epoch: self.epoch, index };
         to.send(ToTaskManager::Command(Command { fence, id, job, action }));

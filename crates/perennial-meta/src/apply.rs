@@ -128,7 +128,9 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         Command::Raise { level } => raise(view, level),
         Command::EnablePacks => raise(view, crate::PACKED_FILES),
         Command::EnableDeployments => raise(view, crate::DEPLOYMENTS),
-        Command::StoreDeployment { deployment, submit } => deployment::store(view, entry, *deployment, submit),
+        Command::StoreDeployment { deployment, submit, retain_checkpoints } => {
+            deployment::store(view, entry, *deployment, submit, retain_checkpoints)
+        }
         Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
         Command::MeetPredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),

@@ -278,14 +278,15 @@ pub enum Command {
     EnableDeployments,
     /// Creates or replaces a deployment. Without effect unless its `index` is that of the stored one.
     ///
-    /// The jobs that a deployment pins retain their checkpoints when they end, and are not forgotten. Those checkpoints are
-    /// discarded when this command unpins the job.
+    /// The jobs that a deployment pins retain their checkpoints when they end, and are not forgotten.
     StoreDeployment {
         /// The new value.
         #[serde(with = "json")]
         deployment: Box<Deployment>,
         /// A [`Command::SubmitJob`]. Both take effect, or neither.
         submit: Option<Box<Command>>,
+        /// Whether the checkpoints of the jobs that are unpinned stay; they belong to the user then.
+        retain_checkpoints: bool,
     },
     /// Removes a deployment. Its retained checkpoints belong to the user then.
     RemoveDeployment {

@@ -118,6 +118,8 @@ pub fn step_failed(
         RolloutPhase::Verifying => None,
         RolloutPhase::Switching | RolloutPhase::RollingBack if decision.live_job().is_some() => None,
         RolloutPhase::Switching => Some(decision.roll_back(reason)),
+        // Giving up would leave no job to recover when the storage is back.
+        RolloutPhase::RollingBack if is_transient => None,
         RolloutPhase::RollingBack if decision.has_target_committed() => Some(decision.verified()),
         RolloutPhase::RollingBack => {
             let cause = deployment.history.last().and_then(|revision| revision.reason.as_deref()).unwrap_or_default();
@@ -150,9 +152,7 @@ impl Decision<'_> {
             (RolloutPhase::Rescaling, Some(job)) => self.rescale(job),
             (RolloutPhase::Rescaling, None) => store(self.failed("the job ended before it was rescaled")),
             (_, None) => self.switch(),
-            (_, Some(job)) if self.should_run() && !self.observed.is_prepared && !self.has_timed_out() => {
-                Step::Prepare(job.id)
-            }
+            (_, Some(job)) if self.should_run() && !self.observed.is_prepared => self.prepare(job),
             (RolloutPhase::Savepoint, Some(job)) => self.savepoint(job),
             (RolloutPhase::Checkpoint, Some(job)) => self.checkpoint(job),
             (_, Some(_)) => self.leave_preparing(),
@@ -174,13 +174,15 @@ impl Decision<'_> {
         }
     }
 
-    fn leave_preparing(&self) -> Step {
-        if self.should_run() && !self.observed.is_prepared {
-            let timeout = format_duration(self.timeout());
-            return store(
-                self.failed(&format!("the new version did not get its slots and executors within {timeout}")),
-            );
+    fn prepare(&self, job: &JobState) -> Step {
+        if !self.has_timed_out() {
+            return Step::Prepare(job.id);
         }
+        let timeout = format_duration(self.timeout());
+        store(self.failed(&format!("the new version did not get its slots and executors within {timeout}")))
+    }
+
+    fn leave_preparing(&self) -> Step {
         match self.rollout.target.spec.upgrade_mode {
             UpgradeMode::Savepoint => store(self.enter(RolloutPhase::Savepoint)),
             UpgradeMode::Stateless => self.switch(),
@@ -215,6 +217,10 @@ impl Decision<'_> {
     }
 
     fn switch(&self) -> Step {
+        let needs_state = self.deployment.has_run && self.rollout.target.spec.upgrade_mode != UpgradeMode::Stateless;
+        if needs_state && latest_state(self.deployment, self.observed.job.as_ref()).is_none() {
+            return store(self.failed("the job has no checkpoint; the upgrade mode stateless starts without one"));
+        }
         Step::StoreIfFits(Box::new(self.enter(RolloutPhase::Switching)))
     }
 
@@ -232,6 +238,7 @@ impl Decision<'_> {
         let Some(job) = &self.observed.job else { return store(self.roll_back("the job is not known")) };
         let interval = self.rollout.checkpoint_interval;
         let timeout = self.timeout().saturating_add(interval.unwrap_or(PROBATION));
+        let running_for = job.running_since_ms.map(|since| Duration::from_millis(self.observed.now_ms.abs_diff(since)));
         let problem = if job.has_committed() {
             return store(self.verified());
         } else if let Some(failure) = &job.failure {
@@ -240,7 +247,7 @@ impl Decision<'_> {
             format!("the job was {} before its first checkpoint", job.status)
         } else if job.restarts >= RESTARTS_MAX {
             format!("the job restarted {} times before its first checkpoint", job.restarts)
-        } else if interval.is_none() && job.status == JobStatus::Running && self.elapsed() >= PROBATION {
+        } else if interval.is_none() && running_for >= Some(PROBATION) {
             return store(self.verified());
         } else if self.elapsed() >= timeout {
             format!("the job completed no checkpoint within {}; it was {}", format_duration(timeout), job.status)

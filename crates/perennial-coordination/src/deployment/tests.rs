@@ -73,7 +73,8 @@ fn the_action_follows_from_the_stored_spec_and_the_job() {
 
 #[test]
 fn the_old_job_stops_only_when_the_new_one_can_start() {
-    let rows: [(_, &[Event], _, _); 12] = [
+    let rows: [(_, &[Event], _, _); 13] = [
+        (LastState, &[Prepared, LeaderLost, Seconds(300)], Failed, ""),
         (LastState, &[RequestCompletes], InProgress, ""),
         (LastState, &[Seconds(300)], Failed, ""),
         (LastState, &[Prepared], InProgress, ""),
@@ -155,6 +156,33 @@ fn the_initial_savepoint_is_used_until_a_version_has_run() {
         world.play(events);
         assert_eq!(result(&world), (outcome, submitted.to_owned()));
     }
+}
+
+#[test]
+fn a_version_without_checkpoints_is_verified_by_running_and_has_no_last_state() {
+    let mut world = World::default();
+    world.apply(&spec(1, 2, Stateless));
+    world.deployment.rollout.as_mut().unwrap().checkpoint_interval = None;
+    world.play(&[Seconds(10), Runs]);
+    world.job.as_mut().unwrap().running_since_ms = Some(10_000);
+    for outcome in [InProgress, Deployed] {
+        world.play(&[Seconds(2)]);
+        assert_eq!(result(&world).0, outcome);
+    }
+    world.apply(&spec(2, 2, LastState));
+    world.play(&[Prepared, RequestFails, Ends]);
+    assert_eq!(result(&world), (Failed, "1 from nothing".to_owned()));
+}
+
+#[test]
+fn a_rollback_outlasts_a_storage_outage() {
+    let mut world = running();
+    world.apply(&spec(2, 2, LastState));
+    world.play(&[Prepared, RequestCompletes, Ends, Fails, Seconds(1000)]);
+    world.happen(Ends);
+    world.fail_step(true);
+    world.play(&[]);
+    assert_eq!(result(&world).0, RolledBack);
 }
 
 #[test]

@@ -259,10 +259,13 @@ impl Leader {
 
     async fn take_answer(&self, session: &Session, answer: CommandAnswer) {
         let taskmanager = session.taskmanager.clone();
-        let Some(Pending { job, kind, .. }) = session.answered(answer.id) else {
+        let Some(Pending { job, kind, caller, .. }) = session.answered(answer.id) else {
             debug!(%taskmanager, command = answer.id, "answer to a command nobody waits for");
             return;
         };
+        if let (Some(caller), Err(CommandError::Failed(reason))) = (caller, &answer.result) {
+            _ = caller.failure.set(reason.clone());
+        }
         let event = match (kind, answer.result) {
             (_, Err(CommandError::Stale { seen })) => {
                 warn!(%taskmanager, job_id = %job, epoch = %self.epoch, %seen, "TaskManager follows a newer leader");

@@ -63,7 +63,7 @@ impl Leader {
             for _ in 0..ATTEMPTS {
                 let (plan, next) = this.plan_deployment(&apply).await?;
                 let Some(next) = next.filter(|_| !apply.dry_run) else { return Ok(plan) };
-                if this.store_deployment(next, None).await? {
+                if this.store_deployment(next, None, false).await? {
                     return Ok(plan);
                 }
             }
@@ -79,7 +79,7 @@ impl Leader {
             this.meta.read_barrier().await.map_err(unwritten)?;
             for _ in 0..ATTEMPTS {
                 let Some(known) = this.meta.state().deployment(&name).map_err(unreadable)? else { return Ok(false) };
-                if this.store_deployment(Box::new(Deployment { is_deleting: true, ..known }), None).await? {
+                if this.store_deployment(Box::new(Deployment { is_deleting: true, ..known }), None, false).await? {
                     return Ok(true);
                 }
             }
@@ -240,9 +240,10 @@ impl Leader {
         &self,
         deployment: Box<Deployment>,
         submit: Option<Box<Command>>,
+        retain_checkpoints: bool,
     ) -> Result<bool, DeploymentError> {
         let phase = deployment.rollout.as_ref().map_or_else(|| "done".to_owned(), |rollout| rollout.phase.to_string());
-        let written = self.write(Command::StoreDeployment { deployment, submit }).await;
+        let written = self.write(Command::StoreDeployment { deployment, submit, retain_checkpoints }).await;
         self.deployment_changed.notify_one();
         match written?.outcome {
             Outcome::Done => {

@@ -78,7 +78,7 @@ async fn an_upgrade_starts_its_executor_first_and_the_next_leader_rolls_it_back(
     assert_eq!(restored(&taskmanager, previous).unwrap(), restored(&taskmanager, new).unwrap());
 
     assert!(jobmanager.dispatcher().delete_deployment("orders".to_owned()).await.unwrap());
-    until("it is removed", async || status(&jobmanager).await.is_none()).await;
+    until("it is removed", async || jobmanager.dispatcher().deployments().await == Ok(Vec::new())).await;
     until("only the other job has an executor", async || taskmanager.executors() == [waiting]).await;
     stop(jobmanager).await;
 }

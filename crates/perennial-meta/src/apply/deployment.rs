@@ -10,7 +10,13 @@ use crate::command::{Command, Outcome};
 use crate::kv::deployment::{Deployments, Stored, all, get};
 use crate::kv::{self, Change, StateError, View, delete, list, put, read};
 
-pub(super) fn store(view: &impl View, entry: EntryId, mut next: Deployment, submit: Option<Box<Command>>) -> Applied {
+pub(super) fn store(
+    view: &impl View,
+    entry: EntryId,
+    mut next: Deployment,
+    submit: Option<Box<Command>>,
+    retain_checkpoints: bool,
+) -> Applied {
     let before = get(view, &next.name)?.unwrap_or_default();
     if before.index != next.index {
         return Ok((Outcome::Ignored, Vec::new()));
@@ -26,7 +32,7 @@ pub(super) fn store(view: &impl View, entry: EntryId, mut next: Deployment, subm
         Some((refusal, _)) => return Ok((refusal, Vec::new())),
     };
     for job in before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)) {
-        changes.extend(checkpoint::end(view, job, false)?);
+        changes.extend(checkpoint::end(view, job, retain_checkpoints)?);
     }
     changes.extend(drop_unused_artifacts(view, &before, Some(&next))?);
     next.index = entry.index;

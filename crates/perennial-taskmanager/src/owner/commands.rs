@@ -164,13 +164,14 @@ impl Owner {
     ) -> Option<Result<CommandDone, CommandError>> {
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {
+                let running = attempts.into_iter().filter(|attempt| !self.ledger.has_ended(job, *attempt)).collect();
+                let answer = self.forward(job, fence, ExecutorAction::Cancel { attempts: running }, reply, Vec::new());
                 for (standby, _) in
                     self.executors.iter().filter(|(other, executor)| executor.is_standby && **other != job)
                 {
                     self.courier.offer_files(job, *standby);
                 }
-                let running = attempts.into_iter().filter(|attempt| !self.ledger.has_ended(job, *attempt)).collect();
-                self.forward(job, fence, ExecutorAction::Cancel { attempts: running }, reply, Vec::new())
+                answer
             }
             // Nothing runs there, or soon will not.
             _ => Some(Ok(CommandDone::Done)),

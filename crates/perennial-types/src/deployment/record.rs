@@ -106,3 +106,27 @@ impl Deployment {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_version_1_is_read_in_full() {
+        let version = r#"{"revision":1,"parallelism":[[ID,2]],"spec":{"artifact":DIGEST,
+            "plan":{"job":null,"args":[],"config":{}},
+            "graph":{"name":"a","vertices":[],"edges":[],"structural_hash":1,"config":{}},
+            "state":"running","upgrade_mode":"last-state","initial_savepoint":"/s","allow_non_restored_state":true,
+            "timeout":{"secs":300,"nanos":0}}}"#;
+        let json = r#"{"name":"a","index":7,"current":VERSION,"job":ID,"has_run":true,"is_deleting":false,
+            "rollout":{"target":VERSION,"checkpoint_interval":{"secs":1,"nanos":0},"phase":"rolling-back","since_ms":5,
+                "next_job":ID,"request":ID,"checkpoint_request":ID,"cluster":ID},
+            "restore":{"location":"/c","job":ID},
+            "history":[{"number":1,"request":ID,"at_ms":4,"action":"upgrade","artifact":DIGEST,"parallelism":2,
+                "outcome":"in-progress","reason":"why","job":ID,"savepoint":"/s"}]}"#;
+        let hex = |bytes| format!("{:?}", "01".repeat(bytes));
+        let json = json.replace("VERSION", version).replace("DIGEST", &hex(32)).replace("ID", &hex(16));
+        let read: Deployment = serde_json::from_str(&json).unwrap();
+        assert_eq!(serde_json::to_value(read).unwrap(), json.parse::<serde_json::Value>().unwrap());
+    }
+}

@@ -156,6 +156,7 @@ impl World {
                     id,
                     status: JobStatus::Initializing,
                     is_stopped: false,
+                    running_since_ms: None,
                     parallelism: version.parallelism,
                     checkpoint: None,
                     failure: None,

@@ -24,18 +24,20 @@ pub(super) fn all(state: &StateReader, deployment: &Deployment, is_prepared: boo
 }
 
 pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option<JobState>, ReadError> {
-    use ExceptionKind::{DeploymentFailed, ExecutorFailed, JobFailed, TaskFailed};
+    use ExceptionKind::{ExecutorFailed, TaskFailed};
 
     let Some(id) = deployment.job else { return Ok(None) };
     let Some(record) = state.job(id)? else { return Ok(None) };
     // What the job was started from is listed as a savepoint, which is no recovery point.
     let checkpoint = state.checkpoints(id)?.into_iter().rfind(|checkpoint| checkpoint.kind.is_recovery_point());
     let mut causes = state.exceptions(id)?.unwrap_or_default().entries.into_iter().map(|entry| entry.root);
-    let own = causes.find(|cause| matches!(cause.kind, TaskFailed | ExecutorFailed | DeploymentFailed | JobFailed));
+    let own = causes.find(|cause| matches!(cause.kind, TaskFailed | ExecutorFailed));
     let failure = own.map(|cause| cause.text).or(record.failure.filter(|_| record.status == JobStatus::Failed));
+    let entered = record.status_times.iter().find(|(status, _)| *status == record.status);
     Ok(Some(JobState {
         id,
         status: record.status,
+        running_since_ms: entered.filter(|(status, _)| *status == JobStatus::Running).map(|(_, at_ms)| *at_ms),
         is_stopped: checkpoint.as_ref().is_some_and(|last| last.kind == SnapshotKind::Suspend { drain: false }),
         parallelism: record.graph.parallelism(),
         checkpoint: checkpoint.map(|checkpoint| checkpoint.location),

@@ -11,16 +11,19 @@ use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
 };
+use perennial_state::MetadataError;
+use perennial_types::deployment::UpgradeMode;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{Home, JobId, Parallelism, RequestId};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use super::standby::Standby;
+use super::standby::{Standby, StartFailed};
 use super::{FitError, observe, submission};
 use crate::checkpoints::{self, CannotStart, JobDirectory};
 use crate::leader::Leader;
+use crate::settings::checkpointing;
 
 /// How often all deployments are read. A write with an unknown outcome notifies nobody when it is committed.
 const RESYNC: Duration = Duration::from_secs(5);
@@ -55,17 +58,23 @@ enum StepError {
     Cancel(#[from] CancelJobError),
     #[error(transparent)]
     Submit(#[from] SubmitJobError),
+    #[error(transparent)]
+    Executor(#[from] StartFailed),
     #[error("a step took more than {} s", STEP_TIMEOUT.as_secs())]
     TimedOut,
 }
 
 impl StepError {
     fn is_transient(&self) -> bool {
-        !matches!(
-            self,
+        match self {
+            Self::Fit(FitError::CannotStart(CannotStart::Metadata(error))) => {
+                !matches!(error, MetadataError::Missing { .. } | MetadataError::Damaged { .. })
+            }
             Self::Fit(FitError::CannotStart(CannotStart::Fit { .. }))
-                | Self::Submit(SubmitJobError::CannotCheckpoint { .. })
-        )
+            | Self::Submit(SubmitJobError::CannotCheckpoint { .. }) => false,
+            Self::Executor(failure) => failure.is_transient,
+            _ => true,
+        }
     }
 }
 
@@ -146,9 +155,11 @@ impl Reconciler {
         Ok(is_idle)
     }
 
-    /// Whether the rollout comes from the backup of a cluster that may be alive. Both would write to the same sinks.
+    /// Whether the rollout or its job comes from the backup of a cluster that may be alive. Both would write to the same sinks.
     async fn may_run_elsewhere(&self, deployment: &Deployment) -> bool {
-        let is_inherited = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster != self.leader.cluster);
+        let Some(rollout) = &deployment.rollout else { return false };
+        let is_inherited = rollout.cluster != self.leader.cluster
+            || deployment.pinned_jobs().any(|job| self.leader.meta.state().inherited(job) != Ok(None));
         if !is_inherited || deployment.is_deleting {
             return false;
         }
@@ -175,6 +186,7 @@ impl Reconciler {
             Step::Prepare(old) => {
                 if let Some(rollout) = &deployment.rollout {
                     let standby = self.standbys.entry(rollout.next_job).or_default();
+                    standby.check_executors()?;
                     standby.prepare(leader, old, rollout.next_job, &rollout.target).await?;
                 }
             }
@@ -209,9 +221,7 @@ impl Reconciler {
 
     async fn cancel(&mut self, job: JobId, successor: Option<JobId>) -> Result<(), StepError> {
         if let Some(successor) = successor {
-            // The standby frees the slots if the successor is never submitted.
-            self.standbys.entry(successor).or_default();
-            self.leader.resources.transfer(job, successor).await;
+            self.transfer_slots(job, successor).await;
         }
         if self.leader.meta.state().job_head(job)?.is_none_or(|head| head.desired == DesiredState::Canceled) {
             return Ok(());
@@ -223,14 +233,23 @@ impl Reconciler {
     }
 
     async fn store(
-        &self,
+        &mut self,
         before: &Deployment,
         next: Box<Deployment>,
         submit: Option<Box<Command>>,
     ) -> Result<(), StepError> {
         let submitted = next.job.filter(|_| submit.is_some());
-        if !self.leader.store_deployment(next.clone(), submit).await? {
+        let unpinned: Vec<JobId> =
+            before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)).collect();
+        let retain = self.retains_checkpoints(before, &unpinned)?;
+        if !self.leader.store_deployment(next.clone(), submit, retain).await? {
             return Ok(());
+        }
+        // A version that could not be submitted leaves its slots to the rollback.
+        if let (Some(old), Some(new)) = (&before.rollout, &next.rollout)
+            && old.next_job != new.next_job
+        {
+            self.transfer_slots(old.next_job, new.next_job).await;
         }
         if let Some(job) = submitted {
             self.leader.catch_up(job).await?;
@@ -245,10 +264,33 @@ impl Reconciler {
                 "deployment advanced"
             );
         }
-        for job in before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)) {
+        for job in unpinned {
             self.delete_checkpoints(job)?;
         }
         Ok(())
+    }
+
+    async fn transfer_slots(&mut self, job: JobId, successor: JobId) {
+        // The standby frees the slots if the successor is never submitted.
+        self.standbys.entry(successor).or_default();
+        self.leader.resources.transfer(job, successor).await;
+    }
+
+    /// Whether replaced jobs keep their checkpoints: if their options say so, or if no job continues from them. Only a restore can
+    /// finish the part files that such a checkpoint has in progress.
+    fn retains_checkpoints(&self, deployment: &Deployment, replaced: &[JobId]) -> Result<bool, ReadError> {
+        let mut retains = deployment
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.target.spec.upgrade_mode == UpgradeMode::Stateless);
+        for job in replaced {
+            if let Some(record) = self.leader.meta.state().job(*job)? {
+                let config = self.leader.effective_config(&record.plan, &record.graph);
+                retains |=
+                    checkpointing(&config, &self.leader.settings.checkpoint_dir).externalized.keeps(record.status);
+            }
+        }
+        Ok(retains)
     }
 
     /// Deletes the files of the checkpoints that the log has just discarded. A new leader repeats this for all ended jobs.

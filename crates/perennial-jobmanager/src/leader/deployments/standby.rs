@@ -10,26 +10,58 @@ use perennial_types::config::options;
 use perennial_types::deployment::record::Version;
 use perennial_types::{JobId, JobStatus, TaskManagerId};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::job_master::wire;
 use crate::leader::Leader;
 use crate::resource_manager::Offer;
+use crate::session::Call;
 use crate::settings::{checkpointing, default_to_incremental};
+
+/// Attempts to start the executors. One may fail because a JobManager dies during the download.
+const START_ATTEMPTS: u32 = 3;
+
+#[derive(Debug, thiserror::Error)]
+#[error("TaskManager {taskmanager} cannot start the new version: {reason}")]
+pub(super) struct StartFailed {
+    taskmanager: TaskManagerId,
+    reason: String,
+    pub(super) is_transient: bool,
+}
 
 /// What is held for one job.
 #[derive(Default)]
 pub(super) struct Standby {
     /// The answer to the request for additional slots.
     offer: Option<watch::Receiver<Offer>>,
-    has_slots: bool,
-    /// Each token is cancelled when its TaskManager has answered. A start that failed is repeated by the JobMaster.
-    executors: BTreeMap<TaskManagerId, CancellationToken>,
+    /// Whether the slots are granted and all commands are sent.
+    is_requested: bool,
+    /// The latest command to start each executor; none if it has to be repeated.
+    executors: BTreeMap<TaskManagerId, Option<Call>>,
+    failed_rounds: u32,
 }
 
 impl Standby {
     pub(super) fn is_prepared(&self) -> bool {
-        self.has_slots && self.executors.values().all(CancellationToken::is_cancelled)
+        self.is_requested
+            && self
+                .executors
+                .values()
+                .all(|call| call.as_ref().is_none_or(|call| call.over.is_cancelled() && call.failure.get().is_none()))
+    }
+
+    /// Reports executors that have failed to start. The next preparation starts them again.
+    pub(super) fn check_executors(&mut self) -> Result<(), StartFailed> {
+        let mut failed = None;
+        for (taskmanager, call) in &mut self.executors {
+            if let Some(reason) = call.as_ref().and_then(|call| call.failure.get().cloned()) {
+                failed = Some((taskmanager.clone(), reason));
+                *call = None;
+            }
+        }
+        let Some((taskmanager, reason)) = failed else { return Ok(()) };
+        self.is_requested = false;
+        self.failed_rounds += 1;
+        Err(StartFailed { taskmanager, reason, is_transient: self.failed_rounds < START_ATTEMPTS })
     }
 
     /// Reserves the slots that `job` needs beyond those of `old`, and starts its executors where it will run. Waits for neither.
@@ -49,16 +81,16 @@ impl Standby {
             self.offer = Some(offer);
         }
         let granted = self.offer.as_ref().map(|offer| offer.borrow().granted.clone()).unwrap_or_default();
-        self.has_slots = missing == 0 || !granted.is_empty();
+        self.is_requested = missing == 0 || !granted.is_empty();
 
         let mut taskmanagers = taskmanagers_of(leader, old)?;
         taskmanagers.extend(granted.into_iter().map(|slot| slot.assignment.taskmanager));
-        taskmanagers.retain(|taskmanager| !self.executors.contains_key(taskmanager));
+        taskmanagers.retain(|taskmanager| self.executors.get(taskmanager).is_none_or(Option::is_none));
         let Some(start) = start_executor(leader, version)? else { return Ok(()) };
         for taskmanager in taskmanagers {
             if let Some(session) = leader.session(&taskmanager).await {
-                let answered = leader.sessions.call(&session, state.applied(), job, start.clone());
-                self.executors.insert(taskmanager, answered);
+                let call = leader.sessions.call(&session, state.applied(), job, start.clone());
+                self.executors.insert(taskmanager, Some(call));
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ fn stored(map: &Map) -> Deployment {
 
 fn store(deployment: Deployment, submit: Option<u8>) -> Command {
     let submit = submit.map(|number| Box::new(submit_command(job(number), request(number))));
-    Command::StoreDeployment { deployment: Box::new(deployment), submit }
+    Command::StoreDeployment { deployment: Box::new(deployment), submit, retain_checkpoints: false }
 }
 
 /// Deployment `a` with job 1, which has a checkpoint.
@@ -30,6 +30,15 @@ fn deployed() -> Map {
     map.run(reserve_kind(1, SnapshotKind::Checkpoint, "/c", &[]));
     map.run(complete_kind(1, SnapshotKind::Checkpoint, "/c/chk-1".to_owned(), 1));
     map
+}
+
+#[test]
+fn the_checkpoint_of_an_unpinned_job_can_be_retained() {
+    let mut map = deployed();
+    map.run(end_command(job(1), JobStatus::Canceled));
+    let deployment = Box::new(Deployment { job: None, ..stored(&map) });
+    assert_eq!(map.run(Command::StoreDeployment { deployment, submit: None, retain_checkpoints: true }), Outcome::Done);
+    assert_eq!(list::<kv::checkpoint::Checkpoints>(&map, job(1).as_bytes()).unwrap().len(), 1);
 }
 
 #[test]
