@@ -2,6 +2,7 @@
 
 mod alignment;
 mod application;
+mod autoscaling;
 mod back_in_time;
 mod backup;
 mod bad_input;

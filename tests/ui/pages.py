@@ -3,7 +3,7 @@
 from axe_playwright_python.sync_playwright import Axe
 from browser import close, go
 
-TABS = ["", "?tab=checkpoints", "?tab=exceptions", "?tab=timeline", "?tab=configuration"]
+TABS = ["", "?tab=checkpoints", "?tab=exceptions", "?tab=timeline", "?tab=autoscaling", "?tab=configuration"]
 OTHERS = ["/", "/ui/jobs", "/ui/taskmanagers", "/ui/taskmanagers/tm-1", "/ui/cluster", "/ui/logs", "/ui/submit", "/ui/configuration"]
 
 # What the first page may cost.

@@ -381,6 +381,10 @@ impl DispatcherGateway for Client {
         Ok(first.map(|first| follow::follow(self.clone(), job, first)))
     }
 
+    async fn autoscaling(&self, job: JobId) -> Result<Option<crate::query::Autoscaling>, Unavailable> {
+        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.autoscaling(job).await }).await
+    }
+
     async fn health(&self) -> Result<Option<ClusterHealth>, Unavailable> {
         self.at_any("ask", |endpoint| async move { endpoint.dispatcher.health().await }).await
     }

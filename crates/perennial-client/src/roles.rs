@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use perennial_types::config::for_executable;
 use perennial_types::{ArtifactManifest, JobGraph, PlanRequest, RequestId};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
@@ -126,7 +127,8 @@ pub(crate) async fn plan(program: &Path, request: &PlanRequest, under: Condition
     const ROLE: &str = "plan";
     let start = |source| RoleError::Start { role: ROLE, source };
     let exchange = Exchange::new().map_err(start)?;
-    let request = serde_json::to_vec(request).map_err(|error| start(error.into()))?;
+    let request = PlanRequest { config: for_executable(&request.config), ..request.clone() };
+    let request = serde_json::to_vec(&request).map_err(|error| start(error.into()))?;
     tokio::fs::write(exchange.request(), request).await.map_err(start)?;
     let mut command = Command::new(program);
     command.arg(ROLE).arg("--request").arg(exchange.request()).arg("--output").arg(exchange.answer());

@@ -1,8 +1,9 @@
 //! What holds a job up, in one sentence for each cause, with what helps.
 //!
 //! A pure function over what is known of the job. `perennial job explain` and the job's page show the same sentences.
-//! [`health()`] is the same for the cluster as a whole.
+//! [`health()`] is the same for the cluster as a whole. [`Autoscaler`] derives a parallelism from the same metrics.
 
+mod autoscaler;
 mod bottleneck;
 mod event_time;
 mod health;
@@ -21,6 +22,7 @@ use perennial_types::{
 
 use self::tasks::{Task, Vertex};
 
+pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingRequest};
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
 pub use self::health::{Facts, LeaderFacts, Reply, health, with_provisioning};
 

@@ -34,7 +34,7 @@ pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> O
     let waited_for = bottleneck(graph, &loads);
     let at = waited_for.or_else(|| loads.iter().position(|load| load.busy >= BUSY_MIN))?;
     let vertex = vertices.get(at)?;
-    let task = vertex.tasks.iter().max_by(|one, other| one.busy().total_cmp(&other.busy()))?;
+    let task = vertex.busiest()?;
     let is_keyed = graph.edges.iter().any(|edge| edge.target == at && edge.ship == ShipStrategy::Hash);
     let rescale = format!("`perennial rescale {job} -p N` gives it more subtasks.");
     skew(vertex, task)
@@ -134,7 +134,7 @@ fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
 }
 
 /// The busiest subtask gets far more records than the others, which have time to spare.
-fn skew(vertex: &Vertex<'_>, busiest: &Task<'_>) -> Option<Cause> {
+pub(super) fn skew(vertex: &Vertex<'_>, busiest: &Task<'_>) -> Option<Cause> {
     let recent = |task: &Task<'_>| task.metrics().recent.records_in;
     // A very slow function handles too few records in the last seconds.
     let has_recent = recent(busiest) >= SKEW_RECORDS_MIN;

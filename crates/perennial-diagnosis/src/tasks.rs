@@ -30,6 +30,10 @@ impl Task<'_> {
         self.0.subtask
     }
 
+    pub(super) fn attempt(&self) -> u32 {
+        self.0.attempt
+    }
+
     pub(super) fn metrics(&self) -> &TaskMetrics {
         &self.0.metrics
     }
@@ -64,7 +68,7 @@ impl Task<'_> {
 /// A vertex with its subtasks that run.
 #[derive(Debug)]
 pub(super) struct Vertex<'a> {
-    about: &'a JobVertex,
+    pub(super) about: &'a JobVertex,
     /// Vertices before it.
     pub(super) inputs: Vec<usize>,
     pub(super) tasks: Vec<Task<'a>>,
@@ -88,6 +92,10 @@ impl<'a> Vertex<'a> {
 
     pub(super) fn name(&self) -> String {
         quoted(&self.about.name)
+    }
+
+    pub(super) fn busiest(&self) -> Option<&Task<'a>> {
+        self.tasks.iter().max_by(|one, other| one.busy().total_cmp(&other.busy()))
     }
 
     /// The name of one of its operators.

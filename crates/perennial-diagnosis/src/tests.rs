@@ -22,10 +22,10 @@ const NOW: i64 = NOW_MS as i64;
 /// A job that is well: a source with two subtasks, and a window behind an exchange by key.
 pub(crate) struct Job {
     pub(crate) summary: JobSummary,
-    graph: JobGraph,
+    pub(crate) graph: JobGraph,
     pub(crate) executions: Vec<ExecutionSummary>,
     pub(crate) checkpoints: CheckpointStatistics,
-    takes_checkpoints: bool,
+    pub(crate) takes_checkpoints: bool,
     pub(crate) exceptions: Vec<ExceptionEntry>,
 }
 

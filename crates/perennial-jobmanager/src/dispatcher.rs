@@ -428,6 +428,14 @@ impl DispatcherGateway for DispatcherHandle {
         .await
     }
 
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        self.at_leader(
+            |leader| async move { leader.autoscaling(job).await },
+            |client| async move { client.autoscaling(job).await },
+        )
+        .await
+    }
+
     async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
         self.at_leader(
             |leader| async move { self.local.health(&leader).await },
@@ -510,6 +518,10 @@ impl DispatcherGateway for LeaderOnly {
 
     async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         lead_here(&self.role).await?.watch(job).await
+    }
+
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        lead_here(&self.role).await?.autoscaling(job).await
     }
 
     async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {

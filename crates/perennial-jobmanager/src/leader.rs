@@ -6,6 +6,7 @@
 mod answers;
 mod attach;
 mod deployments;
+mod autoscale;
 mod history;
 mod jobs;
 mod metrics;
@@ -59,6 +60,7 @@ pub(crate) struct Leader {
     pub(crate) job_ended: Notify,
     /// Woken when a deployment was written.
     deployment_changed: Notify,
+    autoscalers: autoscale::Autoscalers,
     sessions: Arc<Sessions>,
     tasks: TaskGroup,
     /// A committed entry of this epoch: the intent behind stopping what no job owns.
@@ -155,6 +157,7 @@ impl Leader {
             resources,
             job_ended: Notify::new(),
             deployment_changed: Notify::new(),
+            autoscalers: autoscale::Autoscalers::default(),
             sessions,
             tasks: tasks.clone(),
             index,
@@ -163,6 +166,7 @@ impl Leader {
             group_watermarks: std::sync::Mutex::default(),
             unsure: std::sync::Mutex::default(),
         });
+        tasks.spawn("autoscaler", OnError::Report, autoscale::run(Arc::clone(&this)));
         tasks.spawn("retention", OnError::Report, retention::run(Arc::clone(&this), tasks.token().clone()));
         this
     }

@@ -7,10 +7,13 @@ use std::time::Duration;
 use perennial_coordination::checkpoint;
 use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
+use perennial_diagnosis::AutoscalerSettings;
 use perennial_meta::StateReader;
 use perennial_rpc::transport::peer_timeout;
 use perennial_state::Places;
-use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, Origin, options};
+use perennial_types::config::{
+    AUTOSCALER_OPTIONS, CheckpointingMode, ExternalizedCheckpointRetention, Origin, options,
+};
 use perennial_types::{Configuration, Home};
 use tracing::warn;
 
@@ -154,6 +157,15 @@ pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>, recorde
         && !config.get(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT)
 }
 
+/// How a job is autoscaled, if at all. Its executable never sees the options given at submission, so their precedence is applied here.
+pub(crate) fn autoscaling(
+    job: &BTreeMap<String, String>,
+    submitted: &BTreeMap<String, String>,
+) -> Option<AutoscalerSettings> {
+    let config = options_of(&job.clone().into_iter().chain(submitted.clone()).collect(), AUTOSCALER_OPTIONS);
+    config.get(&options::AUTOSCALER_ENABLED).then(|| AutoscalerSettings::new(&config))
+}
+
 /// The restart strategy that a job's options name; `checkpoints` says whether it takes any.
 pub(crate) fn restart_policy(job: &BTreeMap<String, String>, checkpoints: bool) -> Policy {
     Policy::new(&options_of(job, "restart-strategy."), checkpoints)
@@ -185,6 +197,14 @@ mod tests {
             policy(&[("restart-strategy.type", "exponential-delay"), ("restart-strategy.fixed-delay.delay", "soon")]),
             Policy::ExponentialDelay(Backoff::default())
         );
+    }
+
+    #[test]
+    fn autoscaling_is_off_by_default_and_the_submission_overrides_the_job() {
+        let enabled = |value: bool| BTreeMap::from([(options::AUTOSCALER_ENABLED.key.to_owned(), value.to_string())]);
+        assert!(autoscaling(&BTreeMap::new(), &BTreeMap::new()).is_none());
+        assert!(autoscaling(&enabled(true), &BTreeMap::new()).is_some());
+        assert!(autoscaling(&enabled(true), &enabled(false)).is_none());
     }
 
     #[test]

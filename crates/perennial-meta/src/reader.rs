@@ -124,6 +124,12 @@ impl StateReader {
         Ok(known.map(|known| (known.newest, known.first_attempt)))
     }
 
+    /// The ids of a job's last rescale requests, oldest first.
+    pub fn rescale_requests(&self, job: JobId) -> Result<Vec<RequestId>, ReadError> {
+        let known = read::<kv::rescale::RescalesOfJobs>(&Shared(&self.state), &job)?;
+        Ok(known.map(|known| known.requests()).unwrap_or_default())
+    }
+
     /// Whether a wish for another parallelism of a job is known.
     pub fn knows_rescale(&self, job: JobId, request: RequestId) -> Result<bool, ReadError> {
         let known = read::<kv::rescale::RescalesOfJobs>(&Shared(&self.state), &job)?;

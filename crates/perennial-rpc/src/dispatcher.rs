@@ -81,6 +81,12 @@ pub trait DispatcherGateway: Send + Sync + 'static {
     /// Answers a question; [`Ask::ask`] gives the answer its type.
     async fn answer(&self, query: Query) -> Result<Answer, Unavailable>;
 
+    /// The autoscaler's decisions for a job; `None` if there is no such job, or the cluster's release has no autoscaler.
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        let _ = job;
+        Ok(None)
+    }
+
     /// The health of the cluster; `None` if the asked member or the leader is of a release that does not know it.
     async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
         Ok(None)

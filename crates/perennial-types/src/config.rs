@@ -136,8 +136,19 @@ pub enum SetError {
     },
 }
 
+/// Prefix of the autoscaler's options.
+pub const AUTOSCALER_OPTIONS: &str = "job.autoscaler.";
+
+/// The options of a job without those that only the leader reads. An executable refuses keys that its release does not know.
+pub fn for_executable(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut options = options.clone();
+    options.retain(|key, _| !key.starts_with(AUTOSCALER_OPTIONS));
+    options
+}
+
 /// What the options begin with that a job may have of its own.
-const JOB_OPTIONS: [&str; 5] = ["execution.", "parallelism.", "pipeline.", "restart-strategy.", "state."];
+const JOB_OPTIONS: [&str; 6] =
+    ["execution.", AUTOSCALER_OPTIONS, "parallelism.", "pipeline.", "restart-strategy.", "state."];
 
 /// Options of `standalone-job` itself, whose keys look like those of a job.
 const APPLICATION_OPTIONS: [&str; 3] =
@@ -328,6 +339,16 @@ mod tests {
         config.set("parallelism.default", "7", flag).unwrap();
         config.set("parallelism.default", "2", file).unwrap();
         assert_eq!(config.get(&options::PARALLELISM_DEFAULT).get(), 7);
+    }
+
+    #[test]
+    fn autoscaler_options_belong_to_the_job_but_do_not_reach_its_executable() {
+        let mut config = Configuration::new();
+        for key in [options::AUTOSCALER_MAX_PARALLELISM.key, options::PARALLELISM_DEFAULT.key] {
+            config.set(key, "4", Origin::Flag(key.to_owned())).unwrap();
+        }
+        assert_eq!(config.of_jobs().len(), 2);
+        assert_eq!(Vec::from_iter(for_executable(&config.of_jobs()).keys()), [options::PARALLELISM_DEFAULT.key]);
     }
 
     #[test]

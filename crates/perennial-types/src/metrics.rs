@@ -23,6 +23,12 @@ pub const NEXT_EVENT_TIMER: &str = "nextEventTimer";
 /// Metric of an operator that makes watermarks: splits of its source that have given no record for a while, and for which event time waits.
 pub const SILENT_SPLITS: &str = "silentSplits";
 
+/// Metric of a source: records that are available and not emitted yet. Flink's name.
+pub const PENDING_RECORDS: &str = "pendingRecords";
+
+/// Metric of a source: splits that the subtask reads.
+pub const ASSIGNED_SPLITS: &str = "assignedSplits";
+
 /// Metric of an operator with keyed state: estimated bytes of it in memory.
 pub const STATE_MEMORY_BYTES: &str = "stateMemoryBytes";
 

@@ -16,6 +16,7 @@ const SUBJECTS: [(&str, &[&str]); 13] = [
     ("Jobs", &["execution.", "parallelism.", "pipeline.", "slot.", "task."]),
     ("Checkpoints and savepoints", &["execution.checkpointing.", "execution.state-recovery."]),
     ("Restarts after failures", &["restart-strategy."]),
+    ("Autoscaling", &["job.autoscaler."]),
     ("S3", &["s3."]),
     ("REST and clients", &["client.", "rest.", "web."]),
     ("History server", &["historyserver."]),

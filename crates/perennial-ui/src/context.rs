@@ -91,7 +91,16 @@ impl<'a> Context<'a> {
 
     /// Asks the leader, and does not wait long for one.
     pub(crate) async fn ask_leader<Q: query::Question>(&self, question: Q) -> Result<Q::Answer, Unavailable> {
-        let answer = tokio::time::timeout(PATIENCE, self.gateway.ask(question)).await;
+        Self::with_timeout(self.gateway.ask(question)).await
+    }
+
+    /// The autoscaler's decisions for a job.
+    pub(crate) async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        Self::with_timeout(self.gateway.autoscaling(job)).await
+    }
+
+    async fn with_timeout<T>(request: impl Future<Output = Result<T, Unavailable>>) -> Result<T, Unavailable> {
+        let answer = tokio::time::timeout(PATIENCE, request).await;
         answer.unwrap_or_else(|_| {
             Err(Unavailable::NoLeader { reason: format!("no answer within {} ms", PATIENCE.as_millis()) })
         })

@@ -241,6 +241,8 @@ pub static OPERATIONS: &[Operation] = &[
         .of(Of::Ours("`/jobs/overview` with what a job waits for, its slots, restarts and failure")),
     of_jobs("/cluster/jobs/{jobid}", || get(ours::job))
         .of(Of::Ours("`/jobs/{jobid}` with the same, its artifact, where its checkpoints go, and every subtask")),
+    read("/cluster/jobs/{jobid}/autoscaling", || get(ours::autoscaling))
+        .of(Of::Ours("the autoscaler's latest evaluation and its decisions with their reasons, newest first")),
     read("/cluster/jobs/{jobid}/checkpoints", || get(ours::kept_checkpoints))
         .of(Of::Ours("the checkpoints and savepoints from which the job can be started now, newest first")),
     read("/cluster/taskmanagers", || get(ours::taskmanagers))

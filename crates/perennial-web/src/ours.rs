@@ -5,7 +5,7 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use perennial_client::query::KeptCheckpoint;
+use perennial_client::query::{Autoscaling, KeptCheckpoint};
 use perennial_client::rest::{Job, JobLine, TaskManager};
 use perennial_client::{Ask, query};
 use serde::Serialize;
@@ -25,6 +25,11 @@ pub(crate) async fn job(
     Query(parameters): Parameters,
 ) -> Result<Answer<Job>, Refusal> {
     Ok(read::job(&*web.gateway, &id, &parameters).await?.answer(Job::with_ours))
+}
+
+pub(crate) async fn autoscaling(State(web): Shared, Path(id): Path<String>) -> Result<Json<Autoscaling>, Refusal> {
+    let job = job_id(&id)?;
+    web.gateway.autoscaling(job).await?.map(Json).ok_or_else(|| Refusal::no_such_job(job))
 }
 
 #[derive(Debug, Serialize)]

@@ -334,6 +334,12 @@ impl DispatcherGateway for Fake {
         snapshots::dispose(path)
     }
 
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        let mut report = query::Autoscaling::default();
+        report.decisions.push(query::ScalingDecision::new(5, "scale-up", "why".to_owned()));
+        Ok((job == RUNNING).then_some(report))
+    }
+
     async fn rescale_job(&self, job: JobId, _: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
         self.led()?;
         match (job, wanted) {

@@ -8,6 +8,7 @@ use perennial::{CheckpointId, Gauge, RuntimeContext, Source, SourceOutput, Sourc
 use perennial_formats::FormatError;
 use perennial_kafka::consumer::find_positions;
 use perennial_kafka::{Cluster, Consumer, Event, Fetched, Position, Start, TopicPartition};
+use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS};
 
 use super::source::Plan;
 use super::split::{KafkaSplit, is_mine};
@@ -70,6 +71,7 @@ pub(super) struct KafkaReader<D, S> {
     /// Where the partitions were, by checkpoints that are not complete.
     checkpoints: BTreeMap<CheckpointId, BTreeMap<TopicPartition, i64>>,
     pending_records: Option<Gauge>,
+    assigned_splits: Option<Gauge>,
     /// When the turn of `fetched` began.
     turn_began: Instant,
     /// When the group hears next of what was read, if it does so by the clock.
@@ -93,6 +95,7 @@ impl<D, S> KafkaReader<D, S> {
             unpacked: Vec::new(),
             checkpoints: BTreeMap::new(),
             pending_records: None,
+            assigned_splits: None,
             turn_began: Instant::now(),
             commit_at: None,
         }
@@ -286,7 +289,8 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
     fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<KafkaSplit>>) -> Result<(), UserError> {
         self.schema.open()?;
         self.subtask = (context.subtask(), context.parallelism());
-        self.pending_records = Some(context.metrics().gauge("pendingRecords"));
+        self.pending_records = Some(context.metrics().gauge(PENDING_RECORDS));
+        self.assigned_splits = Some(context.metrics().gauge(ASSIGNED_SPLITS));
         let (waker, settings) = (context.waker(), &self.plan.settings);
         let (topics, options, mut dial) = (self.plan.topics.clone(), settings.consumer.clone(), settings.dial.clone());
         if let Some(prefix) = &options.client_id_prefix {
@@ -315,6 +319,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
             if std::mem::take(&mut self.is_divided_anew) {
                 // Also a subtask without any says so: nobody waits for its watermark.
                 let open = self.readings.values().filter(|reading| !reading.has_ended());
+                self.assigned_splits.iter().for_each(|gauge| gauge.set(open.clone().count() as f64));
                 out.set_splits(open.map(|reading| reading.split));
             }
             if self.fetched.is_some() {

@@ -13,6 +13,7 @@ use perennial_rpc::taskmanager::{
     VertexShape,
 };
 use perennial_types::config::CheckpointingMode;
+use perennial_types::config::for_executable;
 use perennial_types::{JobGraph, PlanRequest, SnapshotKind};
 
 use super::About;

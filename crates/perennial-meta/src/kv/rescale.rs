@@ -34,6 +34,11 @@ impl Rescales {
         Self { newest, first_attempt, earlier }
     }
 
+    /// The remembered requests, oldest first.
+    pub(crate) fn requests(&self) -> Vec<RequestId> {
+        self.earlier.iter().copied().chain([self.newest.request]).collect()
+    }
+
     /// Whether this was wanted before.
     pub(crate) fn knows(&self, request: RequestId) -> bool {
         self.newest.request == request || self.earlier.contains(&request)

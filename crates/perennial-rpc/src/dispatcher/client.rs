@@ -288,6 +288,12 @@ impl DispatcherGateway for DispatcherClient {
         )))
     }
 
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        let asked = serde_json::to_vec(&job).map_err(|error| self.unreachable(error))?;
+        let json = self.get_answer(query::AUTOSCALING, asked, true).await?;
+        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
+    }
+
     async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
         let json = self.get_answer(query::HEALTH, b"null".to_vec(), true).await?;
         serde_json::from_slice(&json).map_err(|error| self.unreachable(error))

@@ -4,6 +4,7 @@
 //! [`Answer`] are released and exhaustive, so a new question is a provided method instead, like [`DispatcherGateway::health`].
 
 mod activity;
+mod autoscaling;
 mod explain;
 mod health;
 mod history;
@@ -27,6 +28,7 @@ use crate::group::Node;
 use crate::taskmanager::{Finding, Inquiry};
 
 pub use activity::{JobActivity, RunningTask};
+pub use autoscaling::{Autoscaling, ScalingDecision};
 pub use explain::{Cause, Explanation};
 pub use health::{ClusterHealth, MemberHealth, Reason, ReasonKind, Verdict};
 pub use history::CheckpointHistory;
@@ -34,6 +36,9 @@ pub use leaders::LeaderChange;
 pub use load::{Load, StateSize};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
 pub use stored::{StoredAt, StoredFiles};
+
+/// The name of [`DispatcherGateway::autoscaling`] on the wire.
+pub(super) const AUTOSCALING: &str = "Autoscaling";
 
 /// The name under which [`DispatcherGateway::health`] travels among the questions.
 pub(super) const HEALTH: &str = "Health";

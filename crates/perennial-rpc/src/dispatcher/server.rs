@@ -260,6 +260,16 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
             let response = deployment::answer(self.gateway.deployments().await);
             return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
         }
+        if question == query::AUTOSCALING {
+            let job = serde_json::from_slice(&asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let answer = match self.gateway.autoscaling(job).await {
+                Ok(report) => Answer::Answer(
+                    serde_json::to_vec(&report).map_err(|error| Status::internal(error.to_string()))?.into(),
+                ),
+                Err(error) => Answer::Unavailable(error.into()),
+            };
+            return Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }));
+        }
         // Every role that may call this method may read it.
         if question == query::HEALTH {
             let answer = match self.gateway.health().await {

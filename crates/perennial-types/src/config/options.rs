@@ -265,6 +265,38 @@ options! {
         "Owner of the files that a job starts from, as with `--claimMode`. `NO_CLAIM`: the user. `CLAIM`: the job, \
          which deletes the files when it no longer needs them.";
 
+    // --- autoscaling
+    AUTOSCALER_ENABLED: bool = "job.autoscaler.enabled", "false",
+        "If true, the leader adjusts the job's parallelism to its load.";
+    AUTOSCALER_SCALING_ENABLED: bool = "job.autoscaler.scaling.enabled", "true",
+        "If false, the autoscaler only shows its recommendations.";
+    AUTOSCALER_STABILIZATION: Duration = "job.autoscaler.stabilization.interval", "30 s",
+        "Time after a start, restart or rescale in which the autoscaler ignores the job's metrics.";
+    AUTOSCALER_METRICS_WINDOW: Duration = "job.autoscaler.metrics.window", "1 min",
+        "Time over which the autoscaler averages rates and busy time; at least 3 s.";
+    AUTOSCALER_UTILIZATION_TARGET: f64 = "job.autoscaler.utilization.target", "0.7",
+        "Fraction of the time that the busiest subtask should be busy after a rescale, from 0.01 to 0.95.";
+    AUTOSCALER_UTILIZATION_BOUNDARY: f64 = "job.autoscaler.target.utilization.boundary", "0.3",
+        "How far the utilization may differ from its target without a rescale.";
+    AUTOSCALER_UTILIZATION_MAX: Option<f64> = "job.autoscaler.utilization.max", "",
+        "Utilization above which the job is scaled up; at most 0.95. By default, the target plus the boundary.";
+    AUTOSCALER_UTILIZATION_MIN: Option<f64> = "job.autoscaler.utilization.min", "",
+        "Utilization below which the job is scaled down. By default, the target minus the boundary.";
+    AUTOSCALER_CATCH_UP: Duration = "job.autoscaler.catch-up.duration", "5 min",
+        "Time in which the job should process the backlog of its sources. 0 adds no capacity for a backlog.";
+    AUTOSCALER_SCALE_DOWN_INTERVAL: Duration = "job.autoscaler.scale-down.interval", "10 min",
+        "Time for which the utilization must stay low before the job is scaled down.";
+    AUTOSCALER_SCALE_DOWN_MAX_FACTOR: f64 = "job.autoscaler.scale-down.max-factor", "0.6",
+        "Largest fraction of a vertex's subtasks that one scale-down removes.";
+    AUTOSCALER_MIN_PARALLELISM: NonZeroU32 = "job.autoscaler.vertex.min-parallelism", "1",
+        "Parallelism below which the autoscaler does not scale a vertex down.";
+    AUTOSCALER_MAX_PARALLELISM: NonZeroU32 = "job.autoscaler.vertex.max-parallelism", "200",
+        "Parallelism above which the autoscaler does not scale a vertex up.";
+    AUTOSCALER_EFFECTIVENESS_DETECTION: bool = "job.autoscaler.scaling.effectiveness.detection.enabled", "true",
+        "If true, an ineffective scale-up prevents the next one for an hour.";
+    AUTOSCALER_EFFECTIVENESS_THRESHOLD: f64 = "job.autoscaler.scaling.effectiveness.threshold", "0.1",
+        "Fraction of the expected gain in capacity below which a scale-up is ineffective.";
+
     // --- restarts
     RESTART_STRATEGY: Option<RestartStrategyType> = "restart-strategy.type", "",
         "Decides if and when a job restarts after a failure. Without it, a job with checkpoints restarts as with \

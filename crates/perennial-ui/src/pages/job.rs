@@ -1,5 +1,6 @@
 //! One job: how it stands, what can be done with it, and one of several views.
 
+mod autoscaling;
 mod causes;
 mod checkpoint;
 mod checkpoints;
@@ -34,6 +35,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
             ("checkpoints", context.text("Checkpoints", "檢查點")),
             ("exceptions", context.text("Exceptions", "例外")),
             ("timeline", context.text("Timeline", "時間軸")),
+            ("autoscaling", context.text("Autoscaling", "自動調整")),
             ("configuration", context.text("Configuration", "設定")),
         ],
     );
@@ -48,6 +50,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
         "checkpoints" => checkpoints::sections(context, view, &job).await?,
         "exceptions" => exceptions::sections(context, &job).await?,
         "timeline" => timeline::sections(context, view, &job).await?,
+        "autoscaling" => autoscaling::sections(context, id).await,
         "configuration" => configuration::sections(context, &job),
         _ => graph::sections(context, view, &job),
     });

@@ -1,13 +1,11 @@
 //! What runs, in a line each: a job, or a subtask on a TaskManager.
 
+use perennial_types::metrics::PENDING_RECORDS;
 use perennial_types::{CheckpointStatistics, JobGraph, JobId, TaskManagerId};
 use serde::{Deserialize, Serialize};
 
 use super::Load;
 use crate::dispatcher::ExecutionSummary;
-
-/// Metric of sources that know how much there is: Flink's name.
-const PENDING_RECORDS: &str = "pendingRecords";
 
 /// What a running job does.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

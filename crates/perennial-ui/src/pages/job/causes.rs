@@ -21,7 +21,7 @@ pub(super) fn list(context: &Context<'_>, summary: &JobSummary, explained: Optio
 }
 
 /// A text whose names and commands stand between backticks.
-fn marked(text: &str) -> Markup {
+pub(super) fn marked(text: &str) -> Markup {
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 

@@ -1,0 +1,103 @@
+//! Feeds each job's autoscaler with metrics, and requests the rescales that it decides on.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use perennial_base::unix_ms;
+use perennial_diagnosis::{Autoscaler, Observation, ScalingRequest};
+use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::dispatcher::query::Autoscaling;
+use perennial_types::{JobId, Parallelism};
+use tracing::{info, warn};
+
+use super::Leader;
+use super::jobs::{unreadable, unwritten};
+use crate::masters::JobMasterHandle;
+use crate::settings::autoscaling;
+
+/// Tasks are sampled as often.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The autoscaler of each running job; `None` where it is disabled.
+#[derive(Default)]
+pub(super) struct Autoscalers(Mutex<HashMap<JobId, Option<Autoscaler>>>);
+
+impl Autoscalers {
+    fn lock(&self) -> MutexGuard<'_, HashMap<JobId, Option<Autoscaler>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls the job's autoscaler, if it is enabled.
+    fn with<T>(&self, handle: &JobMasterHandle, call: impl FnOnce(&mut Autoscaler) -> T) -> Option<T> {
+        let about = &handle.about;
+        let create = || autoscaling(&about.config, &about.plan.config).map(Autoscaler::new);
+        self.lock().entry(about.job).or_insert_with(create).as_mut().map(call)
+    }
+}
+
+/// Runs until the leadership ends.
+pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
+    let work = async {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            leader.autoscale().await;
+        }
+    };
+    leader.token().run_until_cancelled(work).await;
+    Ok(())
+}
+
+impl Leader {
+    /// The decisions for a job; `None` if there is no such job.
+    pub(crate) async fn autoscaling(&self, job: JobId) -> Result<Option<Autoscaling>, Unavailable> {
+        self.meta.read_barrier().await.map_err(unwritten)?;
+        let state = self.meta.state();
+        let Some(handle) = self.masters.get(job) else {
+            return Ok(state.job_head(job).map_err(unreadable)?.map(|_| Autoscaling::default()));
+        };
+        let requests = state.rescale_requests(job).map_err(unreadable)?;
+        let graph = Arc::clone(&handle.view.borrow().graph);
+        Ok(Some(self.autoscalers.with(&handle, |autoscaler| autoscaler.report(&graph, &requests)).unwrap_or_default()))
+    }
+
+    /// Slots that a job can get in addition to its own.
+    async fn available_slots(&self) -> u32 {
+        let taskmanagers = self.resources.describe().await.unwrap_or_default();
+        taskmanagers.iter().filter(|one| one.unfit.is_none()).map(|one| one.free_slots).sum()
+    }
+
+    async fn autoscale(self: &Arc<Self>) {
+        self.autoscalers.lock().retain(|job, _| self.masters.get(*job).is_some());
+        let mut jobs = self.masters.all();
+        jobs.retain(|handle| self.autoscalers.with(handle, |_| ()).is_some());
+        if jobs.is_empty() {
+            return;
+        }
+        let available_slots = self.available_slots().await;
+        // One rescale per period, so that two jobs do not count on the same slots.
+        let first = jobs.iter().find_map(|handle| Some((handle, self.evaluate_load(handle, available_slots)?)));
+        let Some((handle, ScalingRequest { id, parallelism, reason })) = first else { return };
+        let job = handle.about.job;
+        match self.rescale(job, id, Parallelism::Vertices(parallelism)).await {
+            Ok(()) => info!(job_id = %job, reason, "the autoscaler rescales the job"),
+            Err(error) => {
+                warn!(job_id = %job, %error, "the autoscaler cannot rescale the job");
+                self.autoscalers.with(handle, |autoscaler| autoscaler.request_failed(unix_ms(), &error.to_string()));
+            }
+        }
+    }
+
+    fn evaluate_load(&self, handle: &JobMasterHandle, available_slots: u32) -> Option<ScalingRequest> {
+        let rescale = self.meta.state().rescale(handle.about.job).ok()?.map(|(rescale, _)| rescale);
+        let view = Arc::clone(&handle.view.borrow());
+        // A rescale would abort the savepoint or stop that a user waits for.
+        if view.requested.is_some() {
+            return None;
+        }
+        let job = view.symptoms(&view.summary, unix_ms());
+        let observation = Observation { job, rescale: rescale.as_ref(), available_slots };
+        self.autoscalers.with(handle, |autoscaler| autoscaler.observe(&observation))?
+    }
+}
