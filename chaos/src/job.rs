@@ -51,7 +51,7 @@ impl Job {
             let keys = format!("--keys={}", load.keys);
             match &load.graph {
                 Some(words) => vec![keys, format!("--graph={}", words.join(",")), format!("--rate={}", load.rate)],
-                None => vec![keys, format!("--every={}", load.every)],
+                None => vec![keys, format!("--every={}", load.every), format!("--delay-ms={}", load.delay_ms)],
             }
         };
         [store.arguments().to_vec(), self.args.clone().unwrap_or_else(built_in)].concat()

@@ -48,6 +48,8 @@ pub(crate) struct Now {
     pub(crate) waiting: Option<JobId>,
     /// Every connection of a task, with `None` for those that are closed.
     pub(crate) tasks: Vec<Option<Task>>,
+    /// How long the latest records of each of them have waited for their source.
+    pub(crate) lags_us: BTreeMap<usize, u64>,
     /// Whether a source of the user's has connected.
     pub(crate) has_wrapper: bool,
     /// Whether a record has passed a source or sink.
@@ -109,6 +111,7 @@ impl Journal {
             health: None,
             waiting: None,
             tasks: Vec::new(),
+            lags_us: BTreeMap::new(),
             has_wrapper: false,
             has_records: false,
             transactions: Vec::new(),

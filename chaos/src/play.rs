@@ -97,6 +97,8 @@ struct Play<'a> {
     rollout: Rollout,
     /// When a fault last began or ended. Answers to earlier questions may be outdated.
     changed: Instant,
+    /// When the rate of the input changed, until the job has caught up.
+    rate_changed: Option<Instant>,
     /// Restarts of the job when the last fault began.
     restarts: u32,
     /// A fault has hit tasks since the cluster was last whole.
@@ -222,6 +224,7 @@ impl<'a> Play<'a> {
             claims: Claims::default(),
             rollout: Rollout::default(),
             changed: Instant::now(),
+            rate_changed: None,
             restarts: 0,
             may_restart: false,
             has_damaged_state: false,

@@ -99,6 +99,9 @@ pub(crate) struct Load {
     pub(crate) parallelism: u32,
     pub(crate) keys: u64,
     pub(crate) every: u64,
+    /// The built-in job sleeps so long for each record.
+    #[serde(rename = "delay-ms")]
+    pub(crate) delay_ms: u64,
     /// The words of the job `verified_graph`, which then replaces `verified_sums`.
     pub(crate) graph: Option<Vec<String>>,
     /// The input has at least so many records.
@@ -202,6 +205,7 @@ impl Default for Load {
             parallelism: 2,
             keys: 1200,
             every: 10,
+            delay_ms: 0,
             graph: None,
             records: 0,
             options,
@@ -212,6 +216,13 @@ impl Default for Load {
 }
 
 impl Scenario {
+    /// Whether the job may rescale by itself.
+    pub(crate) fn is_autoscaled(&self) -> bool {
+        let key = perennial_types::config::options::AUTOSCALER_ENABLED.key;
+        let value = self.file.load.options.get(key).or_else(|| self.file.cluster.options.get(key));
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     pub(crate) fn parse(name: &str, text: &str) -> Result<Self> {
         let parse = || {
             let file: File = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;

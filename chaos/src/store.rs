@@ -4,6 +4,7 @@
 
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -52,8 +53,10 @@ struct Shared {
 struct Topic {
     /// The newest message to the sources.
     input: Input,
-    /// The first number arrives when the first source connects.
+    /// When the current rate began. The first number arrives when the first source connects.
     began: Option<Instant>,
+    /// The time that the numbers before `began` would have taken at the current rate.
+    earlier: Duration,
     sources: Vec<TcpStream>,
     is_closed: bool,
 }
@@ -63,7 +66,8 @@ impl Store {
         let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen at {ip}"))?;
         sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(ACCEPT_TIMEOUT))?;
         let input = Input { rate, elapsed_us: 0, limit: 0, is_whole: false };
-        let topic = Mutex::new(Topic { input, began: None, sources: Vec::new(), is_closed: false });
+        let topic =
+            Mutex::new(Topic { input, began: None, earlier: Duration::ZERO, sources: Vec::new(), is_closed: false });
         let (address, shared) = (listener.local_addr()?, Arc::new(Shared { journal: journal.clone(), topic }));
         let serving = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || serving.serve(&listener))?;
@@ -73,6 +77,17 @@ impl Store {
     /// The arguments that lead a job here.
     pub(crate) fn arguments(&self) -> [String; 2] {
         [format!("--{}", wire::ARGUMENT), self.address.to_string()]
+    }
+
+    /// Changes the rate from now on. Sources multiply rate and elapsed time, so the time is scaled to keep that product.
+    pub(crate) fn set_rate(&self, rate: NonZeroU64) {
+        let mut topic = self.shared.topic();
+        if let Some(began) = topic.began {
+            topic.earlier = (topic.earlier + began.elapsed()).mul_f64(topic.input.rate as f64 / rate.get() as f64);
+            topic.began = Some(Instant::now());
+        }
+        topic.input.rate = rate.get();
+        topic.tell();
     }
 
     /// Ends the input after at least so many records, at a multiple of `round`. Gives its length.
@@ -94,10 +109,11 @@ impl Drop for Store {
 
 impl Topic {
     fn tell(&mut self) {
-        let Some(elapsed) = self.began.map(|began| began.elapsed()) else { return };
+        let Some(elapsed) = self.began.map(|began| self.earlier + began.elapsed()) else { return };
         self.input.elapsed_us = elapsed.as_micros() as u64;
         if !self.input.is_whole {
-            self.input.limit = ((elapsed + AHEAD).as_secs_f64() * self.input.rate as f64) as u64;
+            // A source may have read up to the limit of a higher rate.
+            self.input.limit = self.input.limit.max(((elapsed + AHEAD).as_secs_f64() * self.input.rate as f64) as u64);
         }
         let input = self.input;
         self.sources.retain(|source| wire::send(source, &input).is_ok());
@@ -174,6 +190,7 @@ impl Shared {
                 Said::Slice(slice) => {
                     let mut now = self.journal.now();
                     now.has_records |= slice.records > 0;
+                    now.lags_us.insert(task, slice.waited_us);
                     now.record(What::Slice(task, slice));
                 }
                 Said::Prepare { checkpoint, bytes } => {

@@ -62,7 +62,10 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let changed = placement.iter().find(|task| !before.contains(task))?;
         Some(format!("at {} a task has changed after {}: {changed}", at(event.us), after(event.us)))
     });
-    let opened = timeline.tasks.iter().map(|(us, _)| *us);
+    // The autoscaler replaces tasks without a fault. Its rescales do not count as restarts, so those are still checked.
+    let is_fixed = !evidence.scenario.is_autoscaled();
+    let moved = moved.filter(|_| is_fixed);
+    let opened = timeline.tasks.iter().map(|(us, _)| *us).filter(|_| is_fixed);
     let mut anew =
         timeline.restarts.iter().copied().chain(opened).filter(|us| *us >= timeline.from_us && !is_explained(*us));
     let restarted = anew.next().map(|us| format!("at {} the job restarts after {}", at(us), after(us)));

@@ -80,6 +80,12 @@ impl Play<'_> {
                 self.begin(format!("resubmit with parallelism {parallelism}"), true);
                 self.resubmit(*parallelism).map(|()| true)
             }
+            Fault::Rate(rate) => {
+                self.begin(format!("rate {rate}"), self.plan.scenario.is_autoscaled());
+                self.store.set_rate(*rate);
+                self.rate_changed = Some(Instant::now());
+                Ok(true)
+            }
             Fault::Do(script) => {
                 let first = name_of(script);
                 self.begin(first.to_owned(), true);

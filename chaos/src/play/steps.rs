@@ -109,6 +109,7 @@ impl Play<'_> {
                 self.wait(what, |play, now| play.leader(now, &except).map(drop))
             }
             Condition::Progress => self.wait_progress(),
+            Condition::CaughtUp => self.wait_caught_up(),
             Condition::Healthy => self.wait_healthy(),
             Condition::Restart => self.wait("the job to restart", |play, now| {
                 ensure!(play.running(now)?.restarts > play.restarts, "it runs as before");

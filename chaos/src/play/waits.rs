@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use perennial::testing::wire::End;
 use perennial_types::JobStatus;
 
 use super::Play;
@@ -17,6 +18,12 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// The same where others start the processes. The kubelet waits longer each time a container ends.
 const DRIVER_LIMIT: Duration = Duration::from_secs(330);
+
+/// Time for a job to process its backlog.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
+
+/// A source has no backlog if its records have waited for less.
+const LAG_MAX_US: u64 = 1_000_000;
 
 /// Time between two notes of the memory.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
@@ -116,6 +123,27 @@ impl Play<'_> {
                 Ok(())
             })
         })
+    }
+
+    /// Waits until every source task reads fresh records. The limit counts from the preceding change of the rate.
+    pub(super) fn wait_caught_up(&mut self) -> Result<(), Stop> {
+        let start = self.rate_changed.take().unwrap_or_else(Instant::now);
+        let has_caught_up = |now: &Now| {
+            let tasks = now.tasks.iter().enumerate();
+            let sources = tasks.filter(|(_, task)| task.as_ref().is_some_and(|task| task.end == End::Source));
+            let lags = sources.map(|(number, _)| now.lags_us.get(&number).copied().unwrap_or(u64::MAX));
+            lags.max().is_some_and(|lag_us| lag_us < LAG_MAX_US)
+        };
+        self.journal.now().lags_us.clear();
+        // Even after a long `sleep`, the sources need time to report.
+        let deadline = (start + CATCH_UP_LIMIT).max(Instant::now() + Duration::from_micros(LAG_MAX_US));
+        while !has_caught_up(&self.journal.now()) {
+            if Instant::now() > deadline {
+                return Err(Stop::Failed(format!("the job still has a backlog after {} s", start.elapsed().as_secs())));
+            }
+            self.tick()?;
+        }
+        Ok(())
     }
 
     /// The job as it was seen after the last change.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -74,6 +75,8 @@ pub(crate) enum Fault {
     Resubmit(u32),
     /// Applies a changed job file. The rollout runs beside the next steps.
     Deploy(Change),
+    /// Sets the records per second of the input.
+    Rate(NonZeroU64),
     /// A script.
     Do(String),
     /// A script that runs beside the next steps, and may fail.
@@ -124,6 +127,8 @@ pub(crate) enum Condition {
     Progress,
     /// The health verdict has no problem, except with jobs.
     Healthy,
+    /// The sources have no backlog.
+    CaughtUp,
 }
 
 /// Whom a step is about.
@@ -277,6 +282,7 @@ impl Compiler {
             ["deploy", "broken"] => Step::Fault(Fault::Deploy(Change::Broken), None),
             ["deploy", "parallelism", count] => Step::Fault(Fault::Deploy(Change::Parallelism(count.parse()?)), None),
             ["deploy", ..] => bail!("expected `deploy upgrade`, `deploy broken` or `deploy parallelism N`"),
+            ["rate", rate] => Step::Fault(Fault::Rate(rate.parse()?), None),
             ["heal"] => Step::Heal,
             ["start", who] => Step::Start(self.target(who)?),
             ["forget", who] => Step::Forget(self.target(who)?),
@@ -291,6 +297,7 @@ impl Compiler {
             ["wait", "leader", "except", who] => Step::Wait(Condition::Leader(Some(self.target(who)?))),
             ["wait", "restart"] => Step::Wait(Condition::Restart),
             ["wait", "progress"] => Step::Wait(Condition::Progress),
+            ["wait", "caught-up"] => Step::Wait(Condition::CaughtUp),
             ["wait", "healthy"] => Step::Wait(Condition::Healthy),
             ["arm", point] => Step::Arm(point.to_owned(), 1),
             ["arm", point, nth] => Step::Arm(point.to_owned(), nth.parse()?),

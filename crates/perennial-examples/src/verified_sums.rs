@@ -1,7 +1,10 @@
 //! Counts and sums numbers by key, between the verifiable source and sink. This is the load of `perennial chaos`: `--keys N --every E`.
+//! With `--delay-ms MS`, each record makes its source task sleep.
 //!
 //! A result has the count and the sum of a key after every `E`-th record, so it proves all records of the key before it. A key gets
 //! its records from one partition, and so in order. The results follow from the number of records alone.
+
+use std::time::Duration;
 
 use perennial::prelude::*;
 use perennial::testing::{PARTITIONS, Verifier};
@@ -64,9 +67,15 @@ impl Sums {
 /// Builds the job.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let (verifier, sums) = (Verifier::new(args)?, Sums::new(keys(args)?, args.parse_or("every", 1)?));
-    let results = verifier
-        .source(env, |number| number)
-        .uid("numbers")
+    let mut numbers = verifier.source(env, |number| number).uid("numbers");
+    let delay = Duration::from_millis(args.parse_or("delay-ms", 0)?);
+    if !delay.is_zero() {
+        numbers = numbers.map(move |number| {
+            std::thread::sleep(delay);
+            number
+        });
+    }
+    let results = numbers
         .key_by(move |number| sums.key_of(*number))
         .process(move |key: &u64, number: u64, state: &mut (u64, u64), out: &mut Collector<'_, Sum>| {
             sums.add(*key, number, state).into_iter().for_each(|sum| out.collect(sum));

@@ -3,8 +3,9 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
-use perennial_runtime::{RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial_runtime::{Gauge, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
 use perennial_types::CheckpointId;
+use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS};
 
 use super::link::{Inputs, Link, task};
 use super::wire::{End, PARTITIONS};
@@ -26,6 +27,7 @@ pub(super) struct Numbers<F> {
 struct Open {
     link: Link,
     inputs: Inputs,
+    pending_records: Gauge,
 }
 
 impl<F> Numbers<F> {
@@ -57,7 +59,9 @@ impl<T, F: FnMut(u64) -> Option<T> + Send> Source<T> for Numbers<F> {
         self.next.retain(|number| number % PARTITIONS % parallelism == subtask);
         self.next.sort_unstable();
         let link = Link::open(&self.address, task(End::Source, context))?;
-        self.open = Some(Open { inputs: link.listen()?, link });
+        context.metrics().gauge(ASSIGNED_SPLITS).set(self.next.len() as f64);
+        let pending_records = context.metrics().gauge(PENDING_RECORDS);
+        self.open = Some(Open { inputs: link.listen()?, link, pending_records });
         Ok(())
     }
 
@@ -78,6 +82,8 @@ impl<T, F: FnMut(u64) -> Option<T> + Send> Source<T> for Numbers<F> {
         let end = arrived.saturating_mul(self.stride);
         let scanned = take(&mut self.next, end, room, |position| records.extend((self.record)(position)));
         let count = records.len() - before;
+        let pending = self.next.iter().map(|next| end.saturating_sub(*next).div_ceil(PARTITIONS) as f64);
+        open.pending_records.set(pending.sum::<f64>() / self.stride as f64);
         open.link.count(count, elapsed.saturating_sub(Duration::from_secs_f64(first as f64 / rate)))?;
         Ok(if scanned < room { SourceStatus::Wait(POLL) } else { SourceStatus::More })
     }

@@ -84,7 +84,7 @@ pub enum Said {
 pub struct Input {
     /// Numbers that arrive in a second.
     pub rate: u64,
-    /// Time since the first number arrived.
+    /// Time since the first number arrived, as if the rate had never changed.
     pub elapsed_us: u64,
     /// No number from here on is read. The limit stays seconds ahead of the clock, so that no source can pass the end of the input.
     pub limit: u64,
