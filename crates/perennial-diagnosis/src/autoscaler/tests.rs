@@ -20,7 +20,7 @@ fn check(parallelism: u32, rate: f64, rows: &[Row]) {
             model.rate = rate;
             model.failover_period = failover_period;
             change(&mut model);
-            model.run(890);
+            model.run(899);
             let report = model.report();
             let outcome = (model.parallelism(), model.requests.len(), report.current.as_ref().unwrap().kind.as_str());
             assert_eq!(outcome, (*expected, *rescales, *kind), "{name}, period {failover_period}: {report:#?}");
