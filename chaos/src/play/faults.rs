@@ -81,7 +81,7 @@ impl Play<'_> {
                 self.resubmit(*parallelism).map(|()| true)
             }
             Fault::Rate(rate) => {
-                self.begin(format!("rate {rate}"), self.plan.scenario.is_autoscaled());
+                self.begin(format!("rate {rate}"), false);
                 self.store.set_rate(*rate);
                 self.rate_changed = Some(Instant::now());
                 Ok(true)

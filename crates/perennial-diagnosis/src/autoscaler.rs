@@ -41,6 +41,8 @@ pub struct Observation<'a> {
     pub rescale: Option<&'a Rescale>,
     /// Slots that it can get in addition to its own.
     pub available_slots: u32,
+    /// When the recent leaderships began, in milliseconds of the Unix epoch.
+    pub elections_ms: &'a [u64],
 }
 
 /// A rescale that the leader is to request.
@@ -141,7 +143,7 @@ impl Autoscaler {
         }
         let loads = self.window.loads(&vertices, self.settings.catch_up_ms).ok_or_else(collecting)?;
         let plan = Planner::new(&self.settings, observation, &vertices, loads).plan();
-        let (due, delay) = self.delay_scale_downs(age_ms, plan.down);
+        let (due, delay) = self.delay_scale_downs(observation, age_ms, plan.down);
         let changes: Vec<Change> = plan.up.into_iter().chain(due).collect();
         let Some(record) = changes.first().map(|change| change.record) else {
             let balanced = format!("The highest utilization is {:.0} %.", plan.utilization * 100.0);
@@ -177,12 +179,21 @@ impl Autoscaler {
     }
 
     /// Returns the scale-downs that have been possible for the whole interval, and why another one has to wait.
-    fn delay_scale_downs(&mut self, age_ms: u64, down: BTreeMap<usize, Change>) -> (Vec<Change>, Option<Hold>) {
-        // A new leader cannot know when the load fell. If it started the interval again, frequent failovers would prevent every
-        // scale-down. So it assumes the earliest time, which still keeps scale-downs an interval apart.
+    fn delay_scale_downs(
+        &mut self,
+        observation: &Observation<'_>,
+        age_ms: u64,
+        down: BTreeMap<usize, Change>,
+    ) -> (Vec<Change>, Option<Hold>) {
+        // A new leader cannot know when the load fell. It starts the interval again, unless failovers have been recurring
+        // and could prevent every scale-down. Then it assumes the earliest time, which still keeps scale-downs an interval apart.
+        let needed_ms = self.settings.scale_down_interval_ms.saturating_add(TAKEOVER_WINDOW_MS);
+        let mut elapsed = observation.elections_ms.iter().map(|at_ms| observation.job.now_ms.saturating_sub(*at_ms));
+        let failovers_recur = elapsed.any(|ms| (needed_ms..=needed_ms.saturating_mul(2)).contains(&ms));
         let since = |group: &usize| match &self.underused_since {
             Some(known) => known.get(group).copied().unwrap_or(age_ms),
-            None => self.settings.first_decision_ms(),
+            None if failovers_recur => self.settings.first_decision_ms(),
+            None => age_ms,
         };
         let underused_since = down.keys().map(|group| (*group, since(group))).collect();
         let mut due = Vec::new();

@@ -226,7 +226,13 @@ impl<D, S> KafkaReader<D, S> {
     fn end_turn(&mut self) {
         if let (Some(consumer), Some(fetched)) = (&self.consumer, self.fetched.take()) {
             consumer.put_back(fetched);
+            self.report_lag();
         }
+    }
+
+    fn report_lag(&self) {
+        let lag: i64 = self.readings.values().map(|reading| reading.lag).sum();
+        self.pending_records.iter().for_each(|gauge| gauge.set(lag as f64));
     }
 }
 
@@ -327,8 +333,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
                     return Ok(SourceStatus::More);
                 }
                 self.fetched = None;
-                let lag: i64 = self.readings.values().map(|reading| reading.lag).sum();
-                self.pending_records.iter().for_each(|gauge| gauge.set(lag as f64));
+                self.report_lag();
             }
             let next = self.consumer.as_ref().map(Consumer::next).transpose();
             match next.map_err(|error| KafkaError::Broker(error).for_source())?.flatten() {

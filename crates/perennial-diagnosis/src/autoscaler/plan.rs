@@ -25,7 +25,7 @@ const FAILED_BACKOFF_MS: u64 = 900_000;
 /// A vertex that has to process more than this multiple of its rate is behind.
 const BEHIND_FACTOR: f64 = 1.2;
 
-/// Limits the effect of a burst, or of a backlog gauge that is updated in jumps.
+/// Limits the effect of a burst at the end of the window.
 const PEAK_FACTOR_MAX: f64 = 2.0;
 
 /// A new parallelism for one group.
@@ -176,9 +176,20 @@ impl<'a> Planner<'a> {
         } else if busiest.speedup(max) <= 1.0 {
             return Err(blocked("max-parallelism", &format!("its parallelism is limited to {max}")));
         }
-        let raised = |to: u32| changes(group, |member| to.min(member.constraints.limit()).max(member.parallelism()));
+        // A single subtask among parallel vertices is deliberate, for example to keep an order.
+        let is_parallel = group.iter().any(|member| member.parallelism() > 1);
+        let limit = |member: &Member<'_>| {
+            let is_single = is_parallel && member.parallelism() == 1;
+            if is_single && member.constraints.pipeline != busiest.constraints.pipeline {
+                1
+            } else {
+                member.constraints.limit()
+            }
+        };
+        let raised = |to: u32| changes(group, |member| to.min(limit(member)).max(member.parallelism()));
         let slots_max = self.observation.job.graph.slots_needed().saturating_add(self.observation.available_slots);
         let factor = busiest.peak().scale_factor(self.settings.utilization_target);
+        let factor = factor.min(1.0 + self.settings.scale_up_factor_max);
         let mut graph = graph.clone();
         let mut to = current;
         for candidate in current + 1..=max.min(busiest.constraints.limit()) {

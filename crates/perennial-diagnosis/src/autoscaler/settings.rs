@@ -22,6 +22,7 @@ pub struct AutoscalerSettings {
     pub(super) utilization_max: f64,
     /// 0 ignores the backlog.
     pub(super) catch_up_ms: u64,
+    pub(super) scale_up_factor_max: f64,
     pub(super) scale_down_interval_ms: u64,
     pub(super) scale_down_factor_max: f64,
     pub(super) parallelism_min: u32,
@@ -47,6 +48,7 @@ impl AutoscalerSettings {
             utilization_min: lower.clamp(0.0, target),
             utilization_max: upper.clamp(target, UTILIZATION_MAX),
             catch_up_ms: ms(&options::AUTOSCALER_CATCH_UP),
+            scale_up_factor_max: config.get(&options::AUTOSCALER_SCALE_UP_MAX_FACTOR),
             scale_down_interval_ms: ms(&options::AUTOSCALER_SCALE_DOWN_INTERVAL),
             scale_down_factor_max: config.get(&options::AUTOSCALER_SCALE_DOWN_MAX_FACTOR).min(1.0),
             parallelism_min: config.get(&options::AUTOSCALER_MIN_PARALLELISM).get().min(parallelism_max),

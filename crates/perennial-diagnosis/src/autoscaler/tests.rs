@@ -92,6 +92,8 @@ fn an_overloaded_job_is_scaled_up() {
                 "balanced",
             ),
             ("a source with few splits", |it| it.splits = 2, [2, 4], 1, "balanced"),
+            ("a single subtask", |it| it.job.graph.vertices[0].parallelism = 1, [1, 4], 1, "balanced"),
+            ("a limited step", |it| it.settings.scale_up_factor_max = 0.4, [3, 3], 1, "balanced"),
             ("a backlog", |it| it.backlog = 300_000.0, [5, 5], 1, "balanced"),
             (
                 "an ignored backlog",
@@ -181,6 +183,8 @@ fn an_underused_job_is_scaled_down() {
 #[test]
 fn short_changes_of_the_load_cause_no_rescale() {
     let mut model = Model::new();
+    // One failover, while the load is low.
+    model.failover_period = 1200;
     for (rate, seconds) in [(1200.0, 900), (2400.0, 10), (300.0, 500), (1200.0, 100), (300.0, 500)] {
         model.rate = rate;
         model.run(seconds);

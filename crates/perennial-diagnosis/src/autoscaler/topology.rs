@@ -12,6 +12,8 @@ use crate::tasks::{Task, Vertex};
 pub(super) struct Constraints {
     /// Identifies the vertices that share slots or forward edges with it.
     pub(super) group: usize,
+    /// Identifies the vertices that forward edges connect with it.
+    pub(super) pipeline: usize,
     pub(super) max_parallelism: u32,
     /// The splits or key groups of its input, if their number is known.
     pub(super) partitions: Option<u32>,
@@ -33,7 +35,8 @@ impl Constraints {
             let is_keyed = graph.edges.iter().any(|edge| edge.target == at && edge.ship == ShipStrategy::Hash);
             let partitions =
                 if vertex.inputs.is_empty() { splits(vertex) } else { is_keyed.then_some(max_parallelism) };
-            let all = merged.entry(pipeline).or_insert(Self { group, max_parallelism, partitions });
+            let all =
+                merged.entry(pipeline).or_insert(Self { group, pipeline: *pipeline, max_parallelism, partitions });
             all.max_parallelism = all.max_parallelism.min(max_parallelism);
             all.partitions = all.partitions.max(partitions);
         }

@@ -76,8 +76,11 @@ impl Leader {
             return;
         }
         let available_slots = self.available_slots().await;
+        let leaderships = self.meta.state().leaderships().unwrap_or_default();
+        let elections_ms: Vec<u64> = leaderships.iter().map(|leadership| leadership.at_ms).collect();
         // One rescale per period, so that two jobs do not count on the same slots.
-        let first = jobs.iter().find_map(|handle| Some((handle, self.evaluate_load(handle, available_slots)?)));
+        let first =
+            jobs.iter().find_map(|handle| Some((handle, self.evaluate_load(handle, available_slots, &elections_ms)?)));
         let Some((handle, ScalingRequest { id, parallelism, reason })) = first else { return };
         let job = handle.about.job;
         match self.rescale(job, id, Parallelism::Vertices(parallelism)).await {
@@ -89,7 +92,12 @@ impl Leader {
         }
     }
 
-    fn evaluate_load(&self, handle: &JobMasterHandle, available_slots: u32) -> Option<ScalingRequest> {
+    fn evaluate_load(
+        &self,
+        handle: &JobMasterHandle,
+        available_slots: u32,
+        elections_ms: &[u64],
+    ) -> Option<ScalingRequest> {
         let rescale = self.meta.state().rescale(handle.about.job).ok()?.map(|(rescale, _)| rescale);
         let view = Arc::clone(&handle.view.borrow());
         // A rescale would abort the savepoint or stop that a user waits for.
@@ -97,7 +105,7 @@ impl Leader {
             return None;
         }
         let job = view.symptoms(&view.summary, unix_ms());
-        let observation = Observation { job, rescale: rescale.as_ref(), available_slots };
+        let observation = Observation { job, rescale: rescale.as_ref(), available_slots, elections_ms };
         self.autoscalers.with(handle, |autoscaler| autoscaler.observe(&observation))?
     }
 }

@@ -284,6 +284,8 @@ options! {
         "Utilization below which the job is scaled down. By default, the target minus the boundary.";
     AUTOSCALER_CATCH_UP: Duration = "job.autoscaler.catch-up.duration", "5 min",
         "Time in which the job should process the backlog of its sources. 0 adds no capacity for a backlog.";
+    AUTOSCALER_SCALE_UP_MAX_FACTOR: f64 = "job.autoscaler.scale-up.max-factor", "3",
+        "Largest multiple of a vertex's capacity that one scale-up aims to add.";
     AUTOSCALER_SCALE_DOWN_INTERVAL: Duration = "job.autoscaler.scale-down.interval", "10 min",
         "Time for which the utilization must stay low before the job is scaled down.";
     AUTOSCALER_SCALE_DOWN_MAX_FACTOR: f64 = "job.autoscaler.scale-down.max-factor", "0.6",

@@ -6,13 +6,14 @@ use std::time::Instant;
 use super::*;
 
 /// One of each kind.
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 14] = [
     "/",
     "/ui/jobs",
     "/ui/jobs/01010101010101010101010101010101",
     "/ui/jobs/01010101010101010101010101010101?tab=checkpoints",
     "/ui/jobs/01010101010101010101010101010101?tab=exceptions",
     "/ui/jobs/01010101010101010101010101010101?tab=timeline",
+    "/ui/jobs/01010101010101010101010101010101?tab=autoscaling",
     "/ui/jobs/01010101010101010101010101010101?tab=configuration",
     "/ui/taskmanagers",
     "/ui/taskmanagers/tm-1",

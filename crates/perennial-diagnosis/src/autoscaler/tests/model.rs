@@ -31,6 +31,7 @@ pub(super) struct Model {
     pub(super) seed: u64,
     pub(super) failover_period: u64,
     pub(super) requests: Vec<RequestId>,
+    elections_ms: Vec<u64>,
     second: u64,
     autoscaler: Option<Autoscaler>,
     rescale: Option<Rescale>,
@@ -56,6 +57,7 @@ impl Model {
             seed: 0,
             failover_period: u64::MAX,
             requests: Vec::new(),
+            elections_ms: Vec::new(),
             second: 0,
             autoscaler: None,
             rescale: None,
@@ -97,6 +99,7 @@ impl Model {
             self.downtime = self.downtime.saturating_sub(1);
             if self.second.is_multiple_of(self.failover_period) {
                 self.autoscaler = None;
+                self.elections_ms.push(NOW_MS + self.second * 1000);
             } else {
                 self.lead();
             }
@@ -190,6 +193,7 @@ impl Model {
         let observation = Observation {
             job: Symptoms { now_ms, ..self.job.symptoms() },
             rescale: self.rescale.as_ref(),
+            elections_ms: &self.elections_ms,
             available_slots: self.slots - graph.slots_needed(),
         };
         let autoscaler = self.autoscaler.get_or_insert_with(|| Autoscaler::new(self.settings.clone()));
