@@ -30,6 +30,7 @@ pub(super) struct Cluster {
     pub(super) max_parallelism: u64,
     pub(super) has_external_storage: bool,
     pub(super) has_neighbour: bool,
+    pub(super) autoscales: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,8 @@ enum Kind {
     Command,
     /// An operator's procedure that has an episode of its own, and must succeed.
     Procedure,
+    /// A changed job file. The faults of its episode hit the rollout.
+    Deploy,
 }
 
 struct Generator<'a> {
@@ -52,8 +55,8 @@ struct Generator<'a> {
     cluster: &'a Cluster,
     /// JobManagers that may still lose data. Damage can go unnoticed until the next scrub, so this is a budget for the whole run.
     losses_left: u64,
-    /// A savepoint or backup that finds damage is right to fail.
-    has_damage: bool,
+    /// A savepoint or backup that finds damage is right to fail, and so is a command that meets a rescale of the autoscaler.
+    commands_may_fail: bool,
 }
 
 pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
@@ -66,11 +69,18 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) ->
         (Kind::Clock, usize::from(space.has_clocks)),
         (Kind::Command, 2),
         (Kind::Procedure, 2),
+        (Kind::Deploy, 2 * usize::from(!cluster.autoscales)),
     ];
     let all = Vec::from_iter(weights.into_iter().flat_map(|(kind, weight)| std::iter::repeat_n(kind, weight)));
     let enabled = Vec::from_iter((0..3).filter_map(|_| random.pick(&all).copied()));
     let count = random.within(1..4);
-    let mut generator = Generator { random, space, cluster, losses_left: cluster.jobmanagers / 2, has_damage: false };
+    let mut generator = Generator {
+        random,
+        space,
+        cluster,
+        losses_left: cluster.jobmanagers / 2,
+        commands_may_fail: cluster.autoscales,
+    };
     let mut parts = Vec::new();
     for number in 0..count {
         parts.extend(generator.episode(&enabled).into_iter().map(|steps| Part::Steps(number, steps)));
@@ -86,6 +96,11 @@ impl Generator<'_> {
             return vec![self.procedure()];
         }
         let mut groups = Vec::<Vec<String>>::new();
+        // It comes first, because only a leader with a quorum accepts it.
+        if kinds.contains(&Kind::Deploy) {
+            let rescale = format!("parallelism {}", self.parallelism());
+            groups.push(vec![format!("deploy {}", self.random.one_of(&["upgrade", "upgrade", "broken", &rescale]))]);
+        }
         for kind in &kinds {
             let fault = self.fault(*kind);
             let pause = self.random.one_of(&[0, 0, 50, 300, 1500]);
@@ -107,7 +122,9 @@ impl Generator<'_> {
 
     fn fault(&mut self, kind: Kind) -> String {
         let fault = match kind {
-            Kind::Crash => format!("{} {}", self.random.one_of(&["kill", "kill", "stop"]), self.process()),
+            Kind::Crash | Kind::Deploy => {
+                format!("{} {}", self.random.one_of(&["kill", "kill", "stop"]), self.process())
+            }
             Kind::Hang => format!("{} {}", self.random.one_of(&["pause", "pause", "throttle"]), self.process()),
             Kind::Link => self.link(),
             Kind::Disk => self.disk(),
@@ -173,7 +190,7 @@ impl Generator<'_> {
     }
 
     fn damage(&mut self) -> String {
-        self.has_damage = true;
+        self.commands_may_fail = true;
         if self.cluster.has_neighbour && self.random.percent(50) {
             LOSE_ARTIFACT.to_owned()
         } else if self.cluster.has_external_storage {
@@ -219,13 +236,13 @@ impl Generator<'_> {
                 format!("wipe {member}"),
                 format!("do perennial member replace {member}"),
             ],
-            1 if !self.has_damage => vec![format!("resubmit with parallelism {}", self.parallelism())],
+            1 if !self.commands_may_fail => vec![format!("resubmit with parallelism {}", self.parallelism())],
             2 => (1..=self.cluster.jobmanagers).flat_map(|it| [format!("stop jm-{it}"), "heal".to_owned()]).collect(),
             3 => {
                 let point = self.random.one_of(&Vec::from_iter(CHECKPOINT_POINTS.split(' ')));
                 vec![format!("arm {point}"), "crash".to_owned(), "try kill executor".to_owned()]
             }
-            _ if self.has_damage => vec![format!("background {}", self.command())],
+            _ if self.commands_may_fail => vec![format!("background {}", self.command())],
             _ => vec![format!("do {}", self.command())],
         }
     }

@@ -16,6 +16,16 @@ const RESTART_STRATEGIES: [(&str, [&str; 2]); 3] = [
     ("exponential-delay", ["initial-backoff: 100ms", "max-backoff: 2s"]),
 ];
 
+/// With these the autoscaler decides several times in a run, and a light job is busy enough to grow.
+const AUTOSCALER: [(&str, &str); 6] = [
+    ("stabilization.interval", "2s"),
+    ("metrics.window", "5s"),
+    ("scale-down.interval", "0s"),
+    ("utilization.min", "\"0.05\""),
+    ("utilization.target", "\"0.1\""),
+    ("utilization.max", "\"0.15\""),
+];
+
 /// Jobs that share the cluster, with their arguments. Each takes one slot.
 const NEIGHBOURS: [(&str, &str); 5] = [
     ("keyed_count", "--rate 1000 --keys 50000"),
@@ -45,6 +55,7 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         max_parallelism: random.one_of(&[2, 3, 4]),
         has_external_storage: random.percent(20),
         has_neighbour: random.percent(40),
+        autoscales: random.percent(10),
     };
     let slots = (cluster.max_parallelism + u64::from(cluster.has_neighbour)).div_ceil(cluster.taskmanagers);
     let (strategy, settings) = random.one_of(&RESTART_STRATEGIES);
@@ -62,6 +73,12 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
     ];
     fixed.extend(settings.map(|it| Part::Setting(Section::LoadOptions, format!("restart-strategy.{strategy}.{it}"))));
     let mut parts = options(random, space, &cluster);
+    if cluster.autoscales {
+        let option = |key: &str, value: &str| setting(Section::LoadOptions, &format!("job.autoscaler.{key}"), value);
+        fixed.extend(AUTOSCALER.map(|(key, value)| option(key, value)));
+        fixed.push(option("vertex.max-parallelism", &cluster.max_parallelism.to_string()));
+        parts.push(option("enabled", "true"));
+    }
     if !space.has_user_job {
         parts.extend(graph(random).into_iter().map(Part::Graph));
     }
