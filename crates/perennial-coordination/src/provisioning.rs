@@ -65,6 +65,11 @@ impl Policy {
             warm_up: config.get(&options::HEARTBEAT_TIMEOUT),
         })
     }
+
+    /// The slots that can be started beside so many TaskManagers.
+    pub fn headroom(&self, taskmanagers: u32) -> u32 {
+        self.taskmanagers_max.saturating_sub(taskmanagers) * self.slots.get()
+    }
 }
 
 /// What a provider has to bring about.
@@ -180,7 +185,7 @@ impl Provisioner {
     /// The slots that are held or that are requested within the maximum, and the jobs that do not fit. A job gets all its slots or
     /// none, so TaskManagers for a part of them would be wasted.
     fn admit(&self, ledger: &Ledger) -> (u32, BTreeSet<JobId>) {
-        let slots_max = self.policy.taskmanagers_max * self.policy.slots.get();
+        let slots_max = self.policy.headroom(0);
         let mut demand = ledger.holdings().count() as u32;
         let mut over_limit = BTreeSet::new();
         for (job, slots) in ledger.requests() {

@@ -5,8 +5,8 @@
 
 mod answers;
 mod attach;
-mod deployments;
 mod autoscale;
+mod deployments;
 mod history;
 mod jobs;
 mod metrics;

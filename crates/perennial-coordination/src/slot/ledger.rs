@@ -119,9 +119,13 @@ impl Ledger {
         names.map(|name| (name.clone(), bin(name))).collect()
     }
 
-    /// The requests that are not granted yet, the oldest first.
+    /// The requests that are not granted yet, the oldest first, without the slots that were transferred to their jobs.
     pub(crate) fn requests(&self) -> impl Iterator<Item = (JobId, u32)> {
-        self.waiting.iter().copied()
+        self.waiting.iter().map(|&(job, need)| {
+            let held = || self.holdings().filter(|(holder, at)| *holder == job && self.is_registered(&at.taskmanager));
+            let transferred = if self.successors.contains(&job) { held().count() as u32 } else { 0 };
+            (job, need.saturating_sub(transferred))
+        })
     }
 
     /// What jobs hold by the promises of earlier leaders, each with whether the task there has finished, and those that hold nothing.

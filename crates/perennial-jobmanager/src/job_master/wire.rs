@@ -12,8 +12,7 @@ use perennial_rpc::taskmanager::{
     Action, Deploy, ExecutorAddress, NotifyCheckpoint, StartExecutor, TaskDeployment, TaskPlacement, TriggerCheckpoint,
     VertexShape,
 };
-use perennial_types::config::CheckpointingMode;
-use perennial_types::config::for_executable;
+use perennial_types::config::{CheckpointingMode, for_executable};
 use perennial_types::{JobGraph, PlanRequest, SnapshotKind};
 
 use super::About;
@@ -70,9 +69,9 @@ pub(crate) fn start_executor(
         artifact: artifact.digest,
         artifact_size: artifact.size,
         artifact_name: artifact.name.clone(),
-        request: plan.clone(),
+        request: PlanRequest { config: for_executable(&plan.config), ..plan.clone() },
         structural_hash: graph.structural_hash,
-        config: config.clone(),
+        config: for_executable(config),
     })
 }
 

@@ -65,7 +65,10 @@ impl Leader {
     /// Slots that a job can get in addition to its own.
     async fn available_slots(&self) -> u32 {
         let taskmanagers = self.resources.describe().await.unwrap_or_default();
-        taskmanagers.iter().filter(|one| one.unfit.is_none()).map(|one| one.free_slots).sum()
+        let free: u32 = taskmanagers.iter().filter(|one| one.unfit.is_none()).map(|one| one.free_slots).sum();
+        let provider_works = self.resources.provider_status().await.is_some_and(|status| status.failure().is_none());
+        let provisioning = self.settings.provisioning.as_ref().filter(|_| provider_works);
+        free.saturating_add(provisioning.map_or(0, |it| it.policy.headroom(taskmanagers.len() as u32)))
     }
 
     async fn autoscale(self: &Arc<Self>) {
