@@ -206,13 +206,20 @@ impl Decision<'_> {
         store(self.failed(&format!("{problem}; the upgrade mode last-state needs none")))
     }
 
-    /// The fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it.
+    /// Before an upgrade, the fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it. After
+    /// a suspension no restore follows, and transactions that a failure has left uncommitted would expire.
     fn checkpoint(&self, job: &JobState) -> Step {
+        let can_wait = job.status == JobStatus::Running && !self.has_timed_out();
         match self.observed.request {
-            _ if job.status != JobStatus::Running || self.has_timed_out() => self.switch(),
-            RequestState::Absent => Step::Snapshot(job.id, self.rollout.checkpoint_request, SnapshotKind::Checkpoint),
-            RequestState::Pending => Step::Wait,
-            _ => self.switch(),
+            RequestState::Absent if can_wait => {
+                Step::Snapshot(job.id, self.rollout.checkpoint_request, SnapshotKind::Checkpoint)
+            }
+            RequestState::Pending if can_wait => Step::Wait,
+            RequestState::Completed(_) if job.status == JobStatus::Running => self.switch(),
+            _ if self.should_run() => self.switch(),
+            _ => store(self.failed(
+                "the job took no final checkpoint, so output may be uncommitted; to suspend it anyway, cancel it first",
+            )),
         }
     }
 

@@ -175,6 +175,18 @@ fn a_version_without_checkpoints_is_verified_by_running_and_has_no_last_state() 
 }
 
 #[test]
+fn a_job_is_suspended_only_after_a_final_checkpoint() {
+    for (event, outcome) in
+        [(RequestCompletes, Deployed), (RequestFails, Failed), (Fails, Failed), (Seconds(300), Failed)]
+    {
+        let mut world = running();
+        world.apply(&suspended(spec(1, 2, LastState)));
+        world.play(&[event, Ends]);
+        assert_eq!((result(&world).0, world.job.unwrap().is_live()), (outcome, outcome == Failed));
+    }
+}
+
+#[test]
 fn a_rollback_outlasts_a_storage_outage() {
     let mut world = running();
     world.apply(&spec(2, 2, LastState));
