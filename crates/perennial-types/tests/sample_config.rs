@@ -8,7 +8,7 @@ use perennial_types::config::{AnyOption, options};
 const INTRODUCTION: &str = include_str!("configuration.md");
 
 /// Tables of the page, and what the keys in them begin with. The longest beginning decides.
-const SUBJECTS: [(&str, &[&str]); 13] = [
+const SUBJECTS: [(&str, &[&str]); 14] = [
     ("JobManagers", &["jobmanager.", "jobstore.", "execution.shutdown-on-application-finish"]),
     ("TaskManagers and executors", &["executor.", "taskmanager."]),
     ("Provisioning", &["resourcemanager.", "slotmanager."]),
