@@ -1,6 +1,6 @@
 //! A header that fills several packets, so that a call cannot start over a link that loses large ones.
 //!
-//! Heartbeats are small. Without it, a peer behind a wrong MTU would reconnect after each stall, and never count as lost.
+//! Without it, a peer behind a wrong MTU would reconnect after each stall, and never count as lost.
 
 use tonic::metadata::{MetadataMap, MetadataValue};
 

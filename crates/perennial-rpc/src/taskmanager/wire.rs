@@ -14,6 +14,9 @@ use super::{
 };
 use crate::wire::{WireError, execution_state, id, pb};
 
+/// Fills an Ethernet packet, so that a link on which uploads stall loses heartbeats too.
+const HEARTBEAT_PADDING: &[u8] = &[0; 1500];
+
 /// A field that has to be there.
 pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, WireError> {
     value.ok_or_else(|| WireError::missing(field))
@@ -50,6 +53,7 @@ impl From<FromTaskManager> for pb::TaskManagerMessage {
                     taskmanager,
                     process: Some(process.into()),
                     epoch: epoch.0,
+                    padding: HEARTBEAT_PADDING.into(),
                 })
             }
             FromTaskManager::Answer(answer) => Message::Answer(answer.into()),
@@ -79,7 +83,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
         use pb::task_manager_message::Message;
         Ok(match required(message.message, "message")? {
             Message::Register(registration) => Self::Register(registration.try_into()?),
-            Message::Heartbeat(pb::TaskManagerHeartbeat { stale_commands, taskmanager, process, epoch }) => {
+            Message::Heartbeat(pb::TaskManagerHeartbeat { stale_commands, taskmanager, process, epoch, .. }) => {
                 let from = (!taskmanager.is_empty()).then_some(TaskManagerId(taskmanager));
                 let process = process.map(Into::into).unwrap_or_default();
                 Self::Heartbeat { from, stale_commands, process, epoch: LeaderEpoch(epoch) }

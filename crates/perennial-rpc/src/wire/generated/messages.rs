@@ -286,6 +286,8 @@ pub struct TaskManagerHeartbeat {
     pub process: ::core::option::Option<ProcessMetrics>,
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Registration {
