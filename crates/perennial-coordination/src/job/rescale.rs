@@ -38,6 +38,8 @@ enum Progress {
     Slots,
     /// A checkpoint newer than this one is waited for, until the wait of this number is over; the job runs.
     Checkpoint { newer_than: Option<CheckpointId>, wait: u32 },
+    /// That checkpoint came before the new executors were ready. Another one follows when they are; the job runs.
+    Executors { wait: u32 },
     /// That the tasks stop is on its way into the log.
     Deciding,
     /// Tasks are cancelled.
@@ -122,11 +124,21 @@ impl Job {
             }
         }
         match self.progress() {
-            Some(Progress::Checkpoint { newer_than, .. }) => {
+            Some(Progress::Checkpoint { .. } | Progress::Executors { .. }) if !self.regions.all_running() => {
+                self.decide_to_stop(None, out);
+            }
+            Some(Progress::Executors { wait }) if !self.is_starting_spare_executors() => {
+                let newer_than = self.checkpoints.completed().map(|newest| newest.checkpoint());
+                self.set_progress(Progress::Checkpoint { newer_than, wait });
+                self.coordinate(checkpoint::Event::Hurry, out);
+            }
+            Some(Progress::Checkpoint { newer_than, wait }) => {
                 let newest = self.checkpoints.completed();
                 // With the last one there is nothing left to be done at any parallelism.
                 let is_new = newest.is_some_and(|newest| Some(newest.checkpoint()) > newer_than && !newest.is_last());
-                if is_new || !self.regions.all_running() {
+                if is_new && self.is_starting_spare_executors() {
+                    self.set_progress(Progress::Executors { wait });
+                } else if is_new {
                     self.decide_to_stop(None, out);
                 }
             }
@@ -137,6 +149,11 @@ impl Job {
             }
             _ => {}
         }
+    }
+
+    fn is_starting_spare_executors(&self) -> bool {
+        let mut spare = self.rescaling.iter().flat_map(|rescaling| &rescaling.spare);
+        spare.any(|at| self.stage(&at.taskmanager) == Some(&Stage::Starting))
     }
 
     /// Every slot is there: their executors start, and the next checkpoint is taken at once.
@@ -161,7 +178,7 @@ impl Job {
 
     /// No newer checkpoint was completed in time: it goes on from the newest there is.
     pub(super) fn on_rescale_timeout(&mut self, due: u32, now_ms: u64, out: &mut Vec<Effect>) {
-        let waits = matches!(self.progress(), Some(Progress::Checkpoint { wait, .. }) if wait == due);
+        let waits = matches!(self.progress(), Some(Progress::Checkpoint { wait, .. } | Progress::Executors { wait }) if wait == due);
         if !waits || self.phase != Phase::Active {
             return;
         }
@@ -347,7 +364,9 @@ impl Job {
         let Some(rescaling) = self.rescaling.as_mut() else { return };
         let before = rescaling.spare.len();
         rescaling.spare.retain(|at| at.taskmanager != *taskmanager);
-        if rescaling.spare.len() < before && matches!(rescaling.progress, Progress::Checkpoint { .. }) {
+        if rescaling.spare.len() < before
+            && matches!(rescaling.progress, Progress::Checkpoint { .. } | Progress::Executors { .. })
+        {
             rescaling.progress = Progress::Slots;
         }
     }

@@ -84,6 +84,18 @@ fn a_job_runs_until_slots_and_a_checkpoint_are_there() {
     assert_eq!((f.job.status(), f.job.waiting_for(), f.job.restarts()), (JobStatus::Running, "", 0));
 }
 
+/// Otherwise the download of the artifact would be part of the pause.
+#[test]
+fn tasks_stop_only_when_the_new_executors_are_ready() {
+    let mut f = Fixture::with_checkpoint();
+    f.want(3);
+    f.apply(Event::SlotsGranted(vec![at("c", 0)]));
+    let stop = "record stop".to_owned();
+    assert!(!f.take_checkpoint(2).contains(&stop));
+    assert_eq!(f.ready("c"), ["reserve 3", "timer Checkpoint"]);
+    assert!(f.take_checkpoint(3).contains(&stop));
+}
+
 /// What it has no use for any more is given back.
 #[test]
 fn a_smaller_job_gives_back_slots_and_stops_executors() {
@@ -98,6 +110,7 @@ fn a_smaller_job_gives_back_slots_and_stops_executors() {
     // The second subtask comes back under a number it never had.
     f.want(2);
     f.apply(Event::SlotsGranted(vec![at("b", 1)]));
+    f.ready("b");
     let checkpoint = CheckpointId(3);
     f.recorded(IntentKind::ReserveCheckpoint(checkpoint), 80);
     let (taskmanager, attempt, result) = (tm("a"), f.current(0), Ok(TaskSnapshot::default()));
