@@ -188,6 +188,10 @@ impl Leader {
         let submit = submission(version, None, None);
         validate(&submit.graph).map_err(|error| refused(format!("the job graph is not valid: {error}")))?;
         self.check_checkpoint_directory(JobId::random(), &submit).await.map_err(refused)?;
+        let slots = submit.graph.slots_needed();
+        if self.settings.provisioning.as_ref().is_some_and(|it| slots > it.policy.headroom(0)) {
+            return Err(refused(format!("the job needs {slots} slots, which exceeds slotmanager.number-of-slots.max")));
+        }
         if version.spec.timeout.is_zero() {
             return Err(refused("the timeout must be greater than 0"));
         }
