@@ -299,7 +299,10 @@ fn is_reached_by_ipv6(config: &Configuration) -> bool {
 }
 
 fn means_nothing(key: &str, origin: &Origin) -> String {
-    format!("`{key}` ({origin}) is an option of Flink that means nothing here; ignored")
+    // Whole families of keys are ignored, and with them the typos of the options among them.
+    let meant = options::nearest(key).filter(|option| strsim::damerau_levenshtein(option, key) == 1);
+    let hint = meant.map(|option| format!("; did you mean `{option}`?")).unwrap_or_default();
+    format!("`{key}` ({origin}) is an option of Flink that means nothing here; ignored{hint}")
 }
 
 /// The option that a key of a job means here, and its value as it has to be: none where it is one of Flink's that means nothing.

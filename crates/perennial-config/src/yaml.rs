@@ -49,7 +49,7 @@ pub(super) type Map = Vec<(Spanned<String>, Spanned<Node>)>;
 
 /// The top-level map of a text.
 pub(super) fn root(text: &str) -> Result<Map, YamlError> {
-    if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
+    if text.split(['\n', '\r']).all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
         return Ok(Vec::new());
     }
     let options = serde_saphyr::options! {
