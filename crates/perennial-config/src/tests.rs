@@ -318,3 +318,9 @@ fn jobs_cannot_set_options_of_provisioning() {
         assert_eq!(translated(key, "1"), None, "{key}");
     }
 }
+
+#[test]
+fn a_typo_among_ignored_keys_gets_a_suggestion() {
+    let loaded = from_file("job.autoscaler.enable: true\n").unwrap();
+    assert!(loaded.warnings[0].ends_with("did you mean `job.autoscaler.enabled`?"), "{:?}", loaded.warnings);
+}

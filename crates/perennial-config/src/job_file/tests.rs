@@ -99,3 +99,8 @@ fn files_from_windows_are_read() {
     let latin1 = JobFile::parse("job.yaml", b"name: a\nartifact: gr\xf6\xdfe\n").unwrap_err();
     assert!(latin1.to_string().starts_with("job.yaml:2: the text is not UTF-8"), "{latin1}");
 }
+
+#[test]
+fn a_carriage_return_ends_a_comment() {
+    assert_eq!(JobFile::parse("job.yaml", b"# orders\rname: a\rartifact: b\r").unwrap().artifact, "b");
+}
