@@ -147,6 +147,70 @@
 # Takes a string.
 # io.tmp.dirs: /tmp
 
+# Time in which the job should process the backlog of its sources. 0 adds no capacity for a backlog.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# job.autoscaler.catch-up.duration: 5 min
+
+# If true, the leader adjusts the job's parallelism to its load.
+# Takes `true` or `false`.
+# job.autoscaler.enabled: false
+
+# Time over which the autoscaler averages rates and busy time; at least 3 s.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# job.autoscaler.metrics.window: 1 min
+
+# Time for which the utilization must stay low before the job is scaled down.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# job.autoscaler.scale-down.interval: 10 min
+
+# Largest fraction of a vertex's subtasks that one scale-down removes.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.scale-down.max-factor: 0.6
+
+# Largest multiple of a vertex's capacity that one scale-up aims to add.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.scale-up.max-factor: 3
+
+# If true, an ineffective scale-up prevents the next one for an hour.
+# Takes `true` or `false`.
+# job.autoscaler.scaling.effectiveness.detection.enabled: true
+
+# Fraction of the expected gain in capacity below which a scale-up is ineffective.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.scaling.effectiveness.threshold: 0.1
+
+# If false, the autoscaler only shows its recommendations.
+# Takes `true` or `false`.
+# job.autoscaler.scaling.enabled: true
+
+# Time after a start, restart or rescale in which the autoscaler ignores the job's metrics.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# job.autoscaler.stabilization.interval: 30 s
+
+# How far the utilization may differ from its target without a rescale.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.target.utilization.boundary: 0.3
+
+# Utilization above which the job is scaled up; at most 0.95. By default, the target plus the boundary.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.utilization.max: ~
+
+# Utilization below which the job is scaled down. By default, the target minus the boundary.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.utilization.min: ~
+
+# Fraction of the time that the busiest subtask should be busy after a rescale, from 0.01 to 0.95.
+# Takes a number such as `1.5`, not negative.
+# job.autoscaler.utilization.target: 0.7
+
+# Parallelism above which the autoscaler does not scale a vertex up.
+# Takes a whole number, at least 1.
+# job.autoscaler.vertex.max-parallelism: 200
+
+# Parallelism below which the autoscaler does not scale a vertex down.
+# Takes a whole number, at least 1.
+# job.autoscaler.vertex.min-parallelism: 1
+
 # Directory or URI for archives of ended jobs, which a history server shows. The leader writes an archive when a job
 # ends. Without this option it writes none.
 # Takes a string.
@@ -320,6 +384,24 @@
 # Takes a string.
 # process.working-dir: ~
 
+# Shell command that the leader runs to start and stop TaskManagers. It is read only from the JobManager's own
+# configuration.
+# Takes a string.
+# resourcemanager.provider.command: ~
+
+# Time after which `resourcemanager.provider.command` is killed and counts as failed.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# resourcemanager.provider.command-timeout: 1 min
+
+# Kubernetes Deployment of TaskManagers, in the JobManager's namespace, that the leader scales. Without this option or
+# `resourcemanager.provider.command`, you start TaskManagers yourself.
+# Takes a string.
+# resourcemanager.provider.kubernetes-deployment: ~
+
+# Time after which the leader releases an idle TaskManager. Applies only with a provider.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# resourcemanager.taskmanager-timeout: 30 s
+
 # Host name or address at which clients reach the REST port. By default, `jobmanager.rpc.address`.
 # Takes a string.
 # rest.address: ~
@@ -469,6 +551,14 @@
 # keeps waiting.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # slot.request.timeout: 5 min
+
+# Maximum number of slots that the leader provisions. By default, there is no limit. Applies only with a provider.
+# Takes a whole number.
+# slotmanager.number-of-slots.max: ~
+
+# Number of slots that the leader provisions even without jobs. Applies only with a provider.
+# Takes a whole number.
+# slotmanager.number-of-slots.min: 0
 
 # Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there with it. 0
 # allows any time. A job may have its own value.
