@@ -15,6 +15,7 @@ mod correction;
 mod in_cluster;
 mod owner;
 mod predecessors;
+mod sample;
 mod sign;
 mod sweep;
 
@@ -42,6 +43,7 @@ pub(crate) use correction::Look;
 pub(crate) use in_cluster::{InCluster, hide_packs, state_files, stored_files};
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
 pub(crate) use predecessors::{Predecessors, Verdict};
+pub(crate) use sample::sample_files;
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
 pub(crate) use sweep::{JobDirectory, clean_up, sweep, sweep_elsewhere};
 
@@ -299,7 +301,7 @@ pub(crate) fn open_restored(
     settings: &RestoreSettings,
     graph: &mut JobGraph,
 ) -> Result<CompletedCheckpoint, CannotStart> {
-    open_and_compare(places, settings, graph).map(|(restored, _)| restored)
+    open_and_compare(places, settings, graph, check_files).map(|(restored, _)| restored)
 }
 
 /// Like [`open_restored`], and also returns what happens to each operator's state. Blocks.
@@ -307,12 +309,13 @@ pub(crate) fn open_and_compare(
     places: &Places,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
+    read_states: impl FnOnce(&Places, &str, &CheckpointMetadata) -> Result<Vec<StateHeader>, MetadataError>,
 ) -> Result<(CompletedCheckpoint, Vec<OperatorFit>), CannotStart> {
     // Whoever copies the path of the file means its directory.
     let path = settings.path.trim_end_matches('/');
     let location = path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned();
     let EncodedMetadata { metadata, encoded, crc } = read_metadata(places, &location)?;
-    let states = check_files(places, &location, &metadata)?;
+    let states = read_states(places, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
     let fits = adapt(&taken, graph, settings.allow_non_restored);

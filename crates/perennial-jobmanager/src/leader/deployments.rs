@@ -13,6 +13,7 @@ use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::validate;
 use perennial_meta::{Command, DEPLOYMENTS, Outcome, ReadError};
 use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, RequestSnapshotError, SubmitJob, Unavailable};
+use perennial_state::check_files;
 use perennial_types::deployment::record::{Deployment, Rollout, Version};
 use perennial_types::deployment::{
     DeploymentAction, DeploymentPlan, DeploymentStatus, OperatorPlan, Revision, RolloutPhase, StateFit, UpgradeMode,
@@ -222,12 +223,15 @@ impl Leader {
             let job = observe::job(&self.meta.state(), known).map_err(unreadable)?;
             Ok(deployment::restore_point(known, job.as_ref(), &version.spec).map(|restore| restore.location))
         };
-        for _ in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
+            // Over a slow link, reading every file may take longer than a running job keeps a checkpoint. The submission checks all.
+            let read_states = if attempt == 0 { check_files } else { checkpoints::sample_files };
             let Some(location) = latest()? else { return Ok(None) };
             let places = self.settings.places.clone();
             let restore = restore_settings(version, location.clone());
             let mut graph = version.graph();
-            let opened = spawn_blocking(move || checkpoints::open_and_compare(&places, &restore, &mut graph)).await;
+            let opened =
+                spawn_blocking(move || checkpoints::open_and_compare(&places, &restore, &mut graph, read_states)).await;
             match opened.map_err(|panic| Unavailable::Store { reason: panic.to_string() })? {
                 Ok((_, fits)) => return Ok(Some((location, fits))),
                 // A newer checkpoint has replaced it.
