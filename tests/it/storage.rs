@@ -81,6 +81,20 @@ fn a_job_is_durable_before_its_submission_is_answered() -> Result<()> {
     Ok(())
 }
 
+/// The owner marker is written in the background once the cluster has an id. A kill must not come between its write and its sync.
+fn wait_for_blob_owner(blobs: &Path, trace: &Path) -> Result<()> {
+    wait_for("a durable owner marker", LIMIT, || {
+        let marker: serde_json::Value = serde_json::from_slice(&fs::read(blobs.join("owner"))?)?;
+        ensure!(marker.get("cluster").is_some_and(|id| !id.is_null()), "it names no cluster");
+        let calls = Trace::read(trace)?.calls;
+        let made =
+            calls.iter().rposition(|call| call.succeeded() && call.makes().is_some_and(|path| path.starts_with(blobs)));
+        let synced = calls.iter().rposition(|call| call.syncs() && call.succeeded() && call.path() == blobs.to_str());
+        ensure!(made <= synced, "{} is not synced", blobs.display());
+        Ok(())
+    })
+}
+
 /// What a start finds is synced before it is built upon, and the name of everything it makes is synced by its directory.
 #[test]
 fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
@@ -95,6 +109,7 @@ fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
         let wrapper: Vec<String> = line.split(' ').map(str::to_owned).collect();
         cluster.start_jobmanager_under(0, &wrapper)?;
         cluster.wait_ready()?;
+        wait_for_blob_owner(&data_dir(&cluster)?.join("blobs"), &output)?;
         // The child of strace: killed like that it leaves what a crash leaves.
         let strace = cluster.jobmanager(0)?;
         for pid in perennial_tests::descendants(strace.pid()) {
