@@ -6,7 +6,7 @@
 //! One line of JSON says what the file is and the CRC-32 of the rest, which is [`CheckpointMetadata`] as JSON. The files of its
 //! tasks are named relative to the directory, so that it can be moved; those of an incremental checkpoint relative to the one above.
 
-use std::io;
+use std::{io, thread};
 
 use perennial_types::{CheckpointMetadata, StateFile};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,9 @@ pub const METADATA_FILE: &str = "_metadata";
 pub const METADATA_VERSION: u32 = 1;
 
 const FORMAT: &str = "perennial-checkpoint";
+
+/// Files that are checked at once. Each takes several round trips, while a job that is being upgraded does not run.
+const CONCURRENT_CHECKS: usize = 32;
 
 /// First line of the file.
 #[derive(Serialize, Deserialize)]
@@ -161,8 +164,25 @@ pub fn check_files(
     metadata: &CheckpointMetadata,
 ) -> Result<Vec<StateHeader>, MetadataError> {
     let read = |source| MetadataError::Read { location: location.to_owned(), source };
+    let files: Vec<&StateFile> = files(metadata).collect();
+    thread::scope(|scope| {
+        let mut readers = Vec::new();
+        for share in files.chunks(files.len().div_ceil(CONCURRENT_CHECKS).max(1)) {
+            let check = move || check_each(places, location, share);
+            readers.push(thread::Builder::new().spawn_scoped(scope, check).map_err(read)?);
+        }
+        let mut states = Vec::new();
+        for reader in readers {
+            states.extend(reader.join().map_err(|_| read(io::Error::other("a thread has panicked")))??);
+        }
+        Ok(states)
+    })
+}
+
+fn check_each(places: &Places, location: &str, files: &[&StateFile]) -> Result<Vec<StateHeader>, MetadataError> {
+    let read = |source| MetadataError::Read { location: location.to_owned(), source };
     let mut states = Vec::new();
-    for file in files(metadata) {
+    for file in files {
         let at = file.location(location);
         let (storage, name) = places.open_file(file, &at).map_err(read)?;
         let partial = |source| MetadataError::Partial { location: location.to_owned(), source };
@@ -194,9 +214,43 @@ pub(crate) fn files(metadata: &CheckpointMetadata) -> impl Iterator<Item = &Stat
 #[cfg(test)]
 mod tests {
     use perennial_types::{CheckpointId, JobId, OperatorId, OperatorSnapshot, SnapshotKind, TaskSnapshot};
-    use perennial_types::{VertexId, VertexSnapshot};
+    use perennial_types::{FileDigest, VertexId, VertexSnapshot};
 
     use super::*;
+
+    /// Answers only when two requests are waiting.
+    #[derive(Default)]
+    struct Rendezvous(std::sync::Mutex<usize>, std::sync::Condvar);
+
+    impl crate::ClusterFiles for Rendezvous {
+        fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn get(&self, _: FileDigest, _: Option<std::ops::Range<u64>>) -> io::Result<Vec<u8>> {
+            let mut requests = self.0.lock().unwrap();
+            *requests += 1;
+            self.1.notify_all();
+            let limit = std::time::Duration::from_secs(60);
+            let (requests, _) = self.1.wait_timeout_while(requests, limit, |requests| *requests < 2).unwrap();
+            Err(io::Error::other(format!("{requests} at once")))
+        }
+
+        fn put(&self, _: Vec<u8>) -> io::Result<FileDigest> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    #[test]
+    fn files_are_checked_concurrently() {
+        let mut metadata = metadata(&[("a", 4096), ("b", 4096)]);
+        for operator in &mut metadata.vertices[0].subtasks[0].operators {
+            operator.keyed[0].digest = Some(FileDigest::from_bytes([1; 32]));
+        }
+        let places = Places::default().with_cluster(Rendezvous::default());
+        let error = check_files(&places, "cluster:/job/chk-3", &metadata).unwrap_err();
+        assert!(format!("{error:?}").contains("2 at once"), "{error:?}");
+    }
 
     fn metadata(files: &[(&str, u64)]) -> CheckpointMetadata {
         let operators = files.iter().map(|(name, bytes)| OperatorSnapshot {
