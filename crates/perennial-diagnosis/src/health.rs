@@ -98,6 +98,14 @@ pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> Cluste
     ClusterHealth::new(leader, epoch, members, reasons)
 }
 
+/// Adds the deployments that have been between two jobs for too long. `rollouts` has the name and the latest job of each deployment
+/// that is replacing its job.
+pub fn with_rollouts(health: ClusterHealth, rollouts: &[(&str, &JobSummary)], now_ms: u64) -> ClusterHealth {
+    let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
+    reasons.extend(rollouts.iter().filter_map(|(deployment, job)| jobs::not_replaced(deployment, job, now_ms)));
+    ClusterHealth::new(leader, epoch, members, reasons)
+}
+
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {

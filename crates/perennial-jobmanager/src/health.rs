@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
-use perennial_diagnosis::{Facts, LeaderFacts, Reply, health, with_provisioning};
+use perennial_diagnosis::{Facts, LeaderFacts, Reply, health, with_provisioning, with_rollouts};
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
 use perennial_rpc::dispatcher::{Ask, DispatcherClient, Unavailable};
@@ -172,6 +172,10 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         stored: stored.as_ref(),
     };
     let verdict = health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms });
+    let switching = leader.switching_deployments()?;
+    let rollouts =
+        switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
+    let verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
     if leader.settings.provisioning.is_none() {
         return Ok(verdict);
     }

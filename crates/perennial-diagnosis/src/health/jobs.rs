@@ -87,6 +87,17 @@ fn down(job: &Symptoms<'_>) -> Option<Reason> {
     })
 }
 
+pub(super) fn not_replaced(deployment: &str, job: &JobSummary, now_ms: u64) -> Option<Reason> {
+    let down_ms = now_ms.saturating_sub(job.end_ms?);
+    (down_ms >= WAIT_MAX_MS).then(|| {
+        let mut reason = Reason::new(ReasonKind::JobDown, &job.name, format!("has been down for {}", span(down_ms)));
+        reason.job = Some(job.job);
+        reason.detail(format!("deployment {deployment} has not started its successor")).next_step(
+            "Its checkpoint may be slow or impossible to read. See the leader's log: `perennial log tail NAME`.",
+        )
+    })
+}
+
 fn hung(job: &Symptoms<'_>) -> Option<Reason> {
     let hung = tasks::hung(&Vertex::all(job.graph, job.executions), STUCK_MS)?;
     Some(reason(ReasonKind::JobHung, job.summary, "hangs", "job explain").detail(hung.cause))

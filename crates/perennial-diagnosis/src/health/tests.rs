@@ -297,3 +297,13 @@ fn jobs_and_taskmanagers_do_not_block_a_rolling_restart_of_jobmanagers() {
     cluster.kill(2);
     assert_eq!(cluster.health().failure_tolerance(), 0);
 }
+
+#[test]
+fn a_deployment_that_stays_between_two_jobs_degrades_the_cluster() {
+    for (ended_s_ago, verdict) in [(None, "healthy"), (Some(9), "healthy"), (Some(10), "degraded")] {
+        let mut cluster = Cluster::new();
+        cluster.job.summary.end_ms = ended_s_ago.map(|seconds: u64| NOW_MS - 1000 * seconds);
+        let health = with_rollouts(cluster.health(), &[("orders", &cluster.job.summary)], NOW_MS);
+        assert_eq!(health.verdict().as_str(), verdict, "{ended_s_ago:?}");
+    }
+}

@@ -100,6 +100,15 @@ impl Leader {
         state.deployments().and_then(|all| all.into_iter().map(status).collect()).map_err(unreadable)
     }
 
+    /// The name of each deployment that is replacing a job, with that job.
+    pub(crate) fn switching_deployments(&self) -> Result<Vec<(String, JobId)>, Unavailable> {
+        let switching = |known: Deployment| {
+            matches!(known.rollout?.phase, RolloutPhase::Switching | RolloutPhase::RollingBack)
+                .then_some((known.name, known.job?))
+        };
+        Ok(self.meta.state().deployments().map_err(unreadable)?.into_iter().filter_map(switching).collect())
+    }
+
     /// The name of each deployment that has state, with the location of that state.
     pub(super) fn deployment_states(&self) -> Result<Vec<(String, String)>, ReadError> {
         let state = self.meta.state();
