@@ -113,14 +113,26 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
     // The sum, so that the job does not look healthy each time a checkpoint expires and the next one starts.
     let spent_ms = attempts.iter().map(|one| duration_ms(one)).fold(0, u64::saturating_add);
     let usual_ms = job.checkpoints.latest_completed.as_ref().filter(|one| one.end_ms.is_some()).map_or(0, duration_ms);
+    let storing_ms =
+        attempts.iter().filter_map(|one| acknowledged_ms(one)).min().map_or(0, |at| job.now_ms.saturating_sub(at));
     let detail = match failed.first() {
         _ if !job.takes_checkpoints => return None,
         Some(newest) if failed.len() >= CHECKPOINTS_FAILED as usize => {
             let why = first_line(newest.failure.as_deref().unwrap_or_default());
             format!("the last {} have failed: {why}", failed.len())
         }
+        _ if storing_ms >= WAIT_MAX_MS.max(usual_ms.saturating_mul(3)) => {
+            format!("the leader has waited {} for the checkpoint storage or its own disk", span(storing_ms))
+        }
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => format!("it has tried for {}", span(spent_ms)),
         _ => return None,
     };
     Some(reason(ReasonKind::Checkpoints, job.summary, "completes no checkpoints", "job explain").detail(detail))
+}
+
+/// When the last subtask acknowledged a checkpoint that the leader has yet to store.
+fn acknowledged_ms(checkpoint: &CheckpointStats) -> Option<u64> {
+    let subtasks = checkpoint.vertices.iter().flat_map(|vertex| &vertex.subtasks);
+    let acks: Option<Vec<u64>> = subtasks.map(|(_, ack)| ack.map(|ack| ack.ack_ms)).collect();
+    acks?.into_iter().max().filter(|_| checkpoint.progress == CheckpointProgress::InProgress)
 }
