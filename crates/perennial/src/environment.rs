@@ -175,6 +175,12 @@ impl StreamExecutionEnvironment {
         self
     }
 
+    /// The value of an option that was given at submission or to [`set_option`](Self::set_option). Neither defaults nor the
+    /// cluster's configuration are included.
+    pub fn option(&self, key: &str) -> Option<String> {
+        self.effective_options().remove(key)
+    }
+
     /// Names the job in listings; `pipeline.name` given at submission wins. By default it is the name it is registered under.
     pub fn set_job_name(&self, name: &str) -> &Self {
         let mut builder = self.builder();

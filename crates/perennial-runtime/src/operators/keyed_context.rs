@@ -14,6 +14,7 @@ pub struct KeyContext<'a, K> {
     pub(super) watermark: i64,
     pub(super) clock: &'a TaskClock,
     pub(super) timers: &'a mut Timers<K>,
+    pub(super) late_records: &'a mut usize,
 }
 
 impl<K: Key> KeyContext<'_, K> {
@@ -31,6 +32,11 @@ impl<K: Key> KeyContext<'_, K> {
     /// How far event time is; `i64::MIN` before the first watermark, `i64::MAX` when the input has ended.
     pub fn current_watermark(&self) -> i64 {
         self.watermark
+    }
+
+    /// Adds one to the operator's `numLateRecordsDropped`. The log gets a warning at the first, and at each tenfold total.
+    pub fn count_late_record(&mut self) {
+        *self.late_records += 1;
     }
 
     /// What the clock of the machine says, in ms since 1970.

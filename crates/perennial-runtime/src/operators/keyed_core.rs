@@ -11,6 +11,7 @@ use super::ttl::{StateTtlConfig, Ttl};
 use crate::held_time::HeldTime;
 use crate::pacing::{self, Burst, Firing};
 use crate::timers::{TimeDomain, Timer, Timers};
+use crate::windows::progress;
 use crate::{ChainEvent, StateContext, TaskClock, TaskError, UserError, cancellation};
 
 /// The job's function for a timer that is due.
@@ -47,6 +48,8 @@ struct CallScope<K, U> {
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
     watermark: i64,
+    /// Dropped since they were last reported.
+    late_records: usize,
     outputs: Outputs<U>,
 }
 
@@ -62,14 +65,14 @@ impl<K: Key, U> CallScope<K, U> {
         timestamp: Option<i64>,
         function: impl FnOnce(&mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<bool, TaskError> {
-        let Self { pages, timers, ttl, clock, watermark, outputs } = self;
+        let Self { pages, timers, ttl, clock, watermark, late_records, outputs } = self;
         pages.begin(key, value);
         let is_expired = ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key));
         if is_expired {
             *value = S::default();
         }
         let mut state = KeyState::new(value);
-        let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers };
+        let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers, late_records };
         outputs.call(|out| function(&mut context, &mut state, out))?;
         let has_state = !state.is_absent(is_made || is_expired);
         let is_written = state.is_written();
@@ -91,7 +94,8 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
         let held = HeldTime::new(&clock, timers.has_unread()?);
         let lifecycle = Lifecycle::new(clock.clone(), tick_interval);
-        let scope = CallScope { pages, timers, ttl, clock, watermark: i64::MIN, outputs };
+        let watermark = progress::restore_if_saved(&mut of);
+        let scope = CallScope { pages, timers, ttl, clock, watermark, late_records: 0, outputs };
         let core = Self { of, table, scope, held, firing: Firing::default(), lifecycle };
         core.ask_for_time();
         Ok(core)
@@ -184,7 +188,8 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         if let Some(ttl) = &mut self.scope.ttl {
             ttl.end(&mut self.table, &mut self.scope.pages)?;
         }
-        self.of.meters.waits_for(self.scope.timers.first(TimeDomain::EventTime));
+        self.report_next_timer();
+        report_late(&self.of, &mut self.scope.late_records);
         self.scope.outputs.flush()
     }
 
@@ -221,12 +226,12 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     ) -> Result<(), TaskError> {
         match event {
             ChainEvent::Watermark(time) => {
-                self.scope.watermark = *time;
+                self.scope.watermark = self.scope.watermark.max(*time);
                 if !self.fire(TimeDomain::EventTime, *time, operator, on_timer)? {
                     self.firing.stopped(event);
                     return Ok(());
                 }
-                self.of.meters.waits_for(self.scope.timers.first(TimeDomain::EventTime));
+                self.report_next_timer();
                 // The clock may have been due in the meantime.
                 self.ask_for_time();
             }
@@ -237,8 +242,12 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                     self.firing.stopped(event);
                 }
             }
+            ChainEvent::Snapshot(writer) if operator.checkpoints_watermark() => {
+                progress::save(writer, &self.of, self.scope.watermark);
+            }
             _ => {}
         }
+        report_late(&self.of, &mut self.scope.late_records);
         self.lifecycle.notify(event, operator, &mut self.scope.outputs)?;
         if let Some(ttl) = &mut self.scope.ttl {
             ttl.control(&self.of, event, &mut self.table, &mut self.scope.pages)?;
@@ -246,6 +255,11 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         event.values(&self.of, &mut self.table, &self.scope.pages)?;
         self.scope.timers.control(&self.of, event)?;
         self.lifecycle.forward(event, &mut self.scope.outputs)
+    }
+
+    /// A timer for the end of the input is not reported: it would look like a stalled watermark.
+    fn report_next_timer(&mut self) {
+        self.of.meters.waits_for(self.scope.timers.first(TimeDomain::EventTime).filter(|time| *time != i64::MAX));
     }
 
     fn ask_for_time(&self) {
@@ -258,5 +272,17 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     pub(super) fn finish(&mut self, operator: &mut dyn Operator<U>) -> Result<(), TaskError> {
         self.scope.outputs.call(|out| operator.finish(out))?;
         self.scope.outputs.finish()
+    }
+}
+
+/// Warns only when the total gains a digit, so that a steady loss does not flood the log.
+fn report_late(of: &StateContext, unreported: &mut usize) {
+    let count = std::mem::take(unreported);
+    if count == 0 {
+        return;
+    }
+    let dropped = of.meters.dropped_late(count);
+    if dropped.checked_ilog10() > (dropped - count as u64).checked_ilog10() {
+        tracing::warn!(operator = of.name, dropped, "late records were dropped: allow more out-of-orderness");
     }
 }

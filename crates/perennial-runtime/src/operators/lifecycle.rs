@@ -27,6 +27,12 @@ pub trait Operator<U>: Send {
         Ok(watermark)
     }
 
+    /// Whether checkpoints store the watermark of a keyed operator. `KeyContext::current_watermark` then continues from it after a
+    /// restore, at any parallelism, so that late records stay late.
+    fn checkpoints_watermark(&self) -> bool {
+        false
+    }
+
     /// Called at the interval of `OperatorSetup::with_tick_interval`, with the processing time in ms since 1970.
     fn on_tick(&mut self, now_ms: i64, out: &mut Collector<'_, U>) -> Result<(), UserError> {
         let _ = (now_ms, out);

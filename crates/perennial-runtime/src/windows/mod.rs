@@ -21,7 +21,7 @@ mod key_windows;
 mod operator;
 mod pages;
 mod panes;
-mod progress;
+pub(crate) mod progress;
 mod results;
 mod sided;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use perennial_types::Record;
 use crate::{SnapshotWriter, StateContext, TaskError};
 
 /// Keeps it in a snapshot.
-pub(super) fn save(writer: &mut SnapshotWriter, of: &StateContext, progress: i64) {
+pub(crate) fn save(writer: &mut SnapshotWriter, of: &StateContext, progress: i64) {
     let mut element = Vec::new();
     progress.encode(&mut element);
     writer.union_list(of, vec![element]);
@@ -21,4 +21,13 @@ pub(super) fn restore(of: &mut StateContext) -> Result<i64, TaskError> {
     let times = elements.iter().map(|element| i64::decode(&mut element.as_slice()));
     let times = times.collect::<Result<Vec<_>, _>>().map_err(|error| of.error(error))?;
     Ok(times.into_iter().min().unwrap_or(i64::MIN))
+}
+
+/// Like [`restore`], for a keyed operator. Its uid may have belonged to a function with named lists, whose elements are longer.
+pub(crate) fn restore_if_saved(of: &mut StateContext) -> i64 {
+    let elements = of.take_union_list().unwrap_or_default();
+    let time =
+        |element: &Vec<u8>| i64::decode(&mut element.as_slice()).ok().filter(|_| element.len() == size_of::<i64>());
+    let times: Option<Vec<i64>> = elements.iter().map(time).collect();
+    times.into_iter().flatten().min().unwrap_or(i64::MIN)
 }

@@ -2,7 +2,7 @@
 
 use std::any::TypeId;
 
-use perennial_types::layout::{FieldOf, Shape, Types, encoded, length_prefixed};
+use perennial_types::layout::{FieldOf, Shape, TypeLayout, Types, encoded, length_prefixed};
 use perennial_types::{DecodeError, Key, Record};
 
 /// Names the bytes of a [`DynamicRecord`] without a layout in its shape.
@@ -70,7 +70,8 @@ pub struct RecordLayout {
 struct Field {
     name: String,
     shape: fn(&mut Types) -> Shape,
-    default: fn() -> Vec<u8>,
+    default: Option<fn() -> Vec<u8>>,
+    tag: Option<String>,
 }
 
 impl RecordLayout {
@@ -81,8 +82,36 @@ impl RecordLayout {
 
     /// Appends a field. If a savepoint lacks it, it is restored as `T::default()`. Names are unique and do not start with a digit.
     pub fn with_field<T: Record + Default>(mut self, name: &str) -> Self {
-        self.fields.push(Field { name: name.to_owned(), shape: T::shape, default: || encoded(&T::default()) });
+        let default: fn() -> Vec<u8> = || encoded(&T::default());
+        self.fields.push(Field { name: name.to_owned(), shape: T::shape, default: Some(default), tag: None });
         self
+    }
+
+    /// Refuses a savepoint that lacks the last appended field.
+    pub fn required(mut self) -> Self {
+        if let Some(field) = self.fields.last_mut() {
+            field.default = None;
+        }
+        self
+    }
+
+    /// Refuses a savepoint in which the last appended field has another tag. A tag names what the Rust type does not, such as a
+    /// unit. It adds no bytes to values.
+    pub fn tagged(mut self, tag: &str) -> Self {
+        if let Some(field) = self.fields.last_mut() {
+            field.tag = Some(tag.to_owned());
+        }
+        self
+    }
+
+    /// Adds the tags to the struct that [`declare`](Self::declare) made, each as a type of size zero.
+    pub(super) fn add_tags(&self, declared: &mut TypeLayout) {
+        let TypeLayout::Struct { fields, .. } = declared else { return };
+        for (declared, field) in fields.iter_mut().zip(&self.fields) {
+            if let Some(tag) = &field.tag {
+                declared.shape = Shape::Tuple(vec![Shape::Fixed(tag.clone(), 0), declared.shape.clone()]);
+            }
+        }
     }
 
     /// A name by which a restore could not match its field. Names that start with a digit stand for positions in tuple structs.
@@ -93,13 +122,13 @@ impl RecordLayout {
     }
 
     /// Makes this the shape of the [`DynamicRecord`] with this type id.
-    pub(super) fn declare(&self, id: TypeId, types: &mut Types) {
-        let fields = self.fields.iter().map(|Field { name, shape, default }| FieldOf {
+    pub(super) fn declare(&self, id: TypeId, types: &mut Types) -> Shape {
+        let fields = self.fields.iter().map(|Field { name, shape, default, .. }| FieldOf {
             name,
             aliases: &[],
             shape: *shape,
-            default: Some(*default),
+            default: *default,
         });
-        types.structure(id, "DynamicRecord", &fields.collect::<Vec<_>>());
+        types.structure(id, "DynamicRecord", &fields.collect::<Vec<_>>())
     }
 }

@@ -79,10 +79,18 @@ impl OperatorSetup {
     }
 
     fn layout(&self, env: &StreamExecutionEnvironment, shape: fn(&mut Types) -> Shape) -> Layout {
-        let layout = Layout::with(|types| {
-            self.layouts.values().for_each(|(id, layout)| layout.declare(*id, types));
+        let mut records = Vec::new();
+        let mut layout = Layout::with(|types| {
+            records.extend(self.layouts.values().map(|(id, record)| (record.declare(*id, types), record)));
             shape(types)
         });
+        for (shape, record) in records {
+            if let Shape::Type(index) = shape
+                && let Some(declared) = layout.types.get_mut(index)
+            {
+                record.add_tags(declared);
+            }
+        }
         if !self.layouts.is_empty() && layout.to_string().contains(UNDECLARED) {
             let remedy = "call `with_layout` for each ID, and give a nested record a lower ID than the outer one";
             env.fail(JobError::operator(&self.name, "a `DynamicRecord` in its key or state has no layout", remedy));

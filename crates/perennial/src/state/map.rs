@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use perennial_types::layout::{Shape, Types};
 use perennial_types::pages::{PageCall, PageList, StatePart};
 use perennial_types::{DecodeError, Record};
 
-use super::paged_map::PagedMap;
+use super::paged_map::{Bounds, PagedMap};
 use super::pages::{PAGED_LEN_MIN, WHOLE_MAX};
 
 /// A map in pages is made whole again when it has fewer entries.
@@ -102,6 +103,55 @@ impl<K: Ord, V> MapState<K, V> {
         }
     }
 
+    /// The entry with the least key.
+    pub fn first(&self) -> Option<(&K, &V)> {
+        self.paged.as_ref().map_or_else(|| self.whole.first_key_value(), |paged| paged.entries().next())
+    }
+
+    /// The entry with the greatest key.
+    pub fn last(&self) -> Option<(&K, &V)> {
+        self.paged.as_ref().map_or_else(|| self.whole.last_key_value(), |paged| paged.entries().next_back())
+    }
+
+    /// Visits the entries in `range` in ascending order until `each` breaks, and returns the value that it breaks with. A range that
+    /// ends before it starts is empty. Of a map in pages, one page is in memory at a time.
+    pub fn scan<B>(&self, range: impl RangeBounds<K>, mut each: impl FnMut(&K, &V) -> ControlFlow<B>) -> Option<B> {
+        let range = bounds(&range)?;
+        let mut visit = |page: &BTreeMap<K, V>| page.range(range).try_for_each(|(key, value)| each(key, value));
+        match &self.paged {
+            None => visit(&self.whole).break_value(),
+            Some(paged) => paged.pages_in(range).try_for_each(|at| paged.with_page(at, &mut visit)).break_value(),
+        }
+    }
+
+    /// As [`scan`](Self::scan), in descending order.
+    pub fn scan_rev<B>(&self, range: impl RangeBounds<K>, mut each: impl FnMut(&K, &V) -> ControlFlow<B>) -> Option<B> {
+        let range = bounds(&range)?;
+        let mut visit = |page: &BTreeMap<K, V>| page.range(range).rev().try_for_each(|(key, value)| each(key, value));
+        match &self.paged {
+            None => visit(&self.whole).break_value(),
+            Some(paged) => paged.pages_in(range).rev().try_for_each(|at| paged.with_page(at, &mut visit)).break_value(),
+        }
+    }
+
+    /// As [`scan`](Self::scan), and `each` may change the values. Only pages that have changed stay in memory until the process
+    /// function returns. To change more than fits into memory, break and continue from a timer.
+    pub fn scan_mut<B>(
+        &mut self,
+        range: impl RangeBounds<K>,
+        mut each: impl FnMut(&K, &mut V) -> ControlFlow<B>,
+    ) -> Option<B>
+    where
+        V: Record,
+    {
+        let range = bounds(&range)?;
+        let mut visit = |page: &mut BTreeMap<K, V>| page.range_mut(range).try_for_each(|(key, value)| each(key, value));
+        match &mut self.paged {
+            None => visit(&mut self.whole).break_value(),
+            Some(paged) => paged.pages_in(range).try_for_each(|at| paged.with_values_mut(at, &mut visit)).break_value(),
+        }
+    }
+
     /// Keys.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         Ends { all: self.iter().map(|(key, _)| key), is_sorted: true }
@@ -125,6 +175,16 @@ impl<K: Ord, V> MapState<K, V> {
     /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Self::default();
+    }
+}
+
+/// `None` for the empty ranges on which [`BTreeMap::range`] panics.
+fn bounds<K: Ord>(range: &impl RangeBounds<K>) -> Option<Bounds<'_, K>> {
+    use Bound::{Excluded, Included};
+    match (range.start_bound(), range.end_bound()) {
+        (Excluded(start), Excluded(end)) if start == end => None,
+        (Included(start) | Excluded(start), Included(end) | Excluded(end)) if start > end => None,
+        bounds => Some(bounds),
     }
 }
 

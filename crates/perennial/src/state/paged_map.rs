@@ -2,6 +2,7 @@
 //! that have changed.
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use perennial_types::layout::decoded;
@@ -20,6 +21,8 @@ const CELLS_PER_BLOCK: usize = if cfg!(test) { 4 } else { 32 };
 
 /// Cells for adjacent pages. They are allocated only during a call, since they would double the size of the index.
 type Block<K, V> = OnceLock<Box<[OnceLock<Box<Loaded<K, V>>>; CELLS_PER_BLOCK]>>;
+
+pub(super) type Bounds<'a, K> = (Bound<&'a K>, Bound<&'a K>);
 
 pub(super) struct PagedMap<K, V> {
     pub(super) pages: OwnPages,
@@ -41,9 +44,14 @@ struct Loaded<K, V> {
 
 impl<K, V> PagedMap<K, V> {
     fn page(&self, at: usize) -> &BTreeMap<K, V> {
+        self.load(at, || Loaded { entries: (self.read)(&self.pages, at), has_changed: false })
+    }
+
+    /// Keeps a page in memory until the call ends.
+    fn load(&self, at: usize, page: impl FnOnce() -> Loaded<K, V>) -> &BTreeMap<K, V> {
         let load = || {
             self.filled.lock().unwrap_or_else(PoisonError::into_inner).push(at);
-            Box::new(Loaded { entries: (self.read)(&self.pages, at), has_changed: false })
+            Box::new(page())
         };
         let cells = self.loaded.get(at / CELLS_PER_BLOCK).map(|block| block.get_or_init(Box::default));
         let cell = cells.and_then(|cells| cells.get(at % CELLS_PER_BLOCK));
@@ -70,11 +78,40 @@ impl<K, V> PagedMap<K, V> {
     /// All entries, with one page in memory at a time.
     pub(super) fn for_each(&self, mut each: impl FnMut(&K, &V)) {
         for at in 0..self.page_count() {
-            match self.loaded_page(at) {
-                Some(loaded) => loaded.entries.iter().for_each(|(key, value)| each(key, value)),
-                None => (self.read)(&self.pages, at).iter().for_each(|(key, value)| each(key, value)),
-            }
+            self.with_page(at, |page| page.iter().for_each(|(key, value)| each(key, value)));
         }
+    }
+
+    /// Reads a page without keeping it in memory.
+    pub(super) fn with_page<R>(&self, at: usize, visit: impl FnOnce(&BTreeMap<K, V>) -> R) -> R {
+        match self.loaded_page(at) {
+            Some(loaded) => visit(&loaded.entries),
+            None => visit(&(self.read)(&self.pages, at)),
+        }
+    }
+
+    /// Lets `visit` change the values of a page, and keeps the page in memory only if it did.
+    pub(super) fn with_values_mut<R>(&mut self, at: usize, visit: impl FnOnce(&mut BTreeMap<K, V>) -> R) -> R
+    where
+        V: Record,
+    {
+        if let Some(loaded) = self.cell_mut(at).and_then(OnceLock::get_mut) {
+            loaded.has_changed = true;
+            return visit(&mut loaded.entries);
+        }
+        // `PartialEq` could miss a change, such as the sign of a zero.
+        let encoded = |entries: &BTreeMap<K, V>| {
+            let mut bytes = Vec::with_capacity(PAGE_BYTES_MAX);
+            entries.values().for_each(|value| value.encode(&mut bytes));
+            bytes
+        };
+        let mut entries = (self.read)(&self.pages, at);
+        let before = encoded(&entries);
+        let result = visit(&mut entries);
+        if encoded(&entries) != before {
+            self.load(at, || Loaded { entries, has_changed: true });
+        }
+        result
     }
 
     pub(super) fn to_whole(&self) -> BTreeMap<K, V> {
@@ -99,6 +136,15 @@ fn blocks<K, V>(pages: usize) -> Vec<Block<K, V>> {
 impl<K: Ord, V> PagedMap<K, V> {
     fn place_of(&self, key: &K) -> usize {
         self.bounds.partition_point(|bound| bound <= key)
+    }
+
+    /// The pages that can have keys in a range.
+    pub(super) fn pages_in(&self, (start, end): Bounds<'_, K>) -> Range<usize> {
+        let place = |bound, unbounded| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => self.place_of(key),
+            Bound::Unbounded => unbounded,
+        };
+        place(start, 0)..place(end, self.bounds.len()) + 1
     }
 
     /// The page that has the key, or would have it.

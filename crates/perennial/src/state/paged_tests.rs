@@ -1,6 +1,7 @@
 //! Random calls with maps and lists in pages, beside plain ones. Pages and the bounds for them are tiny in these tests.
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use perennial_state::{KeyedStore, Pages, StateFileError, StateHome};
 use perennial_types::Record;
@@ -49,6 +50,7 @@ fn act((what, from, count): (u8, u16, u16), state: &mut State, plain: &mut Plain
         }
         20 => *aside = (state.clone(), plain.clone()),
         21 => (*state, *plain) = Default::default(),
+        22..=25 => scan(from, count, &mut state.0, &mut plain.0),
         _ => {
             let (map, plain) = (&state.0, &plain.0);
             assert_eq!((map.keys().min(), map.keys().max()), (plain.keys().min(), plain.keys().max()));
@@ -58,12 +60,36 @@ fn act((what, from, count): (u8, u16, u16), state: &mut State, plain: &mut Plain
     }
 }
 
+/// Scans a range, which may be inverted, and stops after some entries.
+fn scan(from: u16, count: u16, map: &mut MapState<u16, String>, plain: &mut BTreeMap<u16, String>) {
+    let bound = |kind: u16, key| [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded][usize::from(kind % 3)];
+    let range = (bound(from, from), bound(from / 3, (from + 3 * count).saturating_sub(15)));
+    let limit = usize::from(count) + 1;
+    let visit = |seen: &mut Vec<u16>, key: &u16| {
+        seen.push(*key);
+        if seen.len() == limit { ControlFlow::Break(*key) } else { ControlFlow::Continue(()) }
+    };
+    let change = |key: &u16, value: &mut String| value.extend(key.is_multiple_of(9).then_some('s'));
+    let keys: Vec<u16> = plain.keys().copied().filter(|key| range.contains(key)).collect();
+    let [mut ascending, mut descending, mut changed] = [const { Vec::new() }; 3];
+    assert_eq!(map.scan(range, |key, _| visit(&mut ascending, key)), keys.get(limit - 1).copied());
+    map.scan_rev(range, |key, _| visit(&mut descending, key));
+    map.scan_mut(range, |key, value| {
+        change(key, value);
+        visit(&mut changed, key)
+    });
+    assert!(ascending.iter().eq(keys.iter().take(limit)) && descending.iter().eq(keys.iter().rev().take(limit)));
+    assert_eq!(changed, ascending);
+    changed.iter().for_each(|key| change(key, plain.get_mut(key).unwrap()));
+    assert_eq!((map.first(), map.last()), (plain.first_key_value(), plain.last_key_value()));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(35), ..ProptestConfig::default() })]
 
     #[test]
     fn collections_in_pages_equal_plain_ones_and_leave_no_page_behind(
-        calls in prop::collection::vec((0..3u8, prop::collection::vec((0..23u8, 0..300u16, 0..60u16), 0..4)), 1..80),
+        calls in prop::collection::vec((0..3u8, prop::collection::vec((0..27u8, 0..300u16, 0..60u16), 0..4)), 1..80),
         budget in prop::sample::select(vec![1, 1 << 20]),
     ) {
         let home = StateHome::alone(budget);

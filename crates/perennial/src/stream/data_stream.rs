@@ -339,6 +339,15 @@ impl<T: Record> DataStream<T> {
 
     operator_settings!();
 
+    /// The parallelism of the operator that emits the stream, before any rescaling. `None` for a union.
+    pub fn parallelism(&self) -> Option<u32> {
+        let mut parallelism = None;
+        if let [port] = self.ports.as_slice() {
+            self.env.update(port.node, |node| parallelism = Some(node.parallelism));
+        }
+        parallelism
+    }
+
     fn set(&self, setting: &str, change: impl FnOnce(&mut StreamNode)) -> Self {
         match self.ports.as_slice() {
             [Port { node, output: 0, partition: None }] => self.env.update(*node, change),

@@ -94,6 +94,11 @@ impl TestJob {
         self.answer(self.client.fail_all())
     }
 
+    /// Whether the job has finished or failed, so that [`wait`](Self::wait) returns at once.
+    pub fn has_ended(&self) -> bool {
+        self.thread.borrow().as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
     /// Waits for the end of the job.
     pub fn wait(self) -> Result<JobResult, JobError> {
         self.join()
