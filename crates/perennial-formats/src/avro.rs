@@ -21,11 +21,12 @@ use serde::de::DeserializeOwned;
 use self::datum::Written;
 use self::types::Types;
 use crate::field_names::fields;
+use crate::value::Value;
 use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
 
 #[cfg(feature = "schema-registry")]
 pub use confluent::AvroConfluent;
-pub use file::AvroFile;
+pub use file::{AvroFile, open_avro};
 
 /// A record is a value in Avro's binary encoding, and all messages have the same schema. Flink's format `avro`.
 ///
@@ -48,6 +49,18 @@ impl<T> Avro<T> {
     /// Reads messages into this schema by Avro's rules, before serde sees them: with its defaults and wider types.
     pub fn with_reader_schema(self, schema: &str) -> Result<Self, FormatError> {
         Ok(Self { written: Written::new(self.written.types, Some(Types::parse(schema)?))?, record: PhantomData })
+    }
+
+    /// Reads a message without a record type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn read_value(&self, message: &[u8]) -> Result<Value<'_>, FormatError> {
+        self.written.value(message)
+    }
+
+    /// Writes a record of any type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn write_value(&self, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        self.written.types.write(record, out)
     }
 }
 

@@ -30,6 +30,9 @@ pub enum ColumnError {
     /// Two names match equally well.
     #[error(transparent)]
     Ambiguous(#[from] AmbiguousName),
+    /// A reader of run-time columns rejects them, and says why.
+    #[error(transparent)]
+    Rejected(Box<dyn std::error::Error + Send + Sync>),
 }
 
 #[cfg(any(feature = "avro", feature = "csv", feature = "parquet"))]

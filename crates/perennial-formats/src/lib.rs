@@ -13,6 +13,9 @@ mod dates;
 mod debezium;
 #[cfg(any(feature = "avro", feature = "parquet"))]
 mod decompress;
+#[cfg(any(feature = "avro", feature = "json", feature = "parquet"))]
+#[doc(hidden)]
+pub mod dynamic;
 mod error;
 #[cfg(any(feature = "avro", feature = "csv", feature = "json", feature = "parquet"))]
 mod field_names;

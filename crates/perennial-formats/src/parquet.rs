@@ -13,6 +13,8 @@ use std::io::Cursor;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use parquet::basic::Compression;
+use parquet::schema::types::TypePtr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,6 +22,8 @@ use self::write::Table;
 use crate::field_names::fields;
 use crate::file::OpenFile;
 use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
+
+pub use read::open_parquet;
 
 /// A message is a Parquet file, as pandas, Spark, DuckDB and Flink write them.
 ///
@@ -56,6 +60,18 @@ impl<T> Parquet<T> {
     /// Writes files with these columns, such as `message visit { required binary page (UTF8); }`. A record has a field for each that is `required`.
     pub fn with_schema(self, schema: &str) -> Result<Self, FormatError> {
         Ok(Self { table: Some(Table::new(schema)?.into()), ..self })
+    }
+
+    /// The same with a schema that was built: the text form cannot have names with spaces or punctuation.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn with_type(self, schema: TypePtr, compression: Compression) -> Result<Self, FormatError> {
+        Ok(Self { table: Some(Table::of_type(schema, compression)?.into()), ..self })
+    }
+
+    /// Writes a file with records of any type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn write_values(&self, records: &[impl Serialize], out: &mut Vec<u8>) -> Result<(), FormatError> {
+        self.table.as_ref().ok_or(NoSchema)?.write(records, out)
     }
 }
 
@@ -96,6 +112,6 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for Parquet<T> {
     }
 
     fn serialize_all(&mut self, records: &[T], out: &mut Vec<u8>) -> Result<(), FormatError> {
-        self.table.as_ref().ok_or(NoSchema)?.write(records, out)
+        self.write_values(records, out)
     }
 }

@@ -35,8 +35,9 @@ pub(crate) use table::ColumnMapping;
 pub(crate) use time::{Time, date, date_and_time, of_day};
 
 /// What a message says, before anybody asks for a type.
-#[cfg_attr(not(all(feature = "avro", feature = "json")), allow(dead_code, reason = "no format has all of them"))]
-pub(crate) enum Value<'a> {
+#[allow(missing_docs, reason = "exported only from a hidden module")]
+#[non_exhaustive]
+pub enum Value<'a> {
     Null,
     Flag(bool),
     Integer(i64),
@@ -58,10 +59,17 @@ pub(crate) enum Value<'a> {
 }
 
 /// A number or bytes that stand for something which people write as text, such as a time or an amount of money.
-pub(crate) trait Logical {
+pub trait Logical {
+    /// The number or the bytes.
     fn plain(&self) -> Value<'static>;
 
+    /// What they stand for. Times are in ISO 8601.
     fn text(&self) -> String;
+
+    /// The text, with any digits that [`text`](Self::text) cuts off.
+    fn exact_text(&self) -> String {
+        self.text()
+    }
 }
 
 impl Value<'_> {

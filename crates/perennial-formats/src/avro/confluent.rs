@@ -60,6 +60,40 @@ impl<T> AvroConfluent<T> {
         self.wanted = Some(Types::parse(schema)?);
         Ok(self)
     }
+
+    /// Reads a message without a record type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn read_value(&mut self, message: &[u8]) -> Result<Value<'_>, FormatError> {
+        let (written, datum) = self.split(message)?;
+        written.value(datum)
+    }
+
+    /// Writes a record of any type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn write_value(&self, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        let Some(Subject { schema, id: Some(id), .. }) = &self.subject else { return Err(NotOpen.into()) };
+        header::write(*id, out);
+        let start = out.len();
+        schema.write(record, out)?;
+        if matches!(schema.schema, Schema::Bytes) {
+            // Readers would take the length for a part of the value.
+            let length = read_long(&mut out.get(start..).unwrap_or_default())?;
+            out.drain(start..out.len() - length as usize);
+        }
+        Ok(())
+    }
+
+    /// The schema that a message names, and the bytes after its header.
+    fn split<'m>(&mut self, message: &'m [u8]) -> Result<(&Written, &'m [u8]), FormatError> {
+        let (id, datum) = header::split(message).ok_or(NoSchemaId)?;
+        let written = match self.written.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Written::new(Types::parse(&self.registry.schema(id)?)?, self.wanted.clone())?)
+            }
+        };
+        Ok((written, datum))
+    }
 }
 
 /// A message without the header of a registry.
@@ -84,13 +118,7 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroCon
     ) -> Result<(), FormatError> {
         #[cfg(feature = "debezium")]
         crate::debezium::look_for_unavailable::<T>(message);
-        let (id, datum) = header::split(message).ok_or(NoSchemaId)?;
-        let written = match self.written.entry(id) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(Written::new(Types::parse(&self.registry.schema(id)?)?, self.wanted.clone())?)
-            }
-        };
+        let (written, datum) = self.split(message)?;
         out.push(match written.types.schema {
             // Confluent's serializers leave out the length of bytes that are the whole value.
             Schema::Bytes => T::deserialize(Value::Bytes(datum.to_vec()))?,
@@ -112,16 +140,7 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroConfluent<T>
     }
 
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        let Some(Subject { schema, id: Some(id), .. }) = &self.subject else { return Err(NotOpen.into()) };
-        header::write(*id, out);
-        let start = out.len();
-        schema.write(record, out)?;
-        if matches!(schema.schema, Schema::Bytes) {
-            // Readers would take the length for a part of the value.
-            let length = read_long(&mut out.get(start..).unwrap_or_default())?;
-            out.drain(start..out.len() - length as usize);
-        }
-        Ok(())
+        self.write_value(record, out)
     }
 
     fn framing(&self) -> Framing {

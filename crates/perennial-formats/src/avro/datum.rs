@@ -7,6 +7,7 @@ use apache_avro::GenericSingleObjectReader;
 use serde::de::DeserializeOwned;
 
 use super::types::Types;
+use crate::value::Value;
 use crate::{FormatError, Partition};
 
 /// Reads what was written with one schema.
@@ -30,13 +31,19 @@ impl Written {
         Ok(Self { types, wanted })
     }
 
-    pub(super) fn read<T: DeserializeOwned>(&self, mut datum: &[u8], partition: &Partition) -> Result<T, FormatError> {
-        let mut value = match &self.wanted {
+    pub(super) fn read<T: DeserializeOwned>(&self, datum: &[u8], partition: &Partition) -> Result<T, FormatError> {
+        let mut value = self.value(datum)?;
+        value.add_partition(partition);
+        Ok(T::deserialize(value)?)
+    }
+
+    #[inline]
+    pub(super) fn value(&self, mut datum: &[u8]) -> Result<Value<'_>, FormatError> {
+        let value = match &self.wanted {
             None => self.types.read(&self.types.schema, &mut datum)?,
             Some((wanted, reader)) => wanted.resolve(reader.read_value(&mut datum)?)?,
         };
-        value.add_partition(partition);
-        if datum.is_empty() { Ok(T::deserialize(value)?) } else { Err(LeftOver(datum.len()).into()) }
+        if datum.is_empty() { Ok(value) } else { Err(LeftOver(datum.len()).into()) }
     }
 }
 

@@ -20,6 +20,7 @@ use super::scalar::{write_bytes, write_long};
 use super::types::Types;
 use super::value::read_long;
 use crate::decompress;
+use crate::dynamic::TableFile;
 use crate::field_names::fields;
 use crate::file::{FileRecords, OpenFile, SeekRead};
 use crate::value::{ColumnMapping, Value};
@@ -110,6 +111,14 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
     }
 
     fn serialize_all(&mut self, records: &[T], out: &mut Vec<u8>) -> Result<(), FormatError> {
+        self.write_values(records, out)
+    }
+}
+
+impl<T> AvroFile<T> {
+    /// Writes a file with records of any type.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn write_values(&self, records: &[impl Serialize], out: &mut Vec<u8>) -> Result<(), FormatError> {
         let types = self.schema.as_ref().ok_or(NoSchema)?;
         let codec = Codec::Deflate(DeflateSettings::new(CompressionLevel::BestSpeed));
         let header = Writer::with_codec(&types.schema, Vec::new(), codec)?.into_inner()?;
@@ -165,6 +174,27 @@ fn records<T: DeserializeOwned + 'static>(
     Ok(Box::new(std::iter::from_fn(move || {
         Some(blocks.next().transpose()?.and_then(|row| mapping.read(mapping.rename(row))))
     })))
+}
+
+/// Opens an Avro file without a record type.
+pub fn open_avro(file: Box<dyn SeekRead>) -> Result<Box<dyn TableFile>, FormatError> {
+    Ok(Box::new(Blocks::open(BufReader::new(file))?))
+}
+
+impl TableFile for Blocks {
+    fn columns(&self) -> Vec<&str> {
+        // Flink writes files whose schema is a union of null and the record.
+        let schema = match &self.types.schema {
+            Schema::Union(union) => union.variants().iter().find(|schema| !matches!(schema, Schema::Null)),
+            schema => Some(schema),
+        };
+        let Some(Schema::Record(record)) = schema else { return Vec::new() };
+        record.fields.iter().map(|field| field.name.as_str()).collect()
+    }
+
+    fn next_row(&mut self) -> Result<Option<Value<'_>>, FormatError> {
+        self.next()
+    }
 }
 
 struct Blocks {

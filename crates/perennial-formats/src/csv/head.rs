@@ -108,6 +108,12 @@ impl CsvFile {
         if self.expected == Expected::Header && *rows > 0 { Err(problem.clone()) } else { Ok(()) }
     }
 
+    /// The names in the header, if the format has a header and no [`names`](CsvFormat::names).
+    #[inline]
+    pub fn header(&self) -> &[String] {
+        &self.columns.names
+    }
+
     /// Reads a record.
     pub fn read<T: CsvRow>(&self, row: &str) -> Result<T, CsvRowError> {
         CsvReader::row(row, &self.format, &self.columns, T::read_row)

@@ -154,6 +154,18 @@ impl<'a> CsvReader<'a> {
     }
 }
 
+impl CsvFormat {
+    /// Takes a field off the front of a row, which is `None` after its last field. Returns its text and whether it was quoted, or
+    /// `None` if it is missing or quoted badly.
+    #[inline]
+    pub fn take_field<'a>(&self, rest: &mut Option<&'a str>) -> Option<(Cow<'a, str>, bool)> {
+        match take_plain(self, rest) {
+            Some(text) => Some((text.into(), false)),
+            None => next_field(self, rest).ok().map(|field| (field.text, field.is_quoted)),
+        }
+    }
+}
+
 /// The fields of a row as text.
 pub(super) fn texts(row: &str, format: &CsvFormat) -> Result<Vec<String>, CsvRowError> {
     Ok(all_fields(row, format)?.into_iter().map(|field| field.text.into_owned()).collect())

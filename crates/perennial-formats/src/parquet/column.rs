@@ -2,7 +2,7 @@
 
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
-use parquet::data_type::{AsBytes, DataType};
+use parquet::data_type::{AsBytes, DataType, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::schema::types::ColumnDescriptor;
@@ -88,9 +88,7 @@ pub(super) fn open(source: &Source, column: &ColumnChunkMetaData, rows: usize) -
         ColumnReader::BoolColumnReader(reader) => entries(reader, &of, |flag| Value::Flag(*flag)),
         ColumnReader::Int32ColumnReader(reader) => entries(reader, &of, move |number| whole((*number).into())),
         ColumnReader::Int64ColumnReader(reader) => entries(reader, &of, move |number| whole(*number)),
-        ColumnReader::Int96ColumnReader(reader) => entries(reader, &of, |time| {
-            Value::Logical(Box::new(Time { number: time.to_micros(), text: |micros| date_and_time(micros, 6) + "Z" }))
-        }),
+        ColumnReader::Int96ColumnReader(reader) => entries(reader, &of, |time| Value::Logical(Box::new(*time))),
         ColumnReader::FloatColumnReader(reader) => entries(reader, &of, |number| Value::Float((*number).into())),
         ColumnReader::DoubleColumnReader(reader) => entries(reader, &of, |number| Value::Float(*number)),
         ColumnReader::ByteArrayColumnReader(reader) => {
@@ -193,6 +191,23 @@ fn half(bytes: &[u8]) -> Option<f64> {
         exponent => (1.0 + fraction) * 2_f64.powi(exponent - 15),
     };
     Some(if bits >> 15 == 0 { size } else { -size })
+}
+
+impl Logical for Int96 {
+    fn plain(&self) -> Value<'static> {
+        Value::Integer(self.to_micros())
+    }
+
+    fn text(&self) -> String {
+        date_and_time(self.to_micros(), 6) + "Z"
+    }
+
+    fn exact_text(&self) -> String {
+        // Nanoseconds since 1970 wrap around after 2262, but the difference is still right.
+        let nanos = self.to_nanos().wrapping_sub(self.to_seconds().wrapping_mul(1_000_000_000));
+        let seconds = self.to_seconds().wrapping_add(nanos.div_euclid(1_000_000_000));
+        format!("{}.{:09}Z", date_and_time(seconds, 0), nanos.rem_euclid(1_000_000_000))
+    }
 }
 
 /// A decimal number with all its digits.

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::column::{self, Column};
 use super::source::Source;
 use super::tree::{Items, Kind, Node};
+use crate::dynamic::TableFile;
 use crate::field_names;
 use crate::file::{FileRecords, SeekRead};
 use crate::value::{ColumnMapping, Value};
@@ -30,6 +31,25 @@ pub(super) fn records<T: DeserializeOwned + 'static>(
         let row = rows.next().map_err(unavailable).transpose()?;
         Some(row.and_then(|row| mapping.read(row)))
     })))
+}
+
+/// Opens a Parquet file without a record type.
+pub fn open_parquet(file: Box<dyn SeekRead>) -> Result<Box<dyn TableFile>, FormatError> {
+    Ok(Box::new(Rows::open(file).map_err(unavailable)?))
+}
+
+impl TableFile for Rows {
+    fn columns(&self) -> Vec<&str> {
+        self.fields.iter().map(|node| node.name.as_str()).collect()
+    }
+
+    fn select(&mut self, columns: &[&str]) {
+        self.fields.retain(|node| columns.contains(&node.name.as_str()));
+    }
+
+    fn next_row(&mut self) -> Result<Option<Value<'_>>, FormatError> {
+        self.next().map_err(unavailable)
+    }
 }
 
 /// The file is at fault, and none of its records.

@@ -31,12 +31,15 @@ struct Outdated(String);
 
 impl Table {
     pub(super) fn new(schema: &str) -> Result<Self, FormatError> {
-        let schema = TypePtr::from(parse_message_type(schema)?);
+        Self::of_type(parse_message_type(schema)?.into(), Compression::SNAPPY)
+    }
+
+    pub(super) fn of_type(schema: TypePtr, compression: Compression) -> Result<Self, FormatError> {
         let columns = SchemaDescriptor::new(Arc::clone(&schema));
         if let Some(column) = columns.columns().iter().find(|column| column.physical_type() == PhysicalType::INT96) {
             return Err(Outdated(column.name().to_owned()).into());
         }
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build().into();
+        let properties = WriterProperties::builder().set_compression(compression).build().into();
         Ok(Self { record: Node::record(&schema), schema, properties })
     }
 

@@ -6,7 +6,7 @@ use serde::de::Error;
 
 /// What is wrong, and with which field.
 #[derive(Debug)]
-pub(crate) struct Misfit {
+pub struct Misfit {
     /// Names and positions that lead to the value, the innermost first. Empty for the record itself.
     path: Vec<String>,
     problem: String,
