@@ -2,6 +2,7 @@
 
 #[cfg(feature = "s3")]
 mod ahead;
+mod append;
 mod bad_row;
 mod bucket;
 mod bucket_path;
@@ -22,6 +23,7 @@ mod rows;
 #[cfg(feature = "s3")]
 mod s3;
 mod seen;
+mod share;
 mod sink;
 mod source;
 mod store;
@@ -55,6 +57,7 @@ use find::Split;
 use monitor::FileEnumerator;
 use parts::Parts;
 use read::FileReader;
+use share::{ShareReader, Sharing};
 use store::Store;
 use two_phase::TwoPhaseParts;
 
@@ -114,42 +117,42 @@ fn read<S: Sort<Bad = BadRow>>(
     source: FileSource<S::Record>,
     sort: S,
 ) -> DataStream<S::Output> {
-    let FileSource { mut form, decode, monitor, problem, .. } = source;
+    let FileSource { mut form, decode, annotate, monitor, sharing, problem, .. } = source;
     if let Some(problem) = problem {
         let (operator, remedy) = ("File Source".to_owned(), "see `FileSource`".to_owned());
         env.fail(JobError::Operator { operator, problem, remedy });
     }
     (form.store, form.path) = std::mem::take(&mut form.store).of(env, "File Source", &form.path);
     let (store, path) = (form.store.clone(), form.path.clone());
-    let reader = move |store, splits| {
-        FileReader::new(Parts::new(parts::Form { store, ..form.clone() }, splits), decode(), sort.clone())
+    let reader = move |store| {
+        FileReader::new(Parts::new(parts::Form { store, ..form.clone() }, Vec::new()), decode(), sort.clone())
+            .annotating(annotate.as_ref().map(|make| make()))
     };
     #[cfg(feature = "s3")]
     if store.is_far() {
-        return read_by(env, store, path, monitor, move |store, splits| {
-            ReadAhead::new(reader(store, Vec::new()), splits)
-        });
+        return read_by(env, store, path, monitor, sharing, move |store| ReadAhead::new(reader(store)));
     }
-    read_by(env, store, path, monitor, reader)
+    read_by(env, store, path, monitor, sharing, reader)
 }
 
-/// Reads the files that are there, or those that are found at intervals: `reader` makes a reader of some splits.
+/// Reads the files that are there, or those that are found at intervals: `reader` makes a reader without splits.
 fn read_by<O: Record, R: Source<O, Split = Split> + 'static>(
     env: &StreamExecutionEnvironment,
     store: Store,
     path: PathBuf,
     monitor: Option<Duration>,
-    reader: impl Fn(Store, Vec<Split>) -> R + Send + Sync + 'static,
+    sharing: Sharing,
+    reader: impl Fn(Store) -> R + Send + Sync + 'static,
 ) -> DataStream<O> {
     let Some(interval) = monitor else {
         return env.add_source("File Source", move |context| {
             let store = store.in_task(context);
-            let splits = store.splits(&path, context.attempt.subtask, context.parallelism);
-            splits.map(|splits| reader(store, splits)).map_err(FileError::for_task)
+            let splits = store.splits(&path, context.attempt.subtask, context.parallelism, sharing.block_bytes);
+            splits.map(|splits| ShareReader::new(reader(store), splits, sharing)).map_err(FileError::for_task)
         });
     };
     let found = found(env, store.clone(), path, interval);
-    found.read_with(move |context| Ok::<_, UserError>(reader(store.in_task(context), Vec::new())))
+    found.read_with(move |context| Ok::<_, UserError>(reader(store.in_task(context))))
 }
 
 /// Files as they appear.
@@ -221,10 +224,12 @@ fn write_files<T: Record>(stream: &DataStream<T>, mut sink: FileSink<T>, may_sho
             };
             stream.two_phase_sink_to(open).name("File Sink")
         }
-        Err(problem) => {
-            let (operator, remedy) = ("File Sink".to_owned(), "see `FileSink` and `BucketAssigner`".to_owned());
-            stream.environment().fail(JobError::Operator { operator, problem, remedy });
-            stream.discard()
-        }
+        Err(problem) => refuse_sink(stream, problem),
     }
+}
+
+fn refuse_sink<T: Record>(stream: &DataStream<T>, problem: String) -> DataStreamSink {
+    let (operator, remedy) = ("File Sink".to_owned(), "see `FileSink` and `BucketAssigner`".to_owned());
+    stream.environment().fail(JobError::Operator { operator, problem, remedy });
+    stream.discard()
 }

@@ -32,19 +32,11 @@ impl SinkState for History {
 
 /// What a [`ResumableSink`] is opened with.
 pub(crate) struct Opening<'a, X, S> {
-    #[cfg_attr(
-        not(any(feature = "kafka", feature = "postgres", feature = "s3")),
-        expect(dead_code, reason = "local files do not need it")
-    )]
     pub(crate) context: &'a RuntimeContext,
     /// Has the restored lineage. The sink compares it with its output, and keeps it current.
     pub(crate) start: Start,
     pub(crate) restored: Option<Reopened<'a, X>>,
     /// The states of all subtasks. Releases before f8346b3 stored none.
-    #[cfg_attr(
-        not(any(feature = "kafka", feature = "postgres")),
-        expect(dead_code, reason = "files store only the lineage")
-    )]
     pub(crate) states: Vec<S>,
 }
 

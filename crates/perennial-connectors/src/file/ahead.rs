@@ -54,10 +54,10 @@ pub(super) struct ReadAhead<S: Sort> {
 }
 
 impl<S: Sort<Bad = BadRow>> ReadAhead<S> {
-    /// Reads these splits. `reader` has none.
-    pub(super) fn new(reader: FileReader<S>, splits: Vec<Split>) -> Self {
-        let (reader, splits) = (Some(reader), splits.into());
-        Self { reader, waker: None, thread: None, wanted: Arc::default(), rest: None, splits, begun: 0 }
+    /// Gets its splits when it is opened, or later. `reader` has none.
+    pub(super) fn new(reader: FileReader<S>) -> Self {
+        let splits = VecDeque::new();
+        Self { reader: Some(reader), waker: None, thread: None, wanted: Arc::default(), rest: None, splits, begun: 0 }
     }
 
     /// Starts the thread with all splits that there are. It ends when nobody takes its batches any more.

@@ -74,8 +74,8 @@ pub(super) fn files(named: &Path, changing: Changing) -> Result<Vec<FoundFile>, 
     Ok(files)
 }
 
-/// The share of one subtask: files in a row, cut into equal shares. Each subtask computes the same cuts.
-pub(super) fn divide(files: &[FoundFile], subtask: u32, parallelism: u32) -> Vec<Split> {
+/// The share of one subtask: files in a row, cut into equal shares of whole blocks. Each subtask computes the same cuts.
+pub(super) fn divide(files: &[FoundFile], subtask: u32, parallelism: u32, block_bytes: u64) -> Vec<Split> {
     let total: u128 = files.iter().map(|file| u128::from(file.bytes)).sum();
     let cut = |index: u32| total * u128::from(index) / u128::from(parallelism);
     let (from, to) = (cut(subtask), cut(subtask + 1));
@@ -83,7 +83,8 @@ pub(super) fn divide(files: &[FoundFile], subtask: u32, parallelism: u32) -> Vec
     let mut offset = 0u128;
     for FoundFile { path, bytes, .. } in files {
         let end = offset + u128::from(*bytes);
-        let (first, last) = (from.clamp(offset, end), to.clamp(offset, end));
+        let aligned = |cut: u128| end.min(offset + cut.saturating_sub(offset).next_multiple_of(block_bytes.into()));
+        let [first, last] = [from, to].map(aligned);
         if first < last {
             splits.push(Split { path: path.clone(), start: (first - offset) as u64, end: (last - offset) as u64 });
         }
@@ -188,10 +189,11 @@ mod tests {
     fn shares_cover_every_byte_once() {
         let sizes = [10u64, 0, 3, 1, 1000].into_iter().enumerate();
         let files: Vec<_> = sizes.map(|(index, bytes)| FoundFile::new(index.to_string().into(), bytes, &[])).collect();
-        for parallelism in [1, 2, 3, 7, 2000] {
+        for (parallelism, block) in [(1, 1), (2, 1), (3, 1), (7, 1), (2000, 1), (7, 64), (3, u64::MAX)] {
             let mut seen: Vec<Vec<u32>> = files.iter().map(|file| vec![0; file.bytes as usize]).collect();
             for subtask in 0..parallelism {
-                for split in divide(&files, subtask, parallelism) {
+                for split in divide(&files, subtask, parallelism, block) {
+                    assert_eq!(split.start % block, 0);
                     let file: usize = split.path().to_str().unwrap().parse().unwrap();
                     (split.start..split.end).for_each(|byte| seen[file][byte as usize] += 1);
                 }

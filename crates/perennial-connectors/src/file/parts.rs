@@ -62,6 +62,7 @@ pub(super) enum Found<'a> {
         row: &'a [u8],
         csv: Option<&'a CsvFile>,
         partition: &'a Partition,
+        path: &'a Path,
     },
     /// A row with bytes that are not text of the file's encoding.
     Malformed,
@@ -114,7 +115,12 @@ impl Parts {
         } else if open.rows.input.transcoded.is_some() && memchr(MALFORMED, &self.row).is_some() {
             Found::Malformed
         } else {
-            Found::Row { row: &self.row, csv: open.rows.csv.as_ref(), partition: &open.partition }
+            Found::Row {
+                row: &self.row,
+                csv: open.rows.csv.as_ref(),
+                partition: &open.partition,
+                path: open.split.path(),
+            }
         })
     }
 

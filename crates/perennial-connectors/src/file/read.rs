@@ -1,5 +1,7 @@
 //! Reads the records of a subtask's share.
 
+use std::path::Path;
+
 use perennial::{CheckpointId, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
 use perennial_formats::FormatError;
 
@@ -12,10 +14,14 @@ use crate::sort::Sort;
 /// Bytes after which a poll ends, however few rows they are: a slot thread has other work too.
 const POLL_BYTES: usize = 256 << 10;
 
+/// Changes a record, given the path of its file.
+pub(super) type Annotate<T> = Box<dyn FnMut(&mut T, &Path) -> Result<(), FormatError> + Send>;
+
 /// Reads parts of files, one after the other.
 pub(super) struct FileReader<S: Sort> {
     pub(super) parts: Parts,
     decode: Decode<S::Record>,
+    annotate: Option<Annotate<S::Record>>,
     sort: S,
     /// Bad rows that are not counted in the metrics yet.
     pub(super) bad_rows: u64,
@@ -23,19 +29,29 @@ pub(super) struct FileReader<S: Sort> {
 
 impl<S: Sort> FileReader<S> {
     pub(super) fn new(parts: Parts, decode: Decode<S::Record>, sort: S) -> Self {
-        Self { parts, decode, sort, bad_rows: 0 }
+        Self { parts, decode, annotate: None, sort, bad_rows: 0 }
+    }
+
+    pub(super) fn annotating(self, annotate: Option<Annotate<S::Record>>) -> Self {
+        Self { annotate, ..self }
     }
 }
 
 impl<S: Sort<Bad = BadRow>> FileReader<S> {
     /// Appends the records of up to `max` rows.
     pub(super) fn read(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
-        let Self { parts, decode, sort, bad_rows } = self;
+        let Self { parts, decode, annotate, sort, bad_rows } = self;
         let (mut rows, mut bytes) = (0, 0);
         while rows < max && bytes < POLL_BYTES {
             let problem = match parts.next()? {
-                Found::Row { row, csv, partition } => {
-                    match sort.read(out, |records| decode(row, csv, partition, records)) {
+                Found::Row { row, csv, partition, path } => {
+                    let read = |records: &mut Vec<S::Record>| {
+                        let before = records.len();
+                        decode(row, csv, partition, records)?;
+                        let Some(annotate) = annotate else { return Ok(()) };
+                        records.iter_mut().skip(before).try_for_each(|record| annotate(record, path))
+                    };
+                    match sort.read(out, read) {
                         Ok(()) => None,
                         Err(FormatError::BadRecord(problem)) => {
                             parts.check_columns(&*problem)?;
@@ -97,7 +113,7 @@ impl<S: Sort<Bad = BadRow>> Source<S::Output> for FileReader<S> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::path::{Path, PathBuf};
+    use std::path::PathBuf;
     use std::time::{Duration, SystemTime};
 
     use encoding_rs::UTF_8;

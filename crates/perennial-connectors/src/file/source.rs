@@ -15,6 +15,8 @@ use perennial_state::s3::S3Settings;
 
 use super::input::Content;
 use super::parts::Form;
+use super::read::Annotate;
+use super::share::Sharing;
 use super::store::Store;
 use super::whole;
 use crate::format::{Decode, ForEach, decode};
@@ -48,6 +50,8 @@ use crate::format::{Decode, ForEach, decode};
 pub struct FileSource<T> {
     pub(super) form: Form,
     pub(super) decode: ForEach<Decode<T>>,
+    pub(super) annotate: Option<ForEach<Annotate<T>>>,
+    pub(super) sharing: Sharing,
     pub(super) monitor: Option<Duration>,
     pub(super) skip_bad_rows: bool,
     /// What is wrong with the description.
@@ -86,7 +90,9 @@ impl<T: 'static> FileSource<T> {
             open: None,
             is_watched: false,
         };
-        Self { form, decode, monitor: None, skip_bad_rows: false, problem: None }.with_framing(framing)
+        let sharing = Sharing { block_bytes: 1, watermarks_per_file: false };
+        Self { form, decode, annotate: None, sharing, monitor: None, skip_bad_rows: false, problem: None }
+            .with_framing(framing)
     }
 }
 
@@ -234,6 +240,27 @@ impl<T> FileSource<T> {
     #[cfg(feature = "s3")]
     pub fn with_s3(mut self, settings: S3Settings) -> Self {
         self.form.store = Store::S3(Some(settings));
+        self
+    }
+
+    /// Calls `annotate` with each record and the path of its file. Each subtask has its own clone, and its errors count as the format's.
+    pub fn with_file_path(
+        self,
+        annotate: impl FnMut(&mut T, &Path) -> Result<(), FormatError> + Clone + Send + Sync + 'static,
+    ) -> Self {
+        Self { annotate: Some(Arc::new(move || Box::new(annotate.clone()))), ..self }
+    }
+
+    /// Cuts files only at multiples of this size, so that one subtask reads a smaller file, in order. A monitoring source always uses 64 MiB.
+    pub fn with_block_size(mut self, bytes: u64) -> Self {
+        self.sharing.block_bytes = bytes.max(1);
+        self
+    }
+
+    /// Gives each file its own watermark, so that no file makes the rows of another late. Event time then stands still until each subtask
+    /// has reached its last file. Not for a monitoring source, which does not know its last file, or for watermark alignment.
+    pub fn with_watermarks_per_file(mut self) -> Self {
+        self.sharing.watermarks_per_file = true;
         self
     }
 

@@ -408,6 +408,10 @@ impl<T> TwoPhaseParts<T> {
         Self { in_sight, ..Self::of(settings, context.attempt.subtask, context.attempt.attempt) }
     }
 
+    pub(super) fn names_mut(&mut self) -> &mut PartNames {
+        &mut self.parts.place.names
+    }
+
     fn of(settings: &Settings<T>, subtask: u32, attempt: u32) -> Self {
         let Settings { place, encode, framing, buckets } = settings;
         let parts = Parts::of(place.clone(), subtask, attempt);

@@ -120,11 +120,11 @@ impl<D, S> KafkaReader<D, S> {
                 Some(split) => Start::At(split.position()),
                 // None of its records has been read.
                 None if is_added => Start::Earliest,
-                None => self.plan.start,
+                None => self.plan.start.of(partition),
             };
             starts.push((partition.clone(), start));
             if self.plan.bounded && restored.is_none_or(|split| split.end.is_none()) {
-                ends.push((partition.clone(), Start::Latest));
+                ends.push((partition.clone(), self.plan.stop.of(partition)));
             }
         }
         let mut cluster = cluster(&self.plan.settings);
@@ -247,6 +247,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> K
             return Ok(false);
         }
         let end = readings.get(&partition).and_then(|reading| reading.end).unwrap_or(i64::MAX);
+        schema.set_partition(&partition.topic, partition.partition);
         let mut failure = None;
         let mut errors = 0;
         let is_read = fetched.read_some(out.room().max(1), unpacked, |record| {

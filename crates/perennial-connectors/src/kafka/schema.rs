@@ -12,6 +12,11 @@ pub trait KafkaRecordDeserializationSchema<T>: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Says which partition the next records are from.
+    fn set_partition(&mut self, topic: &str, partition: i32) {
+        let _ = (topic, partition);
+    }
+
     /// Appends what the record means to `out`.
     fn deserialize(&mut self, record: &ConsumerRecord<'_>, out: &mut Vec<T>) -> Result<(), FormatError>;
 }

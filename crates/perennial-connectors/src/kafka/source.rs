@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use perennial_kafka::Start;
 use perennial_kafka::settings::{Settings, SettingsError};
+use perennial_kafka::{Position, Start, TopicPartition};
 
 use super::{ValueOnly, settings};
 
@@ -34,6 +34,23 @@ impl OffsetsInitializer {
     }
 }
 
+/// Where reading starts or stops.
+#[derive(Debug, Clone)]
+pub(super) struct Offsets {
+    specific: BTreeMap<TopicPartition, i64>,
+    others: Start,
+}
+
+impl Offsets {
+    fn new(others: Start) -> Self {
+        Self { specific: BTreeMap::new(), others }
+    }
+
+    pub(super) fn of(&self, partition: &TopicPartition) -> Start {
+        self.specific.get(partition).map_or(self.others, |offset| Start::At(Position::new(*offset)))
+    }
+}
+
 /// Reads topics of Apache Kafka. Flink's `KafkaSource`.
 ///
 /// Each subtask reads its share of the partitions, and finds new ones by itself. Offsets are in checkpoints: after a failure the source goes on
@@ -53,7 +70,8 @@ impl OffsetsInitializer {
 pub struct KafkaSource<D> {
     topics: Vec<String>,
     properties: BTreeMap<String, String>,
-    start: OffsetsInitializer,
+    start: Offsets,
+    stop: Offsets,
     bounded: bool,
     pub(super) skip_bad_records: bool,
     schema: D,
@@ -64,7 +82,8 @@ pub struct KafkaSource<D> {
 pub(super) struct Plan {
     pub(super) topics: Vec<String>,
     pub(super) settings: Settings,
-    pub(super) start: Start,
+    pub(super) start: Offsets,
+    pub(super) stop: Offsets,
     pub(super) bounded: bool,
 }
 
@@ -92,13 +111,32 @@ impl<D> KafkaSource<D> {
     pub fn for_records(servers: &str, topics: impl IntoIterator<Item = impl Into<String>>, schema: D) -> Self {
         let properties = BTreeMap::from([("bootstrap.servers".to_owned(), servers.to_owned())]);
         let topics = topics.into_iter().map(Into::into).collect();
-        let start = OffsetsInitializer::earliest();
-        Self { topics, properties, start, bounded: false, skip_bad_records: false, schema }
+        let [start, stop] = [Start::Earliest, Start::Latest].map(Offsets::new);
+        Self { topics, properties, start, stop, bounded: false, skip_bad_records: false, schema }
     }
 
     /// Where a job begins that does not go on from a checkpoint. Without: at the oldest record that is there.
-    pub fn with_starting_offsets(self, start: OffsetsInitializer) -> Self {
-        Self { start, ..self }
+    pub fn with_starting_offsets(mut self, start: OffsetsInitializer) -> Self {
+        self.start.others = start.0;
+        self
+    }
+
+    /// Overrides [`with_starting_offsets`](Self::with_starting_offsets) for one partition.
+    pub fn with_partition_start(mut self, topic: &str, partition: i32, offset: i64) -> Self {
+        self.start.specific.insert(TopicPartition { topic: topic.into(), partition }, offset);
+        self
+    }
+
+    /// Ends before these offsets, which are looked up when the job starts. Flink's `setBounded`.
+    pub fn with_stopping_offsets(mut self, stop: OffsetsInitializer) -> Self {
+        self.stop.others = stop.0;
+        self.bounded()
+    }
+
+    /// Makes the source [`bounded`](Self::bounded), and ends one partition before this offset.
+    pub fn with_partition_stop(mut self, topic: &str, partition: i32, offset: i64) -> Self {
+        self.stop.specific.insert(TopicPartition { topic: topic.into(), partition }, offset);
+        self.bounded()
     }
 
     /// Tells this consumer group how far completed checkpoints are, for monitors of lag. The job itself does not need it.
@@ -129,8 +167,8 @@ impl<D> KafkaSource<D> {
     }
 
     pub(super) fn plan(self) -> (Result<Plan, SettingsError>, D) {
-        let Self { topics, properties, start, bounded, schema, .. } = self;
+        let Self { topics, properties, start, stop, bounded, schema, .. } = self;
         let plan = settings(&properties);
-        (plan.map(|settings| Plan { topics, settings, start: start.0, bounded }), schema)
+        (plan.map(|settings| Plan { topics, settings, start, stop, bounded }), schema)
     }
 }

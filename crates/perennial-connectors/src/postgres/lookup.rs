@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial::{AsyncFunction, Blocking, UserError};
-use perennial_formats::{FormatError, read_json};
+use perennial_formats::read_json;
 use serde::de::DeserializeOwned;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 
@@ -75,47 +75,70 @@ impl PostgresLookup {
         R: DeserializeOwned + Send + Sync + 'static,
         U: Send + 'static,
     {
+        self.try_join(
+            move |record| vec![Some(key(record).to_string())],
+            |row| Ok(read_json(row)?),
+            move |record, rows| Ok(join(record, rows)),
+        )
+    }
+
+    /// As [`join`](Self::join), with any number of parameters and with functions that can fail.
+    ///
+    /// `parameters` gives `$1`, `$2` and so on, as text or null. `read` gets each row as a JSON object, and the cache keeps its result.
+    pub fn try_join<T, R, U>(
+        self,
+        parameters: impl Fn(&T) -> Vec<Option<String>> + Send + Sync + 'static,
+        read: impl Fn(&str) -> Result<R, UserError> + Send + Sync + 'static,
+        join: impl Fn(T, &[R]) -> Result<Vec<U>, UserError> + Send + Sync + 'static,
+    ) -> impl AsyncFunction<T, U> + Clone + Sync + 'static
+    where
+        T: Send + 'static,
+        R: Send + Sync + 'static,
+        U: Send + 'static,
+    {
         let Self { address, query, connections, entries_max, cache_time } = self;
         // Queries are copied with the semicolon at their end, and with a comment behind them.
         let query = query.trim_end_matches(|character: char| character == ';' || character.is_whitespace());
         let query = format!("SELECT row_to_json(found)::text FROM (\n{query}\n) AS found");
         let cache = Arc::new(Mutex::new(Cache::<Arc<[R]>>::new(entries_max, cache_time)));
-        let functions = Arc::new((key, join));
+        let functions = Arc::new((parameters, read, join));
         Blocking::new(connections, move |context| {
             let config = parse(&address)?;
             let mut session = Session::new(&config)?;
             session.count_retries(context);
             let (query, cache, functions) = (query.clone(), Arc::clone(&cache), Arc::clone(&functions));
             Ok::<_, UserError>(move |record: T| {
-                let key = (functions.0)(&record).to_string();
+                let (parameters, read, join) = &*functions;
+                let parameters = parameters(&record);
+                let key = format!("{parameters:?}");
                 let cache = || cache.lock().unwrap_or_else(PoisonError::into_inner);
                 let known = cache().get(&key, Instant::now());
                 let rows = match known {
                     Some(rows) => rows,
                     None => {
-                        let rows = ask(&mut session, &query, &key)?;
+                        let rows = ask(&mut session, &query, &parameters)?;
+                        let rows: Arc<[R]> = rows.into_iter().map(|row| read(&row)).collect::<Result<_, _>>()?;
                         cache().put(&key, Arc::clone(&rows), Instant::now());
                         rows
                     }
                 };
-                Ok::<_, UserError>((functions.1)(record, &rows))
+                join(record, &rows)
             })
         })
     }
 }
 
-fn ask<R: DeserializeOwned>(session: &mut Session, query: &str, key: &str) -> Result<Arc<[R]>, UserError> {
-    let key = AsText(key);
-    let rows = session
-        .request(async |request: &Transaction<'_>| request.query::<String>(query, &[(&key, Type::UNKNOWN)]).await)
-        .map_err(|error| match error {
+fn ask(session: &mut Session, query: &str, parameters: &[Option<String>]) -> Result<Vec<String>, UserError> {
+    let values: Vec<_> = parameters.iter().map(|text| text.as_deref().map(AsText)).collect();
+    let parameters: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), Type::UNKNOWN)).collect();
+    session.request(async |request: &Transaction<'_>| request.query::<String>(query, &parameters).await).map_err(
+        |error| match error {
             PostgresError::Refused { server, what, message, state } => {
                 PostgresError::Refused { server, what: format!("{what} `{query}`"), message, state }.for_task()
             }
             other => other.for_task(),
-        })?;
-    let rows: Result<_, FormatError> = rows.iter().map(|row| read_json(row)).collect();
-    Ok(rows?)
+        },
+    )
 }
 
 /// A value as it is written in SQL. The server finds out of which type it is.

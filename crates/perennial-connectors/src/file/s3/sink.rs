@@ -25,7 +25,7 @@ use super::notes::{self, Notes};
 use super::parts::Parts;
 use crate::file::FileError;
 use crate::file::bucket::Buckets;
-use crate::file::part::PartName;
+use crate::file::part::{PartName, PartNames};
 use crate::file::sink::{Place, Settings};
 use crate::file::store::Store;
 use crate::file::two_phase::now_ms;
@@ -78,6 +78,10 @@ impl<T> Sink<T> {
         let settings = if let Store::S3(settings) = store.in_task(context) { settings } else { None };
         let (subtask, attempt) = (context.attempt.subtask, context.attempt.attempt);
         Ok(Self { encode, buckets, place, settings, subtask, attempt, start: Start::default(), parts: None })
+    }
+
+    pub(in crate::file) fn names_mut(&mut self) -> &mut PartNames {
+        &mut self.place.names
     }
 
     fn bucket(&self) -> Result<Arc<Bucket>, FileError> {
