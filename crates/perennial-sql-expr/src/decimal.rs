@@ -1,0 +1,119 @@
+//! Arithmetic on unscaled decimals. Results are rounded half away from zero, and are `None` if they do not fit.
+
+use ethnum::I256;
+
+pub(crate) const PRECISION_MAX: u8 = 38;
+
+#[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
+static POWERS: [i128; 39] = {
+    let mut powers = [1; 39];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = powers[exponent - 1] * 10;
+        exponent += 1;
+    }
+    powers
+};
+
+/// Ten to this power, saturating.
+#[inline]
+pub(crate) fn power(exponent: u8) -> i128 {
+    POWERS.get(usize::from(exponent)).copied().unwrap_or(i128::MAX)
+}
+
+fn wide_power(exponent: u8) -> Option<I256> {
+    I256::new(10).checked_pow(exponent.into())
+}
+
+#[inline]
+fn fit(value: i128, precision: u8) -> Option<i128> {
+    (value.unsigned_abs() < power(precision).unsigned_abs()).then_some(value)
+}
+
+fn quotient(dividend: I256, divisor: I256, precision: u8) -> Option<i128> {
+    let half = divisor.abs() / 2 * dividend.signum();
+    fit(dividend.checked_add(half)?.checked_div(divisor)?.try_into().ok()?, precision)
+}
+
+/// Reads `-12.5` or `1e3`, with any number of digits.
+pub fn parse(text: &str, precision: u8, scale: u8) -> Option<i128> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
+        Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
+        None => (unsigned, 0),
+    };
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    if whole.is_empty() && fraction.is_empty() {
+        return None;
+    }
+    let mut wanted = whole.len() as i64 + i64::from(exponent) + i64::from(scale);
+    let mut value = 0_u128;
+    for byte in whole.bytes().chain(fraction.bytes()) {
+        let digit = char::from(byte).to_digit(10)?;
+        if wanted > 0 {
+            value = value.checked_mul(10)?.checked_add(digit.into())?;
+        } else if wanted == 0 && digit >= 5 {
+            value = value.checked_add(1)?;
+        }
+        wanted -= 1;
+    }
+    let value = i128::try_from(value).ok()?.checked_mul(power(wanted.clamp(0, 39) as u8))?;
+    fit(if text.starts_with('-') { -value } else { value }, precision)
+}
+
+/// Converts to another precision and scale.
+#[inline]
+pub fn rescale(value: i128, from_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    if scale == from_scale {
+        fit(value, precision)
+    } else if scale > from_scale {
+        fit(value.checked_mul(power(scale - from_scale))?, precision)
+    } else {
+        quotient(value.into(), wide_power(from_scale - scale)?, precision)
+    }
+}
+
+/// `a / b`. Also `None` if `b` is zero.
+pub fn divide(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    let needed = scale + b_scale;
+    let dividend = I256::new(a).checked_mul(wide_power(needed.saturating_sub(a_scale))?)?;
+    quotient(dividend, I256::new(b) * power(a_scale.saturating_sub(needed)), precision)
+}
+
+pub(crate) fn add(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    let common = a_scale.max(b_scale);
+    narrow(I256::new(a) * power(common - a_scale) + I256::new(b) * power(common - b_scale), common, precision, scale)
+}
+
+pub(crate) fn subtract(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    add(a, a_scale, b.checked_neg()?, b_scale, precision, scale)
+}
+
+pub(crate) fn multiply(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    match a.checked_mul(b) {
+        Some(product) => rescale(product, a_scale + b_scale, precision, scale),
+        None => narrow(I256::new(a) * b, a_scale + b_scale, precision, scale),
+    }
+}
+
+pub(crate) fn remainder(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    let common = a_scale.max(b_scale);
+    let remainder = (I256::new(a) * power(common - a_scale)).checked_rem(I256::new(b) * power(common - b_scale))?;
+    narrow(remainder, common, precision, scale)
+}
+
+fn narrow(value: I256, from_scale: u8, precision: u8, scale: u8) -> Option<i128> {
+    match i128::try_from(value) {
+        Ok(value) => rescale(value, from_scale, precision, scale),
+        Err(_) => quotient(value, wide_power(from_scale.checked_sub(scale)?)?, precision),
+    }
+}
+
+/// The nearest `DOUBLE`.
+pub fn to_f64(value: i128, scale: u8) -> f64 {
+    // Division rounds correctly only if both operands are exact.
+    if value.unsigned_abs() < 1 << 53 && scale <= 18 {
+        return value as i64 as f64 / power(scale) as i64 as f64;
+    }
+    format!("{value}e-{scale}").parse().unwrap_or(f64::NAN)
+}

@@ -1,0 +1,93 @@
+//! Errors of type checking and of evaluation.
+
+use crate::DataType;
+
+/// Why an expression is refused when the query is planned.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TypeError {
+    /// No scalar function has this name.
+    #[error("there is no function `{0}`")]
+    UnknownFunction(String),
+    /// The number or the types of the arguments are wrong.
+    #[error("cannot apply `{name}` to ({})", types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))]
+    Arguments {
+        /// The function.
+        name: &'static str,
+        /// How it is called.
+        syntax: &'static str,
+        /// The types that it was given.
+        types: Vec<DataType>,
+    },
+    /// There is no cast from the first type to the second.
+    #[error("cannot cast {0} to {1}")]
+    Cast(DataType, DataType),
+    /// There is no implicit cast from the first type to the second.
+    #[error("cannot assign {0} to {1}")]
+    Assign(DataType, DataType),
+    /// A constant argument is invalid.
+    #[error(transparent)]
+    Constant(#[from] EvalError),
+}
+
+impl TypeError {
+    /// What to write instead.
+    pub fn hint(&self) -> Option<String> {
+        match self {
+            Self::Arguments { name: "-", types, .. } if types.iter().all(crate::coercion::has_date) => {
+                Some("use `TIMESTAMPDIFF(unit, from, to)`".into())
+            }
+            Self::Arguments { syntax, .. } => Some(format!("write `{syntax}`, with `CAST` where a type differs")),
+            Self::Cast(from, to) | Self::Assign(from, to) if from.is_numeric() && to.is_timestamp() => {
+                Some("use `TO_TIMESTAMP_LTZ(milliseconds, 3)` or `TO_TIMESTAMP(FROM_UNIXTIME(seconds))`".into())
+            }
+            Self::Cast(from, to) | Self::Assign(from, to) if from.is_timestamp() && to.is_numeric() => {
+                Some("use `UNIX_TIMESTAMP(CAST(… AS STRING))`".into())
+            }
+            Self::Assign(from, to) if crate::coercion::is_castable(from, to) => {
+                Some(format!("write `CAST(… AS {to})`"))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Why an expression has no value for a row. Details are boxed to keep results small.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EvalError {
+    /// An integer, decimal or interval was divided by zero.
+    #[error("division by zero; divide by `NULLIF(divisor, 0)` to get NULL instead")]
+    DivisionByZero,
+    /// This value has no equivalent in this type.
+    #[error("cannot cast '{}' to {}; use `TRY_CAST` to get NULL instead", .0.0, .0.1)]
+    Cast(Box<(String, DataType)>),
+    /// A string would exceed the size limit.
+    #[error("the result of a string function would be larger than {} MiB", STRING_BYTES_MAX >> 20)]
+    TooLarge,
+    /// An argument, such as a pattern, cannot be used.
+    #[error("{0}")]
+    Argument(Box<str>),
+}
+
+/// Limits functions whose result can be far larger than their arguments.
+const STRING_BYTES_MAX: usize = 64 << 20;
+
+impl EvalError {
+    pub(crate) fn cast(text: &str, to: &DataType) -> Self {
+        Self::Cast(Box::new((excerpt(text), to.clone())))
+    }
+
+    pub(crate) fn argument(what: &str, text: &str, reason: &str) -> Self {
+        Self::Argument(format!("cannot use the {what} '{}': {reason}", excerpt(text)).into())
+    }
+}
+
+pub(crate) fn check_size(bytes: usize) -> Result<(), EvalError> {
+    if bytes > STRING_BYTES_MAX { Err(EvalError::TooLarge) } else { Ok(()) }
+}
+
+fn excerpt(text: &str) -> String {
+    let mut characters = text.chars();
+    let mut excerpt: String = characters.by_ref().take(100).collect();
+    excerpt.extend(characters.next().map(|_| '…'));
+    excerpt
+}

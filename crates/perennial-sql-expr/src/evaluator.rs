@@ -1,0 +1,173 @@
+//! Expressions compiled to a tree of closures.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::{EvalError, Expr, ExprKind, Value, Zone, functions};
+
+/// A compiled expression. Cheap to clone.
+#[derive(Clone)]
+pub struct Evaluator(Arc<Node>);
+
+impl Evaluator {
+    /// Compiles an expression. A constant part that fails does so only when it is evaluated.
+    pub fn new(expr: &Expr, zone: &Zone) -> Self {
+        Self(Arc::new(Node::compile(expr, zone)))
+    }
+
+    /// The value for a row, where there is no watermark.
+    #[inline]
+    pub fn eval(&self, row: &[Value]) -> Result<Value, EvalError> {
+        self.eval_at(row, i64::MIN)
+    }
+
+    /// The value for a row. A watermark of `i64::MIN` means that there is none yet.
+    #[inline]
+    pub fn eval_at(&self, row: &[Value], watermark: i64) -> Result<Value, EvalError> {
+        self.0.owned(&Input { left: row, right: &[], watermark })
+    }
+
+    /// Whether a condition is true, rather than false or null. An `AND` stops at the first operand that is not true.
+    #[inline]
+    pub fn test(&self, row: &[Value]) -> Result<bool, EvalError> {
+        self.test_pair(row, &[])
+    }
+
+    /// Whether a condition is true of the concatenation of two rows.
+    #[inline]
+    pub fn test_pair(&self, left: &[Value], right: &[Value]) -> Result<bool, EvalError> {
+        self.0.holds(&Input { left, right, watermark: i64::MIN })
+    }
+}
+
+impl fmt::Debug for Evaluator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Evaluator").finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Input<'a> {
+    left: &'a [Value],
+    right: &'a [Value],
+    pub(crate) watermark: i64,
+}
+
+type Closure<T> = Box<dyn Fn(&Input) -> Result<T, EvalError> + Send + Sync>;
+
+pub(crate) enum Node {
+    Column(usize),
+    Literal(Value),
+    Field(Box<Node>, usize),
+    And(Vec<Node>),
+    Function(Closure<Value>),
+    /// Conditions pass their results on without building a [`Value`].
+    Predicate(Closure<Option<bool>>),
+}
+
+impl Node {
+    pub(crate) fn compile(expr: &Expr, zone: &Zone) -> Self {
+        match &expr.kind {
+            ExprKind::Column(index) => Self::Column(*index),
+            ExprKind::Literal(value) => Self::Literal(value.clone()),
+            ExprKind::Field(row, index) => match Self::compile(row, zone) {
+                row @ Self::Literal(_) => Self::Field(Box::new(row), *index).fold(),
+                row => Self::Field(Box::new(row), *index),
+            },
+            ExprKind::Call(name, arguments) => {
+                let mut nodes = Vec::with_capacity(arguments.len());
+                for argument in arguments {
+                    nodes.push(Self::compile(argument, zone));
+                }
+                functions::compile(name, expr, nodes, zone)
+            }
+        }
+    }
+
+    pub(crate) fn function(body: impl Fn(&Input) -> Result<Value, EvalError> + Send + Sync + 'static) -> Self {
+        Self::Function(Box::new(body))
+    }
+
+    pub(crate) fn predicate(body: impl Fn(&Input) -> Result<Option<bool>, EvalError> + Send + Sync + 'static) -> Self {
+        Self::Predicate(Box::new(body))
+    }
+
+    pub(crate) fn failure(error: EvalError) -> Self {
+        Self::function(move |_| Err(error.clone()))
+    }
+
+    /// Replaces a node that does not read its input by its value, unless it fails.
+    pub(crate) fn fold(self) -> Self {
+        self.owned(&Input { left: &[], right: &[], watermark: i64::MIN }).map_or(self, Self::Literal)
+    }
+
+    pub(crate) fn constant(&self) -> Option<&Value> {
+        if let Self::Literal(value) = self { Some(value) } else { None }
+    }
+
+    #[inline]
+    pub(crate) fn eval<'a>(&'a self, input: &Input<'a>) -> Result<Cow<'a, Value>, EvalError> {
+        match self {
+            Self::Column(index) => Ok(Cow::Borrowed(
+                input.left.get(*index).unwrap_or_else(|| Value::at(input.right, index - input.left.len())),
+            )),
+            Self::Literal(value) => Ok(Cow::Borrowed(value)),
+            Self::Field(row, index) => row.field(*index, input),
+            Self::And(operands) => {
+                Ok(Cow::Owned(Self::connective(operands, false, input)?.map_or(Value::Null, Value::Bool)))
+            }
+            Self::Function(body) => body(input).map(Cow::Owned),
+            Self::Predicate(body) => Ok(Cow::Owned(body(input)?.map_or(Value::Null, Value::Bool))),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn owned(&self, input: &Input) -> Result<Value, EvalError> {
+        match self {
+            Self::Function(body) => body(input),
+            _ => self.eval(input).map(Cow::into_owned),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn truth(&self, input: &Input) -> Result<Option<bool>, EvalError> {
+        match self {
+            Self::Predicate(body) => body(input),
+            _ => Ok(if let Value::Bool(truth) = *self.eval(input)? { Some(truth) } else { None }),
+        }
+    }
+
+    /// Whether it is true. Merged filters rely on a null operand of `AND` guarding the later ones.
+    pub(crate) fn holds(&self, input: &Input) -> Result<bool, EvalError> {
+        let Self::And(operands) = self else { return Ok(self.truth(input)? == Some(true)) };
+        for operand in operands {
+            if !operand.holds(input)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// `OR` if a true operand decides, `AND` if a false one does.
+    #[inline(never)]
+    pub(crate) fn connective(operands: &[Self], decisive: bool, input: &Input) -> Result<Option<bool>, EvalError> {
+        let mut result = Some(!decisive);
+        for operand in operands {
+            match operand.truth(input)? {
+                Some(truth) if truth == decisive => return Ok(Some(decisive)),
+                Some(_) => {}
+                None => result = None,
+            }
+        }
+        Ok(result)
+    }
+
+    #[inline(never)]
+    fn field<'a>(&'a self, index: usize, input: &Input<'a>) -> Result<Cow<'a, Value>, EvalError> {
+        Ok(match self.eval(input)? {
+            Cow::Borrowed(Value::List(fields)) => Cow::Borrowed(Value::at(fields, index)),
+            Cow::Owned(Value::List(fields)) => Cow::Owned(fields.into_iter().nth(index).unwrap_or_default()),
+            _ => Cow::Owned(Value::Null),
+        })
+    }
+}

@@ -1,0 +1,274 @@
+//! Arrays, maps and rows.
+
+use std::collections::BTreeSet;
+
+use super::signature::Parameter::{Any, Array, Boolean, Integer, Text};
+use super::strings::{int, join};
+use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, compiled, strict};
+use crate::coercion::common_type;
+use crate::evaluator::Node;
+use crate::{DataType, EvalError, Expr, ExprKind, Field, TypeError, Value};
+
+pub(super) fn table() -> Vec<Function> {
+    vec![
+        compiled("ARRAY[a, …]", "An array.", check_array, list),
+        compiled("MAP[key, value, …]", "A map. The last value of a key wins.", check_map, map),
+        compiled("ROW(a, …)", "A row.", check_row, list),
+        strict(
+            "array[index], map[key]",
+            "An element, counted from 1, or a value; null if there is none.",
+            check_item,
+            item,
+        )
+        .named("ITEM"),
+        strict("CARDINALITY(collection)", "The number of elements or entries.", check_cardinality, cardinality),
+        strict("ELEMENT(array)", "The only element, or null if there is none. More fail the job.", to_element, only)
+            .fallible(),
+        compiled(
+            "ARRAY_CONTAINS(array, x)",
+            "Whether it contains `x`, which may be null.",
+            |s| with_element(s)?.returns(DataType::Boolean),
+            |c| c.strict_in_first(|a| Ok(Value::Bool(a.list(0).contains(a.value(1))))),
+        ),
+        strict(
+            "ARRAY_POSITION(array, x)",
+            "Where `x` first occurs, or 0.",
+            |s| with_element(s)?.returns(DataType::Int),
+            |a| int(a.list(0).iter().position(|item| item == a.value(1)).map_or(0, |index| index + 1)),
+        ),
+        compiled("ARRAY_APPEND(array, x)", "With `x` at the end.", edited, |c| {
+            c.strict_in_first(|a| collect(a.list(0).iter().chain([a.value(1)])))
+        }),
+        compiled("ARRAY_PREPEND(array, x)", "With `x` at the start.", edited, |c| {
+            c.strict_in_first(|a| collect([a.value(1)].into_iter().chain(a.list(0))))
+        }),
+        compiled("ARRAY_REMOVE(array, x)", "Without any `x`.", edited, |c| {
+            c.strict_in_first(|a| collect(a.list(0).iter().filter(|item| *item != a.value(1))))
+        }),
+        strict("ARRAY_DISTINCT(array)", "The first occurrence of each element.", unary, distinct),
+        strict(
+            "ARRAY_UNION(a, b)",
+            "The distinct elements of both.",
+            |s| s.takes(&[Array; 2])?.returns_common(),
+            distinct,
+        ),
+        compiled("ARRAY_CONCAT(array, …)", "All elements.", |s| s.takes_many(Array)?.returns_common(), concat),
+        strict("ARRAY_REVERSE(array)", "Backwards.", unary, |a| collect(a.list(0).iter().rev())),
+        strict("ARRAY_MAX(array)", "The greatest element.", to_element, |a| or_null(a.list(0).iter().max())),
+        strict("ARRAY_MIN(array)", "The least element that is not null.", to_element, |a| {
+            or_null(a.list(0).iter().filter(|item| !item.is_null()).min())
+        }),
+        strict(
+            "ARRAY_JOIN(strings, separator[, null_text])",
+            "Joins; nulls are left out by default.",
+            check_join,
+            |a| join(a.list(0).iter().filter_map(|item| item.as_str().or(a.value(2).as_str())), a.str(1)),
+        ),
+        strict(
+            "ARRAY_SLICE(array, first[, last])",
+            "A part. Negative positions count from the end.",
+            |s| s.takes_optional(&[Array, Integer], &[Integer])?.returns_first(),
+            slice,
+        ),
+        strict(
+            "ARRAY_SORT(array[, ascending[, nulls_first]])",
+            "Sorted. By default null is least.",
+            |s| s.takes_optional(&[Array], &[Boolean, Boolean])?.returns_first(),
+            sort,
+        ),
+        strict(
+            "MAP_KEYS(map)",
+            "The keys, in ascending order.",
+            |s| of_map(s, |key, _| key),
+            |a| collect(a.entries(0).iter().map(|(key, _)| key)),
+        ),
+        strict(
+            "MAP_ENTRIES(map)",
+            "Rows of `key` and `value`, in the order of the keys.",
+            |s| of_map(s, |key, value| DataType::Row(vec![Field::new("key", key), Field::new("value", value)])),
+            |a| {
+                let rows = a.entries(0).iter().map(|(key, value)| Value::List(vec![key.clone(), value.clone()]));
+                Ok(Value::List(rows.collect()))
+            },
+        ),
+        strict(
+            "MAP_VALUES(map)",
+            "The values, in the order of their keys.",
+            |s| of_map(s, |_, value| value),
+            |a| collect(a.entries(0).iter().map(|(_, value)| value)),
+        ),
+    ]
+}
+
+fn array(element: DataType) -> DataType {
+    DataType::Array(Box::new(element))
+}
+
+fn element_type(s: &Signature) -> DataType {
+    if let DataType::Array(element) = s.ty(0) { (**element).clone() } else { DataType::Null }
+}
+
+fn unary(s: Signature) -> Checked {
+    s.takes(&[Array])?.returns_first()
+}
+
+fn to_element(s: Signature) -> Checked {
+    let ty = element_type(&s);
+    s.takes(&[Array])?.returns(ty)
+}
+
+fn with_element(s: Signature) -> Result<Signature, TypeError> {
+    let mut s = s.takes(&[Array, Any])?;
+    let ty = common_type(&element_type(&s), s.ty(1)).ok_or_else(|| s.mismatch())?;
+    s.coerce(1, &ty);
+    s.coerce(0, &array(ty));
+    Ok(s)
+}
+
+fn edited(s: Signature) -> Checked {
+    with_element(s)?.returns_first()
+}
+
+fn of_map(s: Signature, choose: fn(DataType, DataType) -> DataType) -> Checked {
+    let DataType::Map(key, value) = s.ty(0).clone() else { return Err(s.mismatch()) };
+    s.takes(&[Any])?.returns(array(choose(*key, *value)))
+}
+
+fn check_array(mut s: Signature) -> Checked {
+    let element = s.unify(&|_| true)?;
+    s.takes_many(Any)?.returns(array(element))
+}
+
+fn check_map(mut s: Signature) -> Checked {
+    s.require(s.arguments.len().is_multiple_of(2))?;
+    let key = s.unify(&|index| index % 2 == 0)?;
+    let value = s.unify(&|index| index % 2 == 1)?;
+    s.takes_many(Any)?.returns(DataType::Map(Box::new(key), Box::new(value)))
+}
+
+fn check_row(s: Signature) -> Checked {
+    let fields =
+        s.arguments.iter().enumerate().map(|(index, field)| Field::new(format!("EXPR${index}"), field.ty.clone()));
+    let ty = DataType::Row(fields.collect());
+    s.takes_many(Any)?.returns(ty)
+}
+
+fn check_item(s: Signature) -> Checked {
+    let mut s = s.takes(&[Any, Any])?;
+    match s.ty(0).clone() {
+        DataType::Array(element) => match s.constant(1) {
+            Some(Value::Int(index @ ..=0)) => {
+                Err(EvalError::argument("index", &index.to_string(), "arrays start at 1").into())
+            }
+            _ => s.takes(&[Array, Integer])?.returns(*element),
+        },
+        DataType::Map(key, value) => {
+            let key = common_type(&key, s.ty(1)).ok_or_else(|| s.mismatch())?;
+            s.coerce(1, &key);
+            s.coerce(0, &DataType::Map(Box::new(key), value.clone()));
+            s.returns(*value)
+        }
+        DataType::Row(fields) => {
+            let found = fields.into_iter().enumerate().find(|(_, field)| field.name == s.keyword(1));
+            let (index, field) = found.ok_or_else(|| s.mismatch())?;
+            Ok(Expr { kind: ExprKind::Field(Box::new(s.arguments.remove(0)), index), ty: field.ty })
+        }
+        _ => Err(s.mismatch()),
+    }
+}
+
+fn check_cardinality(s: Signature) -> Checked {
+    let parameter = if matches!(s.ty(0), DataType::Map(..) | DataType::Multiset(_)) { Any } else { Array };
+    s.takes(&[parameter])?.returns(DataType::Int)
+}
+
+fn check_join(s: Signature) -> Checked {
+    s.require(matches!(element_type(&s), DataType::String | DataType::Null))?;
+    s.takes_optional(&[Array, Text], &[Text])?.returns(DataType::String)
+}
+
+fn collect<'a>(items: impl Iterator<Item = &'a Value>) -> Evaluated {
+    Ok(Value::List(items.cloned().collect()))
+}
+
+fn or_null(value: Option<&Value>) -> Evaluated {
+    Ok(value.cloned().unwrap_or_default())
+}
+
+fn list(call: Call) -> Compiled {
+    let nodes = call.nodes;
+    Ok(Node::function(move |row| nodes.iter().map(|node| node.owned(row)).collect::<Result<_, _>>().map(Value::List)))
+}
+
+fn map(call: Call) -> Compiled {
+    let nodes = call.nodes;
+    Ok(Node::function(move |row| {
+        let entries = nodes.as_chunks().0.iter().map(|[key, value]| Ok((key.owned(row)?, value.owned(row)?)));
+        entries.collect::<Result<_, _>>().map(Value::map)
+    }))
+}
+
+fn concat(call: Call) -> Compiled {
+    let nodes = call.nodes;
+    Ok(Node::function(move |row| {
+        let mut all = Vec::new();
+        for node in &nodes {
+            let Value::List(items) = &*node.eval(row)? else { return Ok(Value::Null) };
+            all.extend_from_slice(items);
+        }
+        Ok(Value::List(all))
+    }))
+}
+
+fn item(a: &Arguments) -> Evaluated {
+    or_null(match a.value(0) {
+        Value::Map(entries) => {
+            entries.binary_search_by(|(key, _)| key.cmp(a.value(1))).ok().and_then(|index| Some(&entries.get(index)?.1))
+        }
+        _ => a.count(1).checked_sub(1).and_then(|index| a.list(0).get(index)),
+    })
+}
+
+fn cardinality(a: &Arguments) -> Evaluated {
+    match a.ty(0) {
+        DataType::Multiset(_) => {
+            let counts = a.entries(0).iter().filter_map(|(_, count)| count.as_int());
+            Ok(Value::Int(a.result.wrap(counts.fold(0, i64::wrapping_add))))
+        }
+        DataType::Map(..) => int(a.entries(0).len()),
+        _ => int(a.list(0).len()),
+    }
+}
+
+fn only(a: &Arguments) -> Evaluated {
+    match a.list(0).len() {
+        ..=1 => or_null(a.list(0).first()),
+        count => Err(EvalError::Argument(format!("`ELEMENT` got an array of {count} elements; use `array[1]`").into())),
+    }
+}
+
+fn distinct(a: &Arguments) -> Evaluated {
+    let mut seen = BTreeSet::new();
+    collect(a.list(0).iter().chain(a.list(1)).filter(|item| seen.insert(*item)))
+}
+
+fn slice(a: &Arguments) -> Evaluated {
+    let length = a.list(0).len() as i64;
+    let [first, last] = [a.int(1), a.int_or(2, length)]
+        .map(|position| (if position < 0 { position + length + 1 } else { position }).max(1) as usize);
+    collect(a.list(0).iter().take(last).skip(first - 1))
+}
+
+fn sort(a: &Arguments) -> Evaluated {
+    let is_ascending = *a.value(1) != Value::Bool(false);
+    let mut items = a.list(0).to_vec();
+    items.sort();
+    if *a.value(2) == Value::Bool(!is_ascending) {
+        let nulls = items.partition_point(Value::is_null);
+        items.rotate_left(nulls);
+    }
+    if !is_ascending {
+        items.reverse();
+    }
+    Ok(Value::List(items))
+}

@@ -1,0 +1,218 @@
+//! Every function and cast, on random types and extreme values.
+
+use fastrand::Rng;
+
+use super::signature::string_literal;
+use super::*;
+use crate::DataType as T;
+use crate::{DataType, Evaluator, Field, Timestamp, decimal, text};
+
+const STRINGS: &[&str] = &[
+    "",
+    " ",
+    "a",
+    "ß水🌊",
+    "%_\\",
+    "a*|",
+    "(a)(b)?",
+    "[",
+    "\\Q",
+    "\\p{",
+    "-1",
+    "1e2147483647",
+    ".",
+    "NaN",
+    "99999999999999999999999999999999999999999",
+    "0000-01-01",
+    "9999-12-31 23:59:59.999999999",
+    "999999999-999999999-0 999999999:0:0",
+    "23:59:59.9水",
+    "yyyy-MM-dd HH:mm:ss",
+    "YY w Q D EEEE MMMM a k K h XXX SSSSSSSSS",
+    "yMd[E]",
+    "'",
+    "$",
+    "lax $.a[-1][*]",
+    "$[-9223372036854775808]",
+    r#"{"a":[1e999,[null,"\ud800"]]}"#,
+    "[1]",
+    "http://a@[::1]:1/?a=#",
+    "QUERY",
+    "UTF-16",
+    "Pacific/Apia",
+    "GMT-18",
+];
+const UNITS: &[&str] =
+    &["MILLENNIUM", "YEAR", "QUARTER", "WEEK", "DAY", "DOY", "HOUR", "MILLISECOND", "NANOSECOND", "EPOCH"];
+const INTEGERS: &[i64] =
+    &[0, 1, -1, 2, 3, 9, 38, -38, 39, 127, -128, 256, -400, i32::MAX as i64, i32::MIN as i64, i64::MAX, i64::MIN];
+const FLOATS: &[f64] = &[0.0, -0.0, 0.5, -1.005, 1e38, 5e-324, f64::MAX, f64::MIN, f64::INFINITY, f64::NAN];
+
+fn pick<I: Clone>(rng: &mut Rng, items: &[I]) -> I {
+    rng.choice(items).unwrap().clone()
+}
+
+fn any_type(rng: &mut Rng) -> DataType {
+    match rng.u8(..20) {
+        0..5 => T::String,
+        5..9 => pick(rng, &[T::TinyInt, T::SmallInt, T::Int, T::BigInt]),
+        9..11 => {
+            pick(rng, &[T::Decimal(38, 0), T::Decimal(38, 38), T::Decimal(38, 18), T::Decimal(1, 1), T::Decimal(5, 2)])
+        }
+        11..13 => pick(rng, &[T::Date, T::Time(3), T::Timestamp(0), T::Timestamp(9), T::TimestampLtz(3)]),
+        13..17 => {
+            pick(rng, &[T::Null, T::Boolean, T::Float, T::Double, T::Bytes, T::IntervalMonths, T::IntervalMillis])
+        }
+        17 => T::Array(any_type(rng).into()),
+        18 => T::Map(any_type(rng).into(), any_type(rng).into()),
+        _ if rng.bool() => T::Multiset(any_type(rng).into()),
+        _ => T::Row(vec![Field::new("a", any_type(rng))]),
+    }
+}
+
+fn any_value(rng: &mut Rng, ty: &DataType) -> Value {
+    let integer = pick(rng, INTEGERS);
+    match ty {
+        _ if *ty == T::Null || rng.u8(..12) == 0 => Value::Null,
+        T::Boolean => Value::Bool(rng.bool()),
+        T::Float | T::Double => crate::convert::from_float(pick(rng, FLOATS), ty),
+        T::Decimal(precision, _) => {
+            Value::Decimal(pick(rng, &[1, 5, decimal::power(*precision) - 1]) * rng.i128(-1..=1))
+        }
+        T::String => Value::String(pick(rng, STRINGS).into()),
+        T::Bytes => Value::Bytes((0..rng.u8(..4)).map(|_| rng.u8(..)).collect()),
+        T::Timestamp(_) | T::TimestampLtz(_) => {
+            Value::Timestamp(Timestamp { millis: integer, nanos: pick(rng, &[0, 999_999]) })
+        }
+        T::Array(ty) => Value::List((0..rng.u8(..4)).map(|_| any_value(rng, ty)).collect()),
+        T::Map(key, ty) => Value::map((0..rng.u8(..3)).map(|_| (any_value(rng, key), any_value(rng, ty))).collect()),
+        T::Multiset(ty) => Value::map(vec![(any_value(rng, ty), Value::Int(2))]),
+        T::Row(fields) => Value::List(fields.iter().map(|field| any_value(rng, &field.ty)).collect()),
+        _ => Value::Int(ty.wrap(integer)),
+    }
+}
+
+fn has_type(value: &Value, ty: &DataType) -> bool {
+    match (value, ty) {
+        (Value::Null, _)
+        | (Value::Bool(_), T::Boolean)
+        | (Value::String(_), T::String)
+        | (Value::Bytes(_), T::Bytes) => true,
+        (Value::Int(_), T::Date | T::Time(_) | T::IntervalMonths | T::IntervalMillis) => true,
+        (Value::Int(number), _) => ty.is_integer() && ty.wrap(*number) == *number,
+        (Value::Float(number), T::Float | T::Double) => crate::convert::from_float(*number, ty) == *value,
+        (Value::Decimal(number), T::Decimal(precision, _)) => number.abs() < decimal::power(*precision),
+        (Value::Timestamp(time), _) => ty.is_timestamp() && time.nanos < 1_000_000,
+        (Value::List(items), T::Array(ty)) => items.iter().all(|item| has_type(item, ty)),
+        (Value::List(items), T::Row(fields)) => items.iter().zip(fields).all(|(item, field)| has_type(item, &field.ty)),
+        (Value::Map(entries), T::Map(key, ty)) => {
+            entries.iter().all(|entry| has_type(&entry.0, key) && has_type(&entry.1, ty))
+        }
+        (Value::Map(entries), T::Multiset(ty)) => entries.iter().all(|entry| has_type(&entry.0, ty)),
+        _ => false,
+    }
+}
+
+/// Where a function takes keywords. An empty slot is any other argument.
+fn keywords(name: &str) -> &'static [&'static [&'static str]] {
+    match name {
+        "EXTRACT" | "TIMESTAMPADD" | "TIMESTAMPDIFF" => &[UNITS],
+        "FLOOR" | "CEIL" => &[&[], UNITS],
+        "TRIM" => &[&["BOTH", "LEADING"]],
+        "IS JSON" => &[&[], &["VALUE", "SCALAR"]],
+        "JSON_OBJECT" | "JSON_ARRAY" => &[&["NULL", "ABSENT"]],
+        "JSON_EXISTS" => &[&[], &[], &["TRUE", "ERROR"]],
+        "JSON_VALUE" => &[&[], &[], &[], &["DEFAULT", "ERROR"], &[], &["DEFAULT"]],
+        "JSON_QUERY" => &[&[], &[], &["WITHOUT", "CONDITIONAL"], &["NULL"], &["EMPTY ARRAY", "ERROR"]],
+        _ => &[],
+    }
+}
+
+fn any_call_of(rng: &mut Rng, name: &str) -> Option<(Expr, Vec<DataType>)> {
+    let types: Vec<DataType> = (0..pick(rng, &[0, 1, 1, 2, 2, 2, 3, 3, 4, 5, 7])).map(|_| any_type(rng)).collect();
+    let arguments = types.iter().enumerate().map(|(index, ty)| match keywords(name).get(index) {
+        Some(words @ [_, ..]) => string_literal(pick(rng, words)),
+        _ if rng.u8(..3) == 0 => Expr::literal(any_value(rng, ty), ty.clone()),
+        _ => Expr::column(index, ty.clone()),
+    });
+    let mut arguments: Vec<Expr> = arguments.collect();
+    let checked = match name {
+        "CAST" => cast(arguments.pop()?, &any_type(rng)),
+        "TRY_CAST" => try_cast(arguments.pop()?, &any_type(rng)),
+        "AS DECIMAL" => call("<", arguments),
+        _ => call(name, arguments),
+    };
+    Some((checked.ok()?, types))
+}
+
+#[test]
+fn extreme_values_give_the_declared_type_or_a_declared_failure() {
+    let zone = Zone::parse("Australia/Lord_Howe").unwrap();
+    for function in all() {
+        let mut rng = Rng::with_seed(1);
+        let count = if matches!(function.category, "Casts" | "Arithmetic" | "Comparison") { 1000 } else { 100 };
+        let calls: Vec<_> = (0..30_000).filter_map(|_| any_call_of(&mut rng, function.name)).take(count).collect();
+        assert!(!calls.is_empty(), "no call of {} was valid", function.name);
+        for (expr, types) in calls {
+            let evaluator = Evaluator::new(&expr, &zone);
+            let sql = expr.display(&[]);
+            for _ in 0..15 {
+                let row: Vec<Value> = types.iter().map(|ty| any_value(&mut rng, ty)).collect();
+                let result = evaluator.eval(&row);
+                let is_declared = match &result {
+                    Ok(value) => has_type(value, &expr.ty),
+                    Err(error) => *error == EvalError::TooLarge || can_fail(&expr),
+                };
+                assert!(is_declared, "{sql} of {types:?} {row:?} is {result:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn names_are_unique() {
+    for function in all() {
+        assert!(std::ptr::eq(function, find(function.name).unwrap()), "{}", function.name);
+    }
+}
+
+#[test]
+fn text_is_read_back() {
+    let mut rng = Rng::with_seed(2);
+    let zone = Zone::default();
+    for _ in 0..5000 {
+        let time = Timestamp { millis: rng.i64(-60_000_000_000_000..250_000_000_000_000), nanos: rng.u32(..1_000_000) };
+        let digits = rng.u8(..=9);
+        for (value, ty) in [
+            (Value::Float(f64::from_bits(rng.u64(..))), T::Double),
+            (Value::Float(f32::from_bits(rng.u32(..)).into()), T::Float),
+            (Value::Decimal(rng.i128(..) % decimal::power(rng.u8(..=38))), T::Decimal(38, rng.u8(..=38))),
+            (Value::Timestamp(time.truncate(digits)), T::Timestamp(digits)),
+            (Value::Int(time.millis / 86_400_000), T::Date),
+            (Value::Int(rng.i64(0..86_400_000)), T::Time(3)),
+        ] {
+            assert_eq!(text::parse(&text::format(&value, &ty, &zone), &ty, &zone), Some(value));
+        }
+    }
+}
+
+#[test]
+fn a_null_condition_guards_later_ones_of_a_filter() {
+    let number = Expr::column(1, T::Int);
+    let quotient = call("/", vec![number.clone(), number]).unwrap();
+    let condition = call("AND", vec![Expr::column(0, T::Boolean), call("IS NULL", vec![quotient]).unwrap()]).unwrap();
+    let evaluator = Evaluator::new(&condition, &Zone::default());
+    assert_eq!(evaluator.test_pair(&[Value::Null], &[Value::Int(0)]), Ok(false));
+    assert_eq!(evaluator.test_pair(&[Value::Bool(true)], &[Value::Int(0)]), Err(EvalError::DivisionByZero));
+}
+
+#[test]
+fn widening_a_column_keeps_the_displayed_text() {
+    for ty in [T::Int, T::BigInt] {
+        let columns = [Field::new("n", ty.clone()), Field::new("upper limit", T::BigInt)];
+        let remainder = call("MOD", vec![Expr::column(0, ty), Expr::literal(Value::Int(7), T::Int)]).unwrap();
+        let condition = call("<", vec![remainder, Expr::column(1, T::BigInt)]).unwrap();
+        assert_eq!(condition.display(&columns), "(n % 7) < `upper limit`");
+        assert!(!can_fail(&condition));
+    }
+}

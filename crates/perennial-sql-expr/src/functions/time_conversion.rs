@@ -1,0 +1,214 @@
+//! Times from and to strings and numbers.
+
+use std::ops::RangeInclusive;
+
+use super::compile::string;
+use super::signature::Parameter::{Integer, Number, Temporal, Text};
+use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, clock, compiled, try_cast};
+use crate::calendar::{DAY, SECOND};
+use crate::pattern::date::{DatePattern, Dialect};
+use crate::pattern::date_parser::DateParser;
+use crate::{DataType, EvalError, Timestamp, Value, Zone, decimal, text};
+
+const STANDARD: &str = "yyyy-MM-dd HH:mm:ss";
+/// The years 0 to 9999.
+const EPOCH_MILLIS: RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
+
+pub(super) fn table() -> Vec<Function> {
+    let rows = [
+        compiled("DATE_FORMAT(timestamp, pattern)", "Formats by a Java pattern.", check_format, format),
+        compiled("TO_DATE(string[, pattern])", "Reads a date, or gives null.", check_to_date, |c| {
+            c.with_pattern(lenient_parser, |a, parser| {
+                Ok(parser.parse(a.str(0)).map_or(Value::Null, |time| {
+                    Value::Int((time.local.saturating_sub(time.offset.unwrap_or(0))).div_euclid(DAY))
+                }))
+            })
+        }),
+        compiled(
+            "TO_TIMESTAMP(string[, pattern])",
+            "Reads the pattern or the standard form, or gives null. Ignores an offset.",
+            |s| s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::Timestamp(3)),
+            |c| {
+                c.with_pattern(strict_parser, |a, parser| {
+                    Ok(local_time(a, parser).map_or(Value::Null, Value::timestamp))
+                })
+            },
+        ),
+        compiled(
+            "TO_TIMESTAMP_LTZ(number[, digits] | string[, pattern[, zone]])",
+            "Seconds (0) or milliseconds (3) since 1970, or a time in `zone` (default UTC). Ignores an offset.",
+            check_to_instant,
+            to_instant,
+        ),
+        compiled(
+            "FROM_UNIXTIME(seconds[, pattern])",
+            "Formats seconds since 1970 in the session's zone.",
+            check_from_unix,
+            |c| {
+                c.with_pattern(legacy_pattern, |a, pattern| {
+                    format_instant(pattern, a.int(0).wrapping_mul(SECOND), a.zone)
+                })
+            },
+        ),
+        compiled(
+            "UNIX_TIMESTAMP(string[, pattern])",
+            "Seconds since 1970 of a time in the session's zone; the least `BIGINT` if it is invalid.",
+            check_to_unix,
+            |c| {
+                c.with_pattern(lenient_parser, |a, parser| {
+                    Ok(Value::Int(parser.parse(a.str(0)).map_or(i64::MIN, |time| time.instant(a.zone) / SECOND)))
+                })
+            },
+        ),
+        compiled(
+            "CONVERT_TZ(string, from_zone, to_zone)",
+            "The same instant in another zone, or null.",
+            |s| s.takes(&[Text; 3])?.compiles_to(DataType::String),
+            convert_zone,
+        ),
+    ];
+    rows.into_iter().map(Function::with_pattern).collect()
+}
+
+fn strict_parser(pattern: &str) -> Result<DateParser, EvalError> {
+    DateParser::new(pattern, Dialect::DateTimeFormatter)
+}
+
+fn lenient_parser(pattern: &str) -> Result<DateParser, EvalError> {
+    DateParser::new(pattern, Dialect::SimpleDateFormat)
+}
+
+fn legacy_pattern(pattern: &str) -> Result<DatePattern, EvalError> {
+    DatePattern::new(pattern, Dialect::SimpleDateFormat)
+}
+
+fn zone(name: &str) -> Result<Zone, EvalError> {
+    Zone::parse(name)
+        .ok_or_else(|| EvalError::argument("time zone", name, "write a name like 'Europe/Berlin' or 'GMT+08:00'"))
+}
+
+fn format_instant(pattern: &DatePattern, instant: i64, zone: &Zone) -> Evaluated {
+    let offset = zone.offset_at(instant);
+    string(pattern.format(Timestamp { millis: instant.saturating_add(offset), nanos: 0 }, offset))
+}
+
+fn check_format(s: Signature) -> Checked {
+    let time = if *s.ty(0) == DataType::String { Text } else { Temporal };
+    s.takes(&[time, Text])?.compiles_to(DataType::String)
+}
+
+fn format(call: Call) -> Compiled {
+    if *call.ty(0) == DataType::String {
+        let parser = lenient_parser(STANDARD)?;
+        let pattern = call.prepare(1, legacy_pattern)?;
+        return call.strict(move |a| {
+            let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
+            pattern.with(a.str(1), |pattern| string(pattern.format(Timestamp { millis: time.local, nanos: 0 }, 0)))
+        });
+    }
+    call.with_pattern(
+        |pattern| DatePattern::new(pattern, Dialect::DateTimeFormatter),
+        |a, pattern| {
+            let local = a.local(0);
+            string(pattern.format(local, a.value(0).as_millis().map_or(0, |instant| local.millis - instant)))
+        },
+    )
+}
+
+fn check_to_date(s: Signature) -> Checked {
+    let mut s = s.takes_optional(&[Text], &[Text])?;
+    if s.arguments.len() == 1 {
+        try_cast(s.arguments.remove(0), &DataType::Date)
+    } else {
+        s.compiles_to(DataType::Date)
+    }
+}
+
+fn local_time(a: &Arguments, parser: &DateParser) -> Option<i64> {
+    let standard = || text::parse_timestamp(a.str(0).trim_ascii()).map(|time| time.millis);
+    let by_pattern = || parser.parse(a.str(0)).map(|time| time.local);
+    if a.str(1) == STANDARD { standard().or_else(by_pattern) } else { by_pattern().or_else(standard) }
+}
+
+fn check_to_instant(s: Signature) -> Checked {
+    if *s.ty(0) == DataType::String {
+        let s = s.takes_optional(&[Text], &[Text, Text])?;
+        return s.or_default(1, STANDARD).or_default(2, "UTC").compiles_to(DataType::TimestampLtz(3));
+    }
+    let s = s.takes_optional(&[Number], &[Integer])?;
+    let digits = epoch_digits(s.constant(1).and_then(|digits| digits.as_int()).unwrap_or(3))?;
+    s.returns(DataType::TimestampLtz(digits.max(3)))
+}
+
+fn epoch_digits(digits: i64) -> Result<u8, EvalError> {
+    let invalid =
+        || EvalError::argument("precision", &digits.to_string(), "use 0 for seconds, 3 for milliseconds, up to 9");
+    u8::try_from(digits).ok().filter(|digits| *digits <= 9).ok_or_else(invalid)
+}
+
+fn to_instant(call: Call) -> Compiled {
+    if *call.ty(0) != DataType::String {
+        return call.strict(from_epoch);
+    }
+    let parser = call.prepare(1, strict_parser)?;
+    let zone = call.prepare(2, zone)?;
+    call.strict(move |a| {
+        let Some(local) = parser.with(a.str(1), |parser| Ok(local_time(a, parser)))? else { return Ok(Value::Null) };
+        zone.with(a.str(2), |zone| Ok(Value::timestamp(zone.to_instant(local))))
+    })
+}
+
+fn from_epoch(a: &Arguments) -> Evaluated {
+    let digits = epoch_digits(a.int_or(1, 3))?;
+    let time = match (a.value(0), digits) {
+        (Value::Int(number), ..=3) => {
+            Timestamp { millis: number.saturating_mul(decimal::power(3 - digits) as i64), nanos: 0 }
+        }
+        (Value::Float(number), _) if number.is_nan() => return Ok(Value::Null),
+        (Value::Float(number), ..=3) => {
+            Timestamp { millis: (number * decimal::power(3 - digits) as f64) as i64, nanos: 0 }
+        }
+        (Value::Float(number), _) => from_units(*number as i128, digits),
+        _ => from_units(a.exact(0).0 / decimal::power(a.exact(0).1), digits),
+    };
+    Ok(match a.result {
+        DataType::TimestampLtz(digits) if EPOCH_MILLIS.contains(&time.millis) => {
+            Value::Timestamp(time.truncate(*digits))
+        }
+        _ => Value::Null,
+    })
+}
+
+fn from_units(count: i128, digits: u8) -> Timestamp {
+    let nanos = count.saturating_mul(decimal::power(9 - digits));
+    Timestamp {
+        millis: nanos.div_euclid(1_000_000).try_into().unwrap_or(i64::MAX),
+        nanos: nanos.rem_euclid(1_000_000) as u32,
+    }
+}
+
+fn check_from_unix(s: Signature) -> Checked {
+    let mut s = s.takes_optional(&[Number], &[Text])?;
+    s.coerce(0, &DataType::BigInt);
+    s.or_default(1, STANDARD).compiles_to(DataType::String)
+}
+
+fn check_to_unix(s: Signature) -> Checked {
+    if s.arguments.is_empty() {
+        return s.means(clock::UNIX_NOW);
+    }
+    s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::BigInt)
+}
+
+fn convert_zone(call: Call) -> Compiled {
+    let parser = lenient_parser(STANDARD)?;
+    let pattern = legacy_pattern(STANDARD)?;
+    let from = call.prepare(1, zone)?;
+    let to = call.prepare(2, zone)?;
+    call.strict(move |a| {
+        let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
+        // An unknown zone in a row does not fail a Flink job either, where it counts as UTC.
+        let instant = from.with(a.str(1), |zone| Ok(time.instant(zone)));
+        Ok(to.with(a.str(2), |zone| format_instant(&pattern, instant?, zone)).unwrap_or_default())
+    })
+}

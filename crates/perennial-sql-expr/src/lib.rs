@@ -1,0 +1,28 @@
+//! Types, rows, expressions and scalar functions of SQL. Internal to the `perennial` binary: not a stable API.
+
+mod calendar;
+mod coercion;
+mod convert;
+pub mod decimal;
+mod display;
+mod encoding;
+mod error;
+mod evaluator;
+mod expr;
+pub mod functions;
+mod key;
+mod pattern;
+mod row;
+pub mod text;
+mod types;
+mod value;
+mod zone;
+
+pub use error::{EvalError, TypeError};
+pub use evaluator::Evaluator;
+pub use expr::{Expr, ExprKind};
+pub use key::{RowKey, SortField, SortKey};
+pub use row::{Row, RowKind};
+pub use types::{DataType, Field};
+pub use value::{Timestamp, Value};
+pub use zone::Zone;
