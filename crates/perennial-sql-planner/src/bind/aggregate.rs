@@ -1,0 +1,220 @@
+//! Aggregate functions and their result types.
+
+use perennial_sql_expr::{DataType, Expr, ExprKind, Field, Value, functions};
+use sqlparser::ast;
+
+use super::block::Block;
+use super::syntax::Call;
+use super::{Binder, Result, build};
+use crate::calls::{AggregateCall, AggregateFunction as Function};
+use crate::logical::{Node, Relation};
+
+/// The name and description of each aggregate and window function.
+pub const AGGREGATES: &[(&str, &str)] = &[
+    ("AVG", "The mean. Of integers it is an integer; of decimals it has at least 6 fractional digits."),
+    ("COLLECT", "The values as a `MULTISET`."),
+    ("COUNT", "The number of rows in which no argument is null. `COUNT(*)` counts all rows."),
+    ("FIRST_VALUE", "The first value to arrive that is not null."),
+    ("GROUPING", "A bit for each argument, set if the row's grouping set omits it. Also `GROUPING_ID`."),
+    ("LAG", "`LAG(x [, n [, default]]) OVER (…)` is the value `n` rows earlier. `n` and the default are constants."),
+    ("LAST_VALUE", "The last value to arrive that is not null."),
+    ("LISTAGG", "`LISTAGG(x [, separator])` joins strings with a constant separator, by default a comma."),
+    ("MAX", "The greatest value."),
+    ("MIN", "The least value."),
+    ("ROW_NUMBER", "`ROW_NUMBER() OVER (…)` is the position in the partition, from 1, for top-N and deduplication."),
+    ("STDDEV_POP", "The population standard deviation, with the type of `AVG`."),
+    ("STDDEV_SAMP", "The sample standard deviation, with the type of `AVG`. Also `STDDEV`."),
+    ("SUM", "The sum. It has the type of its argument, but a decimal has 38 digits."),
+    ("VAR_POP", "The population variance, with the type of `AVG`."),
+    ("VAR_SAMP", "The sample variance, with the type of `AVG`. Also `VARIANCE`."),
+];
+
+/// The function with its default parameters.
+pub(super) fn by_name(name: &str) -> Option<Function> {
+    Some(match name {
+        "AVG" => Function::Avg,
+        "COLLECT" => Function::Collect,
+        "COUNT" => Function::Count,
+        "FIRST_VALUE" => Function::FirstValue,
+        "LAG" => Function::Lag(1, Value::Null),
+        "LAST_VALUE" => Function::LastValue,
+        "LISTAGG" => Function::ListAgg(",".to_owned()),
+        "MAX" => Function::Max,
+        "MIN" => Function::Min,
+        "STDDEV_POP" => Function::StddevPop,
+        "STDDEV_SAMP" | "STDDEV" => Function::StddevSamp,
+        "SUM" => Function::Sum,
+        "VAR_POP" => Function::VarPop,
+        "VAR_SAMP" | "VARIANCE" => Function::VarSamp,
+        _ => return None,
+    })
+}
+
+/// An aggregate whose arguments are still expressions.
+#[derive(Clone, PartialEq)]
+pub(super) struct Aggregate {
+    name: String,
+    pub(super) function: Function,
+    arguments: Vec<Expr>,
+    distinct: bool,
+    filter: Option<Expr>,
+    pub(super) ty: DataType,
+}
+
+impl Aggregate {
+    pub(super) fn count(arguments: Vec<Expr>) -> Self {
+        Self {
+            name: "COUNT".to_owned(),
+            function: Function::Count,
+            arguments,
+            distinct: false,
+            filter: None,
+            ty: DataType::BigInt,
+        }
+    }
+
+    pub(super) fn map(&self, mut lower: impl FnMut(&Expr) -> Result<Expr>) -> Result<Self> {
+        let arguments = self.arguments.iter().map(&mut lower).collect::<Result<_>>()?;
+        Ok(Self { arguments, filter: self.filter.as_ref().map(lower).transpose()?, ..self.clone() })
+    }
+
+    /// Stored in savepoints.
+    fn identity(&self, input: &[Field]) -> String {
+        let mut arguments: Vec<String> = self.arguments.iter().map(|argument| argument.display(input)).collect();
+        match &self.function {
+            Function::Count if arguments.is_empty() => arguments.push("*".to_owned()),
+            Function::ListAgg(separator) => arguments.push(build::string(separator).display(input)),
+            Function::Lag(offset, default) => {
+                arguments.push(offset.to_string());
+                arguments.extend(
+                    (!default.is_null()).then(|| Expr::literal(default.clone(), self.ty.clone()).display(input)),
+                );
+            }
+            _ => {}
+        }
+        let distinct = if self.distinct { "DISTINCT " } else { "" };
+        let filter = self.filter.as_ref().map(|filter| format!(" FILTER (WHERE {})", filter.display(input)));
+        format!("{}({distinct}{}){}", self.name, arguments.join(", "), filter.unwrap_or_default())
+    }
+}
+
+impl Block<'_> {
+    pub(super) fn aggregate(&mut self, mut function: Function, call: &Call) -> Result<Aggregate> {
+        let binder = self.binder;
+        let is_lag = matches!(function, Function::Lag(..));
+        binder.refuse(&[
+            (is_lag && (call.distinct || call.filter.is_some()), "LAG with DISTINCT or FILTER"),
+            (is_lag && call.null_treatment == Some(ast::NullTreatment::IgnoreNulls), "LAG with IGNORE NULLS"),
+            (!is_lag && call.null_treatment == Some(ast::NullTreatment::RespectNulls), "RESPECT NULLS"),
+        ])?;
+        let filter = call.filter.map(|filter| self.condition(filter)).transpose()?;
+        if function == Function::Count {
+            return Ok(Aggregate { distinct: call.distinct, filter, ..Aggregate::count(self.counted(call)?) });
+        }
+        let arguments = binder.positional(call.arguments)?;
+        let Some((value, parameters)) = arguments.split_first() else {
+            return Err(binder.error(format!("{} needs an argument", call.name)).hint("name a column"));
+        };
+        let value = self.expr(value)?;
+        let ty = result_type(&function, &value.ty).ok_or_else(|| {
+            let wanted = if matches!(function, Function::ListAgg(_) | Function::Min | Function::Max) {
+                "STRING"
+            } else {
+                "DOUBLE"
+            };
+            binder
+                .error(format!("{} cannot be applied to {}", call.name, value.ty))
+                .hint(format!("convert it, as in CAST(… AS {wanted})"))
+        })?;
+        self.parameters(&mut function, parameters, &ty)?;
+        let name = match call.name.as_str() {
+            "STDDEV" => "STDDEV_SAMP",
+            "VARIANCE" => "VAR_SAMP",
+            name => name,
+        };
+        let distinct = call.distinct && !matches!(function, Function::Min | Function::Max);
+        Ok(Aggregate { name: name.to_owned(), function, arguments: vec![value], distinct, filter, ty })
+    }
+
+    fn counted(&mut self, call: &Call) -> Result<Vec<Expr>> {
+        if !call.distinct && matches!(call.arguments, [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]) {
+            return Ok(Vec::new());
+        }
+        let mut arguments = self.exprs(self.binder.positional(call.arguments)?)?;
+        // `COUNT(1)` is `COUNT(*)`, in savepoints too.
+        arguments.retain(|argument| {
+            call.distinct || !matches!(&argument.kind, ExprKind::Literal(value) if !value.is_null())
+        });
+        Ok(arguments)
+    }
+
+    /// Binds the constants after the first argument.
+    fn parameters(&mut self, function: &mut Function, parameters: &[&ast::Expr], ty: &DataType) -> Result<()> {
+        for (index, parameter) in parameters.iter().enumerate() {
+            let binder = self.binder.at_expr(parameter);
+            match (&mut *function, index) {
+                (Function::ListAgg(separator), 0) => {
+                    let value = binder.constant(&self.expr(parameter)?, "the separator")?;
+                    value.as_str().ok_or_else(|| binder.error("the separator must be a string"))?.clone_into(separator);
+                }
+                (Function::Lag(offset, _), 0) => *offset = binder.count(parameter, "the offset")?,
+                (Function::Lag(_, default), 1) => {
+                    let value =
+                        functions::assign(self.expr(parameter)?, ty).map_err(|error| binder.type_error(&error))?;
+                    *default = binder
+                        .constant(&value, "the default")
+                        .map_err(|error| error.hint("use COALESCE(LAG(…) OVER (…), default)"))?;
+                }
+                _ => return Err(binder.error("the aggregate has too many arguments").hint("remove this one")),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn result_type(function: &Function, argument: &DataType) -> Option<DataType> {
+    match (function, argument) {
+        (Function::Collect, _) => Some(DataType::Multiset(Box::new(argument.clone()))),
+        (Function::Min | Function::Max, DataType::Map(..) | DataType::Multiset(_)) => None,
+        (Function::Min | Function::Max | Function::FirstValue | Function::LastValue | Function::Lag(..), _) => {
+            Some(argument.clone())
+        }
+        (Function::ListAgg(_), _) => (*argument == DataType::String).then_some(DataType::String),
+        (Function::Sum, DataType::Decimal(_, scale)) => Some(DataType::Decimal(38, *scale)),
+        (_, DataType::Decimal(_, scale)) => Some(DataType::Decimal(38, (*scale).max(6))),
+        _ => argument.is_numeric().then(|| argument.clone()),
+    }
+}
+
+pub(super) fn results(calls: &[AggregateCall]) -> Vec<Field> {
+    calls.iter().map(|call| Field::new(&call.identity, call.ty.clone())).collect()
+}
+
+impl Binder<'_> {
+    /// Appends the columns that the aggregates read.
+    pub(super) fn aggregate_calls(
+        self,
+        input: &mut Relation,
+        aggregates: Vec<Aggregate>,
+    ) -> Result<Vec<AggregateCall>> {
+        let mut results: Vec<_> =
+            aggregates.iter().map(|each| Field::new(each.identity(&input.columns), each.ty.clone())).collect();
+        build::make_unique(&mut results);
+        let operands = aggregates.iter().flat_map(|each| each.arguments.iter().chain(&each.filter)).cloned().collect();
+        let mut columns = self.materialize(input, operands)?.into_iter();
+        let calls = aggregates.into_iter().zip(results).map(|(aggregate, result)| AggregateCall {
+            function: aggregate.function,
+            arguments: columns.by_ref().take(aggregate.arguments.len()).collect(),
+            distinct: aggregate.distinct,
+            filter: aggregate.filter.and_then(|_| columns.next()),
+            ty: result.ty,
+            identity: result.name,
+        });
+        Ok(calls.collect())
+    }
+
+    pub(super) fn group_by(self, input: Relation, keys: Vec<usize>, calls: Vec<AggregateCall>) -> Result<Relation> {
+        let columns = keys.iter().filter_map(|key| input.columns.get(*key).cloned()).chain(results(&calls)).collect();
+        self.relation(Node::Aggregate { keys, calls }, vec![input], columns)
+    }
+}

@@ -1,0 +1,93 @@
+//! Moves a subquery's conditions on the outer query to its top, where they can become the condition of a join.
+
+use perennial_sql_expr::{Expr, ExprKind};
+
+use super::block::OUTER;
+use super::{Binder, Result, build};
+use crate::calls::AggregateCall;
+use crate::logical::{Node, Relation};
+
+/// A subquery in the form `SELECT values FROM relation WHERE conditions`. Only the conditions use outer columns.
+pub(super) struct Decorrelated {
+    pub(super) relation: Relation,
+    pub(super) conditions: Vec<Expr>,
+    pub(super) values: Vec<Expr>,
+}
+
+pub(super) fn is_correlated(expr: &Expr) -> bool {
+    build::uses(expr, &|column| column >= OUTER)
+}
+
+fn has_correlation(relation: &Relation) -> bool {
+    build::expressions(&relation.node).into_iter().any(is_correlated) || relation.inputs.iter().any(has_correlation)
+}
+
+impl Binder<'_> {
+    pub(super) fn decorrelate(self, relation: &Relation) -> Result<Decorrelated> {
+        if !has_correlation(relation) {
+            let values = build::references(&relation.columns);
+            return Ok(Decorrelated { relation: self.copy_relation(relation)?, conditions: Vec::new(), values });
+        }
+        let binder = self.at(relation.span);
+        let obstacle = match (&relation.node, relation.inputs.as_slice()) {
+            (Node::Filter(condition), [input]) => {
+                let input = self.decorrelate(input)?;
+                let condition = binder.substitute(condition, &input.values)?;
+                return input.filter(binder, build::conjuncts(condition));
+            }
+            (Node::Project(exprs), [input]) if !exprs.iter().any(is_correlated) => {
+                let input = self.decorrelate(input)?;
+                let values = exprs.iter().map(|expr| binder.substitute(expr, &input.values)).collect::<Result<_>>()?;
+                return Ok(Decorrelated { values, ..input });
+            }
+            (Node::Aggregate { keys, calls }, [input]) if !keys.is_empty() => {
+                return self.decorrelate(input)?.group(binder, keys, calls);
+            }
+            (Node::Aggregate { .. }, _) => "this aggregate without GROUP BY",
+            (Node::Sort { .. }, _) => "LIMIT",
+            (Node::Union, _) => "UNION",
+            (Node::Window { .. } | Node::Over { .. } | Node::RowNumber { .. }, _) => "a window",
+            _ => "a join or a further subquery",
+        };
+        Err(binder
+            .unsupported(format!("{obstacle} after a condition on the outer query"))
+            .hint("rewrite the subquery as a join"))
+    }
+}
+
+impl Decorrelated {
+    /// Adds conditions over `relation` and the outer query.
+    pub(super) fn filter(mut self, binder: Binder, conditions: Vec<Expr>) -> Result<Self> {
+        let (correlated, own): (Vec<_>, Vec<_>) = conditions.into_iter().partition(is_correlated);
+        self.conditions.extend(correlated);
+        self.relation = binder.filter(self.relation, own)?;
+        Ok(self)
+    }
+
+    /// Aggregates `values`. The inner side of each condition becomes another key, so an outer row matches whole groups.
+    pub(super) fn group(self, binder: Binder, keys: &[usize], calls: &[AggregateCall]) -> Result<Self> {
+        let Self { relation, mut conditions, mut values } = self;
+        let is_inner = |expr: &Expr| build::uses(expr, &|column| column < OUTER);
+        let mut all_keys = keys.to_vec();
+        for condition in conditions.iter_mut().filter(|condition| is_inner(condition)) {
+            let sides = match &mut condition.kind {
+                ExprKind::Call("=" | "IS NOT DISTINCT FROM", sides) if !sides.iter().all(is_inner) => {
+                    sides.as_mut_slice()
+                }
+                _ => &mut [],
+            };
+            let Some(inner) = sides.iter_mut().find(|side| !is_correlated(side)) else {
+                let error = binder.unsupported("comparing with the outer query other than by `=` in this subquery");
+                return Err(error.hint("use a join, or a plain IN or EXISTS that is combined only by AND"));
+            };
+            let key = build::intern(&mut all_keys, build::intern(&mut values, inner.clone()));
+            inner.kind = ExprKind::Column(key);
+        }
+        let columns = values.iter().map(|value| build::field_for(value, &relation.columns)).collect();
+        let added = keys.len()..all_keys.len();
+        let relation = binder.group_by(binder.project(relation, values, columns)?, all_keys, calls.to_vec())?;
+        let mut values = build::references(&relation.columns);
+        values.drain(added);
+        Ok(Self { relation, conditions, values })
+    }
+}

@@ -1,0 +1,253 @@
+//! The tables, subqueries and table functions of `FROM`, and their aliases.
+
+use std::sync::Arc;
+
+use perennial_sql_expr::Field;
+use sqlparser::ast::{self, Ident, TableFactor};
+
+use super::scope::Scope;
+use super::{Binder, Result, build, syntax, window};
+use crate::Span;
+use crate::catalog::{Catalog, Entry};
+use crate::logical::{Node, Relation};
+use crate::parse::query::hints;
+use crate::table::{Table, TableOption};
+
+/// A relation and the names of its columns.
+pub(super) struct Source {
+    pub(super) relation: Relation,
+    pub(super) scope: Scope,
+}
+
+impl Source {
+    pub(super) fn of(relation: Relation) -> Self {
+        Self { scope: Scope::of(&relation.columns), relation }
+    }
+}
+
+/// An item of `FROM`. The parts that depend on the items before it are not bound yet.
+pub(super) enum Factor<'a> {
+    Table { source: Box<Source>, as_of: Option<&'a ast::Expr> },
+    Unnest { arguments: &'a [ast::FunctionArg], alias: Option<&'a ast::TableAlias> },
+}
+
+pub(super) fn position(factor: &TableFactor) -> Span {
+    match factor {
+        TableFactor::Table { name, .. } | TableFactor::Function { name, .. } => {
+            syntax::path_position(&syntax::path(name))
+        }
+        TableFactor::Derived { subquery, .. } => syntax::query_position(&subquery.body),
+        TableFactor::TableFunction { expr, .. } => syntax::position(expr),
+        TableFactor::NestedJoin { table_with_joins, .. } => position(&table_with_joins.relation),
+        _ => Span::default(),
+    }
+}
+
+/// Resolves a name, and applies the `OPTIONS` hints after it to a table.
+pub(crate) fn hinted(name: &ast::ObjectName, catalog: &Catalog) -> Result<Entry> {
+    let path = syntax::path(name);
+    let (path, options) = split_hints(&path)?;
+    Ok(match catalog.resolve(&path.to_vec().into())? {
+        Entry::Table(table) => Entry::Table(with_options(table, options)),
+        view @ Entry::View(_) => view.clone(),
+    })
+}
+
+fn split_hints(mut path: &[Ident]) -> Result<(&[Ident], Vec<TableOption>)> {
+    let mut options = Vec::new();
+    while let [name @ .., last] = path
+        && let Some(hinted) = hints::options(last)?
+    {
+        options.splice(..0, hinted);
+        path = name;
+    }
+    Ok((path, options))
+}
+
+fn with_options(table: &Arc<Table>, overrides: Vec<TableOption>) -> Arc<Table> {
+    let mut table = table.clone();
+    for option in overrides {
+        let options = &mut Arc::make_mut(&mut table).options;
+        options.retain(|declared| declared.key != option.key);
+        options.push(option);
+    }
+    table
+}
+
+impl Binder<'_> {
+    pub(super) fn factor(self, factor: &TableFactor) -> Result<Factor<'_>> {
+        let (source, alias, as_of) = match factor {
+            TableFactor::Table {
+                name,
+                alias,
+                args,
+                with_hints,
+                version,
+                with_ordinality,
+                partitions,
+                json_path,
+                sample,
+                index_directives,
+                inheritance,
+            } => {
+                self.refuse(&[
+                    (*with_ordinality, "WITH ORDINALITY"),
+                    (sample.is_some(), "TABLESAMPLE"),
+                    (!with_hints.is_empty() || !index_directives.is_empty(), "this form of hint"),
+                    (!partitions.is_empty() || json_path.is_some() || inheritance.is_some(), "reading part of a table"),
+                ])?;
+                let as_of = match (args, version) {
+                    (None, None) => None,
+                    (None, Some(ast::TableVersion::ForSystemTimeAsOf(time))) => Some(time),
+                    (Some(ast::TableFunctionArgs { args, settings: None }), None) => {
+                        return self.table_function(&syntax::function_name(name), args, alias.as_ref());
+                    }
+                    _ => {
+                        return Err(self
+                            .unsupported("time travel")
+                            .hint("join the table FOR SYSTEM_TIME AS OF a column"));
+                    }
+                };
+                (self.table(&syntax::path(name))?, alias, as_of)
+            }
+            TableFactor::Derived { lateral: true, .. } => {
+                return Err(self.unsupported("a LATERAL subquery").hint("use a join with ON, or CROSS JOIN UNNEST"));
+            }
+            TableFactor::Derived { lateral: false, subquery, alias, sample } => {
+                self.refuse(&[(sample.is_some(), "TABLESAMPLE")])?;
+                (Source::of(self.query(subquery)?), alias, None)
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                (self.from(std::slice::from_ref(table_with_joins))?, alias, None)
+            }
+            TableFactor::TableFunction { expr, alias } => return self.table_call(expr, alias.as_ref()),
+            TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
+                self.refuse(&[(*with_ordinality, "WITH ORDINALITY")])?;
+                return self.table_function(&syntax::function_name(name), args, alias.as_ref());
+            }
+            _ => return Err(self.unsupported("this kind of table").hint("write a name or a subquery")),
+        };
+        self.aliased(source, alias.as_ref(), as_of)
+    }
+
+    fn aliased<'e>(
+        self,
+        source: Source,
+        alias: Option<&ast::TableAlias>,
+        as_of: Option<&'e ast::Expr>,
+    ) -> Result<Factor<'e>> {
+        let source = Source { relation: source.relation, scope: self.alias(source.scope, alias)? };
+        Ok(Factor::Table { source: Box::new(source), as_of })
+    }
+
+    /// The content of `TABLE(…)`.
+    fn table_call<'e>(self, call: &'e ast::Expr, alias: Option<&'e ast::TableAlias>) -> Result<Factor<'e>> {
+        let binder = self.at_expr(call);
+        let ast::Expr::Function(function) = call else {
+            return Err(binder.error("expected a table function").hint(window::EXAMPLE));
+        };
+        let call = binder.call_syntax(function)?;
+        binder.check_plain(&call)?;
+        binder.table_function(&call.name, call.arguments, alias)
+    }
+
+    fn table_function<'e>(
+        self,
+        name: &str,
+        arguments: &'e [ast::FunctionArg],
+        alias: Option<&'e ast::TableAlias>,
+    ) -> Result<Factor<'e>> {
+        match (name, arguments) {
+            ("TABLE", [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(call))]) => self.table_call(call, alias),
+            ("UNNEST", _) => Ok(Factor::Unnest { arguments, alias }),
+            _ => self.aliased(self.window_function(name, arguments)?, alias, None),
+        }
+    }
+
+    /// A table, view or query of `WITH`. The last parts of the path may be hints.
+    pub(super) fn table(self, path: &[Ident]) -> Result<Source> {
+        let (path, options) = split_hints(path)?;
+        let binder = self.at(syntax::path_position(path));
+        let expand = |view| match options.first() {
+            Some(option) => {
+                Err(self.at(option.key_span).error("a view has no options").hint("put the hint on a table inside it"))
+            }
+            None => binder.copy_relation(view),
+        };
+        let common = self.common_tables.iter().rfind(|table| matches!(path, [name] if name.value == table.0));
+        let relation = match common {
+            Some(table) => expand(&table.1)?,
+            None => match binder.entry(path)? {
+                Entry::View(view) => expand(view)?,
+                Entry::Table(table) => {
+                    let columns =
+                        table.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
+                    binder.relation(Node::Scan(with_options(table, options)), Vec::new(), columns)?
+                }
+            },
+        };
+        Ok(Source { scope: Scope::of(&relation.columns).qualified(path), relation })
+    }
+
+    fn entry(&self, path: &[Ident]) -> Result<&Entry> {
+        let catalog = self.catalog.ok_or_else(|| self.error("no table can be read here"))?;
+        catalog.resolve(&path.to_vec().into()).map_err(|error| {
+            let mut names = self.common_tables.iter().map(|table| &table.0);
+            match names.find(|name| matches!(path, [written] if strsim::osa_distance(&written.value, name) <= 1)) {
+                Some(name) => error.hint(format!("did you mean `{name}`?")),
+                None => error,
+            }
+        })
+    }
+
+    pub(super) fn alias(self, mut scope: Scope, alias: Option<&ast::TableAlias>) -> Result<Scope> {
+        let Some(alias) = alias else { return Ok(scope) };
+        scope.columns.retain(|column| !column.is_merged);
+        let names = self.alias_columns(alias)?;
+        self.check_names(&names, scope.columns.len())?;
+        scope.columns.iter_mut().zip(names).for_each(|(column, name)| column.name = name.value);
+        Ok(scope.qualified(std::slice::from_ref(&alias.name)))
+    }
+
+    pub(super) fn alias_columns(self, alias: &ast::TableAlias) -> Result<Vec<Ident>> {
+        let ast::TableAlias { explicit: _, name, columns, at } = alias;
+        self.check_quotes(name)?;
+        let has_type = columns.iter().any(|ast::TableAliasColumnDef { name: _, data_type }| data_type.is_some());
+        self.at_name(name).refuse(&[(at.is_some(), "AT"), (has_type, "a type in an alias")])?;
+        Ok(columns.iter().map(|column| column.name.clone()).collect())
+    }
+
+    pub(super) fn check_quotes(self, name: &Ident) -> Result<()> {
+        if matches!(name.quote_style, None | Some('`')) {
+            return Ok(());
+        }
+        Err(self
+            .at_name(name)
+            .error("expected a name, found a string")
+            .hint(format!("write `{}` in backticks", name.value)))
+    }
+
+    /// Renames all columns, or none if there are no names.
+    pub(super) fn rename(self, relation: Relation, names: &[Ident]) -> Result<Relation> {
+        self.check_names(names, relation.columns.len())?;
+        let mut columns = relation.columns.clone();
+        columns.iter_mut().zip(names).for_each(|(column, name)| column.name.clone_from(&name.value));
+        self.at(relation.span).project(relation, build::references(&columns), columns)
+    }
+
+    fn check_names(self, names: &[Ident], columns: usize) -> Result<()> {
+        if !names.is_empty() && names.len() != columns {
+            let error = self
+                .at(syntax::path_position(names))
+                .error(format!("expected {columns} column names, found {}", names.len()));
+            return Err(error.hint("write one name for each column"));
+        }
+        let mut seen = std::collections::HashSet::new();
+        match names.iter().find(|name| !seen.insert(&name.value)) {
+            Some(name) => {
+                Err(self.at_name(name).error(format!("the name `{}` is used twice", name.value)).hint("rename one"))
+            }
+            None => Ok(()),
+        }
+    }
+}

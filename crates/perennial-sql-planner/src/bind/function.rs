@@ -1,0 +1,126 @@
+//! Calls: decides what kind of function a name is.
+
+use perennial_sql_expr::{DataType, Expr, TypeError, functions};
+use sqlparser::ast;
+
+use super::aggregate::{self, AGGREGATES};
+use super::block::{Block, Clause, Deferred};
+use super::syntax::Call;
+use super::{Binder, Result, build, literal, window};
+use crate::SqlError;
+use crate::parse::query::types::{self, Length};
+
+impl Block<'_> {
+    pub(super) fn function(&mut self, function: &ast::Function) -> Result<Expr> {
+        let binder = self.binder;
+        let call = binder.call_syntax(function)?;
+        let name = call.name.as_str();
+        if let Some(alternative) = alternative(name) {
+            return Err(binder.unsupported(format!("the function {name}")).hint(alternative));
+        }
+        match (aggregate::by_name(name), call.over) {
+            (_, None) if matches!(name, "ROW_NUMBER" | "LAG") => {
+                Err(binder.error(format!("{name} needs OVER")).hint("add OVER (PARTITION BY … ORDER BY …)"))
+            }
+            (function, Some(window)) if function.is_some() || name == "ROW_NUMBER" => {
+                self.over(function, &call, window)
+            }
+            (Some(function), _) => {
+                self.check_follows_grouping(name)?;
+                let aggregate = self.within(Clause::AggregateArgument, |block| block.aggregate(function, &call))?;
+                let ty = aggregate.ty.clone();
+                self.defer(Deferred::Aggregate(aggregate), ty, binder.span)
+            }
+            (None, _) => {
+                let expr = self.plain_function(&call)?;
+                binder.check_plain(&call)?;
+                Ok(expr)
+            }
+        }
+    }
+
+    fn plain_function(&mut self, call: &Call) -> Result<Expr> {
+        let binder = self.binder;
+        let name = call.name.as_str();
+        if let Some((kind, column)) = window::auxiliary_function(name) {
+            self.check_follows_grouping(name)?;
+            return self.window_column(kind, column, &binder.positional(call.arguments)?);
+        }
+        match name {
+            "CAST" | "TRY_CAST" => self.cast(name, &binder.positional(call.arguments)?),
+            "GROUPING" | "GROUPING_ID" => {
+                self.check_follows_grouping(name)?;
+                let keys =
+                    self.within(Clause::AggregateArgument, |block| block.exprs(binder.positional(call.arguments)?))?;
+                binder.check(keys.len(), 63, "arguments of GROUPING")?;
+                self.defer(Deferred::Grouping(keys), DataType::BigInt, binder.span)
+            }
+            "TUMBLE" | "HOP" | "SESSION" | "CUMULATE" | "TABLE" | "DESCRIPTOR" => {
+                Err(binder.error(format!("{name} is not allowed here")).hint(window::EXAMPLE))
+            }
+            "UNNEST" | "EXPLODE" => Err(binder
+                .error(format!("{name} is not allowed here"))
+                .hint("write CROSS JOIN UNNEST(list) AS t (element)")),
+            _ => {
+                // The name comes first: the arguments of a misspelled `COUNT(*)` are not the problem.
+                if let Err(TypeError::UnknownFunction(_)) = functions::call(name, Vec::new()) {
+                    return Err(unknown(binder, name));
+                }
+                binder.call(name, self.exprs(binder.positional(call.arguments)?)?)
+            }
+        }
+    }
+
+    fn check_follows_grouping(&self, name: &str) -> Result<()> {
+        if self.clause.follows_grouping() {
+            return Ok(());
+        }
+        let error = self.binder.error(format!("the aggregate {name} is not allowed in {}", self.clause.name()));
+        Err(error.hint(if self.clause == Clause::Where {
+            "use HAVING, after GROUP BY"
+        } else {
+            "compute it in a subquery or view"
+        }))
+    }
+
+    fn cast(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Expr> {
+        let binder = self.binder;
+        let invalid = || binder.error("invalid cast").hint(format!("write {name}(value AS type)"));
+        let [value, target] = arguments else { return Err(invalid()) };
+        let (ty, length) = literal::string_of(target).and_then(types::cast_target).ok_or_else(invalid)?;
+        let value = self.expr(value)?;
+        let result = match name {
+            _ if value == build::null(DataType::Null) => return Ok(build::null(ty)),
+            "CAST" => binder.cast(value, &ty)?,
+            _ => functions::try_cast(value, &ty).map_err(|error| binder.type_error(&error))?,
+        };
+        match (ty, length) {
+            (_, None) => Ok(result),
+            (DataType::String, Some(Length::AtMost(length))) => {
+                binder.call("AS VARCHAR", vec![result, build::int(length)])
+            }
+            (DataType::String, Some(Length::Exactly(length))) => {
+                binder.call("AS CHAR", vec![result, build::int(length)])
+            }
+            _ => Err(binder.unsupported("a length in a cast to a binary or nested type").hint("write STRING or BYTES")),
+        }
+    }
+}
+
+fn unknown(binder: Binder, name: &str) -> SqlError {
+    let mut names: Vec<&str> = AGGREGATES.iter().map(|(name, _)| *name).chain(["CAST", "TRY_CAST"]).collect();
+    names.extend(functions::all().iter().map(|function| function.name));
+    binder.error(format!("there is no function `{name}`")).suggest(name, names)
+}
+
+/// What to write instead of an aggregate of Flink's that is not implemented.
+fn alternative(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "RANK" | "DENSE_RANK" | "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "use ROW_NUMBER",
+        "LEAD" => "use LAG on the later row",
+        "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
+        "ARRAY_AGG" | "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => "use COLLECT or LISTAGG",
+        "PERCENTILE" => "count the rows in ranges with COUNT(*) FILTER (WHERE …)",
+        _ => return None,
+    })
+}

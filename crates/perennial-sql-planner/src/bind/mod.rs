@@ -1,0 +1,124 @@
+//! Resolves the names and types of a syntax tree, and turns it into a [`Relation`].
+//!
+//! A `SELECT` is bound in two passes. First a [`Block`] binds every clause over the columns of `FROM`, with placeholders
+//! for aggregates, window functions and subqueries. Then a [`stage::Stage`] adds the operations that compute them.
+
+mod aggregate;
+mod block;
+mod build;
+mod decorrelate;
+mod expr;
+mod from;
+mod function;
+mod group;
+mod insert;
+mod join;
+mod limits;
+mod literal;
+mod order;
+mod over;
+mod query;
+mod scope;
+mod select;
+mod set;
+mod stage;
+mod subquery;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::rc::Rc;
+
+use perennial_sql_expr::{Expr, Field};
+use sqlparser::ast;
+
+pub use self::aggregate::AGGREGATES;
+use self::block::{Block, Clause};
+pub(crate) use self::from::hinted;
+pub(crate) use self::insert::insert;
+use self::limits::Budget;
+pub(crate) use self::limits::relation_size;
+use self::scope::Scope;
+use crate::catalog::Catalog;
+use crate::logical::Relation;
+use crate::{Span, SqlError};
+
+type Result<T> = std::result::Result<T, SqlError>;
+
+/// Binds a query. The columns of the result have distinct names.
+pub(crate) fn query(query: &ast::Query, catalog: &Catalog) -> Result<Relation> {
+    Binder::new(Some(catalog), &Budget::default()).query(query)
+}
+
+/// Binds the query of a view, and renames its columns unless `columns` is empty.
+pub(crate) fn view(query: &ast::Query, columns: &[ast::Ident], catalog: &Catalog) -> Result<Relation> {
+    let budget = Budget::default();
+    let binder = Binder::new(Some(catalog), &budget);
+    binder.rename(binder.nested().query(query)?, columns)
+}
+
+/// Binds an expression over one row, such as a computed column.
+pub(crate) fn scalar(expr: &ast::Expr, columns: &[Field]) -> Result<Expr> {
+    let budget = Budget::default();
+    Binder::new(None, &budget).scalar(expr, &Scope::of(columns), "a table definition")
+}
+
+/// What a part of a statement can refer to, besides its own `FROM`.
+#[derive(Clone, Copy)]
+struct Binder<'a> {
+    catalog: Option<&'a Catalog>,
+    budget: &'a Budget,
+    /// The queries of enclosing `WITH` clauses, innermost last.
+    common_tables: &'a [Rc<(String, Relation)>],
+    /// The columns of enclosing queries, innermost last.
+    outer: &'a [&'a Scope],
+    /// The rows go to another query, which cannot observe their order.
+    is_nested: bool,
+    /// The position of the errors and operations that it creates.
+    span: Span,
+}
+
+impl<'a> Binder<'a> {
+    fn new(catalog: Option<&'a Catalog>, budget: &'a Budget) -> Self {
+        Self { catalog, budget, common_tables: &[], outer: &[], is_nested: false, span: Span::default() }
+    }
+
+    /// Moves to a position, if that is known.
+    fn at(self, span: Span) -> Self {
+        if span.line == 0 { self } else { Self { span, ..self } }
+    }
+
+    fn at_name(self, name: &ast::Ident) -> Self {
+        self.at(crate::parse::query::span(name.span))
+    }
+
+    fn at_expr(self, expr: &ast::Expr) -> Self {
+        self.at(syntax::position(expr))
+    }
+
+    fn nested(self) -> Self {
+        Self { is_nested: true, ..self }
+    }
+
+    fn error(self, message: impl Into<String>) -> SqlError {
+        SqlError::new(self.span, message)
+    }
+
+    fn unsupported(self, feature: impl std::fmt::Display) -> SqlError {
+        SqlError::unsupported(self.span, feature)
+    }
+
+    /// Refuses the first of the clauses that is present.
+    fn refuse(self, clauses: &[(bool, &str)]) -> Result<()> {
+        match clauses.iter().find(|(present, _)| *present) {
+            Some((_, clause)) => Err(self.unsupported(clause).hint("write the query without it")),
+            None => Ok(()),
+        }
+    }
+
+    /// Binds an expression without aggregates, window functions and subqueries.
+    fn scalar(self, expr: &ast::Expr, scope: &Scope, clause: &'static str) -> Result<Expr> {
+        Block::new(self, scope, Clause::Scalar(clause)).expr(expr)
+    }
+}

@@ -1,0 +1,225 @@
+//! Subqueries in expressions, as joins.
+
+use perennial_sql_expr::{DataType, Expr};
+use sqlparser::ast;
+
+use super::block::{Block, Clause, Deferred, OUTER};
+use super::decorrelate::Decorrelated;
+use super::stage::Stage;
+use super::{Binder, Result, build};
+use crate::calls::{AggregateCall, AggregateFunction, JoinKind};
+use crate::logical::{Node, Relation};
+
+#[derive(PartialEq)]
+pub(super) struct Subquery {
+    pub(super) relation: Relation,
+    pub(super) test: Test,
+}
+
+/// How the outer query uses the rows.
+#[derive(PartialEq)]
+pub(super) enum Test {
+    Scalar,
+    Exists,
+    /// With the left side, in terms of outer columns.
+    In(Vec<Expr>),
+}
+
+impl Block<'_> {
+    pub(super) fn scalar_subquery(&mut self, query: &ast::Query) -> Result<Expr> {
+        let relation = self.subquery(query)?;
+        let [column] = relation.columns.as_slice() else {
+            return Err(self
+                .binder
+                .error("a subquery that is used as a value must have one column")
+                .hint("select only one"));
+        };
+        if !has_at_most_one_row(&relation) {
+            let error = self.binder.unsupported("a subquery as a value that may have several rows");
+            return Err(error.hint("select an aggregate such as MAX(…) without GROUP BY, or use IN or a join"));
+        }
+        let ty = column.ty.clone();
+        self.defer(Deferred::Subquery(Subquery { relation, test: Test::Scalar }), ty, self.binder.span)
+    }
+
+    pub(super) fn exists(&mut self, query: &ast::Query) -> Result<Expr> {
+        let relation = without_irrelevant_top(self.subquery(query)?);
+        self.defer(Deferred::Subquery(Subquery { relation, test: Test::Exists }), DataType::Boolean, self.binder.span)
+    }
+
+    pub(super) fn in_subquery(&mut self, left: &ast::Expr, query: &ast::Query) -> Result<Expr> {
+        let left = self.exprs(self.binder.row_items(left)?)?;
+        let test = Test::In(left.iter().map(|value| value.remap(&|column| OUTER + column)).collect());
+        let relation = self.subquery(query)?;
+        self.defer(Deferred::Subquery(Subquery { relation, test }), DataType::Boolean, self.binder.span)
+    }
+
+    fn subquery(&self, query: &ast::Query) -> Result<Relation> {
+        if let Clause::Scalar(clause) = self.clause {
+            return Err(self.binder.unsupported(format!("a subquery in {clause}")).hint("use it in WHERE or SELECT"));
+        }
+        let outer = [self.binder.outer, &[self.scope]].concat();
+        Binder { outer: &outer, ..self.binder.nested() }.query(query)
+    }
+}
+
+fn has_at_most_one_row(relation: &Relation) -> bool {
+    match &relation.node {
+        Node::Values(rows) => rows.len() <= 1,
+        Node::Aggregate { keys, .. } if keys.is_empty() => true,
+        Node::Sort { limit: Some(0 | 1), .. } => true,
+        Node::Join { kind: JoinKind::Full, .. } => false,
+        Node::Filter(_) | Node::Project(_) | Node::Aggregate { .. } | Node::Sort { .. } | Node::Join { .. } => {
+            relation.inputs.iter().all(has_at_most_one_row)
+        }
+        _ => false,
+    }
+}
+
+/// Removes the last operations if they do not change whether there is a row.
+fn without_irrelevant_top(mut relation: Relation) -> Relation {
+    let is_irrelevant = match &relation.node {
+        Node::Project(_) | Node::Sort { offset: 0, limit: Some(1..), .. } => true,
+        Node::Aggregate { keys, .. } => !keys.is_empty() && !has_window(&relation),
+        _ => false,
+    };
+    relation.inputs.pop_if(|_| is_irrelevant).map_or(relation, without_irrelevant_top)
+}
+
+/// A window aggregate drops late rows.
+fn has_window(relation: &Relation) -> bool {
+    matches!(relation.node, Node::Window { .. }) || relation.inputs.iter().any(has_window)
+}
+
+/// Whether it is an aggregate without `GROUP BY` and `HAVING`.
+fn is_global_aggregate(relation: &Relation) -> bool {
+    match &relation.node {
+        Node::Aggregate { keys, .. } => keys.is_empty(),
+        Node::Project(_) => relation.inputs.iter().all(is_global_aggregate),
+        _ => false,
+    }
+}
+
+impl Binder<'_> {
+    /// Compares two rows field by field.
+    pub(super) fn equalities(self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>> {
+        if left.len() != right.len() {
+            let error =
+                self.error(format!("the sides of the comparison have {} and {} columns", left.len(), right.len()));
+            return Err(error.hint("give both the same number of columns"));
+        }
+        left.iter().zip(right).map(|(left, right)| self.call("=", vec![self.copy(left)?, self.copy(right)?])).collect()
+    }
+}
+
+impl Stage<'_> {
+    /// Keeps the rows for which `[NOT] IN` or `[NOT] EXISTS` is true.
+    pub(super) fn semi_join(&mut self, binder: Binder, subquery: &Subquery, negated: bool) -> Result<()> {
+        if is_global_aggregate(&subquery.relation) {
+            let condition = binder.not_if(negated, self.subquery_value(binder, subquery)?)?;
+            self.relation = binder.filter(build::take(&mut self.relation), vec![condition])?;
+            return Ok(());
+        }
+        let mut rows = binder.decorrelate(&subquery.relation)?;
+        if let Test::In(left) = &subquery.test {
+            for equal in binder.equalities(left, &rows.values)? {
+                // A comparison with null makes NOT IN unknown, which removes the row as a match does.
+                let condition =
+                    if negated { binder.not_if(true, binder.call("IS FALSE", vec![equal])?)? } else { equal };
+                rows.conditions.push(condition);
+            }
+        }
+        self.join(binder, if negated { JoinKind::Anti } else { JoinKind::Semi }, rows).map(drop)
+    }
+
+    /// Joins a subquery without changing the number of rows, and returns its result.
+    pub(super) fn subquery_value(&mut self, binder: Binder, Subquery { relation, test }: &Subquery) -> Result<Expr> {
+        match test {
+            Test::Scalar => Ok(self.single_row(binder, relation)?.pop().unwrap_or(build::null(DataType::Null))),
+            Test::Exists if is_global_aggregate(relation) => Ok(build::boolean(true)),
+            Test::Exists => self.has_rows(binder, binder.decorrelate(relation)?),
+            Test::In(left) => {
+                let own = left.iter().map(|value| self.lower_outer(value)).collect::<Result<Vec<_>>>()?;
+                if is_global_aggregate(relation) {
+                    return binder.and(binder.equalities(&own, &self.single_row(binder, relation)?)?);
+                }
+                if left.len() > 1 {
+                    let error = binder.unsupported("IN with several columns as a value or under OR");
+                    return Err(error.hint("use EXISTS"));
+                }
+                let mut any = |conditions: &dyn Fn(&[Expr]) -> Result<Vec<Expr>>| {
+                    let rows = binder.decorrelate(relation)?;
+                    let conditions = conditions(&rows.values)?;
+                    self.has_rows(binder, rows.filter(binder, conditions)?)
+                };
+                let found = any(&|values| binder.equalities(left, values))?;
+                let right_is_null = any(&|values| Ok(vec![binder.call("IS NULL", values.to_vec())?]))?;
+                let left_is_null = binder.and(vec![binder.call("IS NULL", own)?, any(&|_| Ok(Vec::new()))?])?;
+                let unknown =
+                    binder.and(vec![binder.or(vec![right_is_null, left_is_null])?, build::null(DataType::Boolean)])?;
+                binder.or(vec![found, unknown])
+            }
+        }
+    }
+
+    /// The columns of a subquery that has at most one row.
+    fn single_row(&mut self, binder: Binder, relation: &Relation) -> Result<Vec<Expr>> {
+        match (&relation.node, relation.inputs.as_slice()) {
+            // Computed after the join, since an aggregate of no rows emits nothing but has a value.
+            (Node::Project(exprs), [input]) if is_global_aggregate(input) => {
+                let values = self.single_row(binder, input)?;
+                exprs.iter().map(|expr| binder.substitute(expr, &values)).collect()
+            }
+            (Node::Aggregate { keys, calls }, [input]) if keys.is_empty() => {
+                self.aggregates(binder, binder.decorrelate(input)?, calls)
+            }
+            // Computed before the join, so that even a constant is null if there is no row.
+            _ => {
+                let mut rows = binder.decorrelate(relation)?;
+                let columns = binder.materialize(&mut rows.relation, rows.values.clone())?;
+                rows.values = columns
+                    .into_iter()
+                    .zip(rows.values)
+                    .map(|(column, value)| Expr::column(column, value.ty))
+                    .collect();
+                self.join(binder, JoinKind::Left, rows)
+            }
+        }
+    }
+
+    fn aggregates(&mut self, binder: Binder, rows: Decorrelated, calls: &[AggregateCall]) -> Result<Vec<Expr>> {
+        // An uncorrelated count is null while it has no row. With 0, `x / (SELECT COUNT(*) …)` would fail at the start.
+        let is_correlated = !rows.conditions.is_empty();
+        let results = self.join(binder, JoinKind::Left, rows.group(binder, &[], calls)?)?;
+        let or_zero = |(result, call): (Expr, &AggregateCall)| match call.function {
+            AggregateFunction::Count if is_correlated => binder.call("COALESCE", vec![result, build::bigint(0)]),
+            _ => Ok(result),
+        };
+        results.into_iter().zip(calls).map(or_zero).collect()
+    }
+
+    /// Joins a flag, not the count, so that the outer rows are updated only when the answer changes.
+    fn has_rows(&mut self, binder: Binder, rows: Decorrelated) -> Result<Expr> {
+        let flag = Decorrelated { values: vec![build::boolean(true)], ..rows }.group(binder, &[0], &[])?;
+        binder.call("IS TRUE", self.join(binder, JoinKind::Left, flag)?)
+    }
+
+    /// Returns the subquery's values over the result of the join.
+    fn join(&mut self, binder: Binder, kind: JoinKind, rows: Decorrelated) -> Result<Vec<Expr>> {
+        let condition = build::try_replace(&binder.and(rows.conditions)?, &mut |part| {
+            let is_outer = !build::uses(part, &|column| column < OUTER);
+            is_outer.then(|| Ok(self.lower_outer(part)?.remap(&|column| OUTER + column))).transpose()
+        })?;
+        // Known only now: lowering may have joined other subqueries.
+        let width = self.relation.columns.len();
+        let place = |column: usize| column.checked_sub(OUTER).unwrap_or(width + column);
+        self.relation =
+            binder.join(kind, [build::take(&mut self.relation), rows.relation], condition.remap(&place), None)?;
+        Ok(rows.values.iter().map(|value| value.remap(&place)).collect())
+    }
+
+    /// Lowers a subquery's expression that uses only columns of this query.
+    fn lower_outer(&mut self, expr: &Expr) -> Result<Expr> {
+        self.lower(&expr.remap(&|column| column - OUTER))
+    }
+}

@@ -1,0 +1,93 @@
+use super::{cases, run, session};
+
+/// `^` marks the position of the error. The expectation is part of its message or hint.
+pub(super) const ERRORS: &str = r#"
+SELECT ^tss FROM t ==> no column `tss` in `t`: did you mean `ts`?
+SELECT t.^A FROM t ==> did you mean `a`?
+SELECT ^t.a FROM t x ==> no table or column `t`
+SELECT ^x.* FROM t ==> no table or column `x`
+SELECT r.^xx FROM t ==> did you mean `x`?
+SELECT ^a FROM t, u ==> write `t.a` or `u.a`
+SELECT 1 FROM t, ^t ==> used twice
+WITH long AS (SELECT 1) SELECT * FROM ^lnog ==> did you mean `long`?
+SELECT ^CONUT(*) FROM t ==> did you mean `COUNT`?
+SELECT ^value FROM t ==> write `value` in backticks
+SELECT a AS ^order FROM t ==> write `order` in backticks
+SELECT * FROM ^user ==> write `user` in backticks
+CREATE TABLE x (^method INT) ==> `method`
+SELECT a, ^FROM t ==> remove the comma
+SELECT ^"a" FROM t ==> single quotes
+SELECT a^::STRING FROM t ==> CAST
+SELECT (a^ ==> expected `)`, found the end
+SELECT * FROM (SELECT * FROM (SELECT a b ^c FROM t)) ==> found `c`
+SELECT a FROM t WHERE a IN (SELECT CASE WHEN TRUE THEN 1 ^FROM u) ==> expected END
+SELECT CAST(a AS ^STRNG) FROM t ==> did you mean `STRING`?
+SELECT CAST(a AS DECIMAL(5, ^6)) FROM t ==> scale from 0 to 5
+SELECT INTERVAL ^'1:60' HOUR TO MINUTE ==> not a valid interval
+SELECT INTERVAL '1 day' ^FROM t ==> INTERVAL '5' MINUTE
+SELECT DATE ^'2025-02-30' ==> not a valid DATE
+SELECT ^1e999 ==> out of range
+SELECT * FROM t x ^/*+ OPTIONS('k' = 'w') */ ==> before its alias
+SELECT * FROM t /*+ OPTIONS('k' ^'w') */ ==> expected `=`, found a string
+SELECT /*+ ^STATE_TTL('t' = '1d') */ * FROM t ==> table.exec.state.ttl
+SELECT * FROM t ^MATCH_RECOGNIZE (PATTERN (A)) ==> MATCH_RECOGNIZE is not supported
+SELECT * FROM ^t TABLESAMPLE SYSTEM (1) ==> TABLESAMPLE is not supported
+SELECT * FROM t ANTI JOIN ^u USING (a) ==> EXISTS
+SELECT * FROM t JOIN ^u ==> CROSS JOIN
+SELECT * FROM t JOIN u USING (^b) ==> no column `b` in `u`
+SELECT * FROM t, LATERAL TABLE(^f(s)) ==> no table function `F`
+SELECT * FROM t LEFT JOIN ^UNNEST(m) x (k, v) ON v > 1 ==> ON TRUE
+SELECT * FROM t, UNNEST(m) x (^k) ==> expected 2 column names
+^SELECT DISTINCT ON (a) b FROM t ==> DISTINCT ON
+^SELECT a FROM t FOR UPDATE ==> FOR UPDATE
+^WITH RECURSIVE x AS (SELECT 1) SELECT 1 ==> RECURSIVE
+SELECT a FROM t WHERE ^a ==> must be BOOLEAN
+SELECT a FROM t WHERE ^COUNT(*) > 1 ==> HAVING
+SELECT SUM(b), ^b FROM t ==> add `b` to GROUP BY
+SELECT a + 1 AS n FROM t GROUP BY ^n ==> repeat its expression
+SELECT SUM(^MAX(a)) FROM t ==> not allowed in an aggregate
+SELECT ^SUM(s) FROM t ==> cannot be applied to STRING
+SELECT ^ABS(DISTINCT a) FROM t ==> not an aggregate
+SELECT ^LISTAGG(s ORDER BY a) FROM t ==> ORDER BY
+SELECT LISTAGG(s, ^s) FROM t ==> must be a constant
+SELECT ^TUMBLE_END(ts, INTERVAL '2' DAY) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' DAY) ==> same arguments
+SELECT * FROM TUMBLE(TABLE t, DESCRIPTOR(^a), INTERVAL '1' DAY) ==> WATERMARK
+SELECT * FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL ^'1' MONTH) ==> days, hours
+SELECT * FROM HOP(TABLE t, DESCRIPTOR(ts), INTERVAL ^'0' DAY, INTERVAL '1' DAY) ==> positive
+SELECT * FROM ^HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '1' DAY) ==> lacks an argument
+SELECT * FROM CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '2' DAY, INTERVAL ^'3' DAY) ==> multiple
+SELECT ^RANK() OVER (ORDER BY a) FROM t ==> ROW_NUMBER
+SELECT SUM(a) OVER (ORDER BY ^ts DESC) FROM t ==> ascending
+SELECT SUM(a) OVER (ORDER BY ^ts ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) FROM t ==> CURRENT ROW
+SELECT SUM(a) OVER w FROM t WINDOW w AS (^w) ==> no window `w`
+SELECT DISTINCT a FROM t ORDER BY ^b LIMIT 1 ==> only selected
+SELECT a FROM t ORDER BY ^2 LIMIT 1 ==> no column number 2
+SELECT a FROM t UNION ^SELECT a, c FROM u ==> 1 and 2 columns
+SELECT (^SELECT a FROM u) ==> several rows
+SELECT (^SELECT MAX(c) FROM u WHERE c > b) FROM t ==> other than by `=`
+SELECT a FROM t WHERE a IN (SELECT a FROM u WHERE c = b LIMIT ^1) ==> LIMIT after a condition
+SELECT a FROM t WHERE a IN (SELECT ^b FROM u) ==> outer query in SELECT
+SELECT a FROM t WHERE EXISTS (SELECT 1 FROM u t WHERE t.^b = 1) ==> no column `b`
+INSERT INTO u ^SELECT a FROM t ==> a, c, ts
+INSERT INTO u (a) ^SELECT ts FROM t ==> is INT, but `ts` is TIMESTAMP(3)
+INSERT INTO u (^c) VALUES (1) ==> `a` is NOT NULL
+INSERT INTO u PARTITION (c = 1) (a, ^c) VALUES (1, 2) ==> assigned twice
+INSERT INTO t (^pt) SELECT pt FROM t ==> cannot be written
+"#;
+
+#[test]
+fn errors_have_a_position_and_a_suggestion() {
+    let mut session = session();
+    let mut wrong = Vec::new();
+    for (marked, expected) in cases(ERRORS) {
+        let result = run(&mut session, &marked.replace('^', ""));
+        let is_right = result.as_ref().is_err_and(|error| {
+            let text = format!("{}: {}", error.message, error.hint.as_deref().unwrap_or_default());
+            text.contains(expected) && Some(error.span.column as usize - 1) == marked.find('^')
+        });
+        if !is_right {
+            wrong.push(format!("{marked}: {result:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}

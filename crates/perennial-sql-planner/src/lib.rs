@@ -1,0 +1,19 @@
+//! From SQL text to a plan, without I/O: parse, bind, plan. Internal to the `perennial` binary: not a stable API.
+
+mod bind;
+pub mod calls;
+mod catalog;
+mod error;
+mod logical;
+mod parse;
+pub mod physical;
+mod plan;
+pub mod script;
+pub mod secrets;
+pub mod session;
+pub mod table;
+
+pub use bind::AGGREGATES;
+pub use error::{Span, SqlError};
+pub use session::options::SESSION_OPTIONS;
+pub use session::{Action, Job, Session};

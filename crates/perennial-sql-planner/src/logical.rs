@@ -1,0 +1,84 @@
+//! What the binder produces: relational algebra with names and types resolved, and nothing about streams decided.
+
+use std::sync::Arc;
+
+use perennial_sql_expr::{Expr, Field, SortField};
+
+use crate::Span;
+use crate::calls::{AggregateCall, Frame, JoinKind, Window};
+use crate::table::Table;
+
+/// A tree of operations. A view that is used twice is in it twice.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Relation {
+    pub(crate) node: Node,
+    pub(crate) inputs: Vec<Relation>,
+    pub(crate) columns: Vec<Field>,
+    /// Where an error about this operation points.
+    pub(crate) span: Span,
+}
+
+/// One operation. Column numbers refer to its input.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Node {
+    /// All columns of the table, computed ones included.
+    Scan(Arc<Table>),
+    /// Rows of expressions without columns.
+    Values(Vec<Vec<Expr>>),
+    Filter(Expr),
+    Project(Vec<Expr>),
+    /// `UNION ALL` of inputs with equal types.
+    Union,
+    /// Appends the element, the fields of a `ROW` element, or key and value.
+    Unnest {
+        collection: Expr,
+        outer: bool,
+    },
+    /// Appends `window_start`, `window_end` and `window_time`. Only sessions have a partition.
+    Window {
+        window: Window,
+        time: usize,
+        partition: Vec<usize>,
+    },
+    /// Gives the keys, then the results.
+    Aggregate {
+        keys: Vec<usize>,
+        calls: Vec<AggregateCall>,
+    },
+    /// Appends `ROW_NUMBER()`.
+    RowNumber {
+        partition: Vec<usize>,
+        order: Vec<SortField>,
+    },
+    /// Appends the results.
+    Over {
+        partition: Vec<usize>,
+        time: usize,
+        frame: Frame,
+        calls: Vec<AggregateCall>,
+    },
+    /// `ORDER BY`, `LIMIT`, or both.
+    Sort {
+        order: Vec<SortField>,
+        offset: u64,
+        limit: Option<u64>,
+    },
+    /// `as_of` is the left column of `FOR SYSTEM_TIME AS OF`.
+    Join {
+        kind: JoinKind,
+        condition: Expr,
+        as_of: Option<usize>,
+    },
+}
+
+/// A query and where its rows go.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Output {
+    /// For a table, it has the table's columns, with nulls for computed and virtual ones.
+    pub(crate) query: Relation,
+    /// `None` for a `SELECT`.
+    pub(crate) table: Option<Arc<Table>>,
+    /// With `ON CONFLICT DO DEDUPLICATE`.
+    pub(crate) deduplicate: bool,
+    pub(crate) span: Span,
+}

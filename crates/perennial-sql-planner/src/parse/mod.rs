@@ -1,0 +1,7 @@
+//! From text to syntax trees. `sqlparser` parses queries and expressions; Flink's own statements are parsed here.
+
+mod cursor;
+pub(crate) mod dialect;
+pub(crate) mod query;
+pub(crate) mod statement;
+pub(crate) mod table;

@@ -1,0 +1,117 @@
+//! Prepares a statement's tokens for `sqlparser`, and translates its errors.
+
+mod errors;
+pub(crate) mod hints;
+pub(crate) mod types;
+
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{self, Token, TokenWithSpan, Whitespace};
+
+pub(crate) use self::errors::{parser_error, syntax_error};
+pub(crate) use self::types::data_type;
+use super::dialect::{FlinkDialect, words};
+use crate::{Span, SqlError};
+
+/// Characters in a name.
+pub(crate) const NAME_MAX: usize = 256;
+/// How deep brackets, and types, may nest.
+pub(crate) const NESTING_MAX: usize = 64;
+/// `sqlparser` builds `a OR b OR …` in a loop, but the tree is as deep as the chain is long, and dropping it recurses.
+const CHAIN_MAX: usize = 4_000;
+/// Bounds what nests without brackets, such as `NOT` and `CASE`.
+const RECURSION_MAX: usize = 256;
+
+/// A parser of one statement's tokens, which include whitespace and comments.
+pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>, SqlError> {
+    let mut rewritten = Vec::new();
+    for TokenWithSpan { token, span } in tokens {
+        let mut push = |token| rewritten.push(TokenWithSpan::new(token, span));
+        match token {
+            Token::Whitespace(Whitespace::MultiLineComment(text)) => {
+                hints::tokens(&text, span)?.into_iter().for_each(push)
+            }
+            Token::Whitespace(_) | Token::EOF => {}
+            // The end of `ARRAY<ARRAY<INT>>`.
+            Token::ShiftRight => [Token::Gt, Token::Gt].into_iter().for_each(push),
+            Token::Word(word) if word.value.chars().count() > NAME_MAX => {
+                let message = format!("this name exceeds the limit of {NAME_MAX} characters");
+                return Err(SqlError::new(self::span(span), message).hint("is a closing backtick missing?"));
+            }
+            Token::Word(word) if is_foreign(word.keyword) => {
+                push(Token::Word(tokenizer::Word { keyword: Keyword::NoKeyword, ..word }))
+            }
+            token => push(token),
+        }
+    }
+    check_depth(&rewritten)?;
+    Ok(unchecked_parser(rewritten))
+}
+
+fn unchecked_parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
+    Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens)
+}
+
+/// Keywords of other dialects that `sqlparser` acts on in every dialect, although here they are names.
+fn is_foreign(keyword: Keyword) -> bool {
+    use Keyword::{AT, BEFORE, CHANGES, GLOBAL, JSON_TABLE, OPENJSON, PIVOT, SAMPLE, TOP, UNPIVOT, XMLTABLE};
+    matches!(
+        keyword,
+        AT | BEFORE | CHANGES | GLOBAL | JSON_TABLE | OPENJSON | PIVOT | SAMPLE | TOP | UNPIVOT | XMLTABLE
+    )
+}
+
+/// What is between one pair of brackets.
+#[derive(Default)]
+struct Level {
+    /// Operators since the last comma.
+    chain: usize,
+    longest_chain: usize,
+    set_operators: usize,
+    deepest_child: usize,
+}
+
+impl Level {
+    /// An upper bound on the operators along one path of its syntax tree.
+    fn depth(&self) -> usize {
+        self.longest_chain + self.set_operators + self.deepest_child
+    }
+}
+
+fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
+    let mut enclosing = Vec::new();
+    let mut level = Level::default();
+    for token in tokens {
+        match &token.token {
+            Token::LParen | Token::LBracket => enclosing.push(std::mem::take(&mut level)),
+            Token::RParen | Token::RBracket => {
+                let child = level.depth();
+                level = enclosing.pop().unwrap_or_default();
+                level.deepest_child = level.deepest_child.max(child);
+            }
+            Token::Comma => level.chain = 0,
+            token if words::is_operator(token) => {
+                level.chain += 1;
+                level.longest_chain = level.longest_chain.max(level.chain);
+            }
+            token if words::is_any(token, "UNION INTERSECT EXCEPT MINUS") => level.set_operators += 1,
+            _ => {}
+        }
+        if enclosing.len() > NESTING_MAX {
+            let message = format!("brackets are nested deeper than the limit of {NESTING_MAX}");
+            return Err(SqlError::new(span(token.span), message).hint("move a part into a view"));
+        }
+        if level.depth() > CHAIN_MAX {
+            let message = format!("this chain exceeds the limit of {CHAIN_MAX} operators");
+            return Err(SqlError::new(span(token.span), message).hint("use IN (…), or join a table of the values"));
+        }
+    }
+    Ok(())
+}
+
+/// Of a span over several lines, only the start is underlined.
+pub(crate) fn span(tokenizer::Span { start, end }: tokenizer::Span) -> Span {
+    let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let length = if start.line == end.line { end.column.saturating_sub(start.column) } else { 1 };
+    Span { line: narrow(start.line), column: narrow(start.column), length: narrow(length) }
+}

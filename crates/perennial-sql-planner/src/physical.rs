@@ -1,0 +1,277 @@
+//! What the planner produces: streaming operators in a graph.
+//!
+//! Between a source's `Normalize` and a sink's `Materialize`, streams are insert-only or carry full retractions. Rows are only
+//! forwarded or partitioned by their values, so a retraction never overtakes the row that it removes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial_sql_expr::{Expr, Field, SortField, Zone};
+
+use crate::calls::{AggregateCall, Frame, JoinKind, Window};
+use crate::table::{Changes, Table};
+
+/// The operators of one job.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// Each comes after its inputs.
+    pub steps: Vec<Step>,
+    /// What they were planned with.
+    pub settings: Settings,
+}
+
+/// The `table.*` options of a session.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// `table.local-time-zone`.
+    pub zone: Zone,
+    /// `table.exec.state.ttl`.
+    pub state_ttl: Option<Duration>,
+    /// `table.exec.source.idle-timeout`.
+    pub idle_timeout: Option<Duration>,
+    /// `table.exec.sink.not-null-enforcer` is `DROP`.
+    pub drop_nulls: bool,
+}
+
+/// An operator and its place in the graph.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    /// What it does.
+    pub operator: Operator,
+    /// Indexes of earlier steps.
+    pub inputs: Vec<usize>,
+    /// Of its output. The names of key columns and kept columns identify them in savepoints.
+    pub columns: Vec<Field>,
+    /// Of its output.
+    pub changes: Changes,
+    /// Unique in the plan. Stored: it names the operator's state in savepoints.
+    pub uid: String,
+}
+
+/// What a step does. Column numbers refer to its input.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Operator {
+    /// Reads a table.
+    Source(Source),
+    /// Emits these rows once.
+    Values(Vec<Vec<Expr>>),
+    /// Turns upserts by these columns into retractions.
+    Normalize(Vec<usize>),
+    /// Filters, then projects.
+    Calc(Calc),
+    /// Merges its inputs.
+    Union,
+    /// A row for each element.
+    Unnest(Unnest),
+    /// Appends `window_start`, `window_end` and `window_time`.
+    AssignWindows(AssignWindows),
+    /// `GROUP BY` without a window: the keys, then the results.
+    Aggregate(Aggregate),
+    /// The keys, the results, then `window_start`, `window_end` and `window_time`.
+    WindowAggregate(WindowAggregate),
+    /// Appends the results.
+    Over(Over),
+    /// The first or last row of each key, by time. Takes only inserts.
+    Deduplicate(Deduplicate),
+    /// The rows with some ranks.
+    TopN(TopN),
+    /// Emits rows in this order. The first field is ascending event time.
+    TemporalSort(Vec<SortField>),
+    /// Two inputs.
+    Join(Join),
+    /// Appends the table's columns, with nulls for computed ones.
+    Lookup(Lookup),
+    /// Turns retractions into upserts by these columns: the latest remaining row of a key wins.
+    Materialize(Vec<usize>),
+    /// Removes `-U` where a `+U` for the same sink key always follows.
+    DropUpdateBefore,
+    /// Writes a table. Its input has the table's columns, with nulls for computed and virtual ones.
+    Sink(Arc<Table>),
+    /// Hands the rows of a `SELECT` to the client.
+    Collect,
+}
+
+/// The clock that drives an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Time {
+    /// Watermarks, and the time in this column.
+    Event(usize),
+    /// The machine's clock.
+    Processing,
+}
+
+/// How much of a column a query reads. A source may leave the rest null.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Usage {
+    /// Nothing.
+    Unused,
+    /// Everything.
+    Whole,
+    /// One entry for each field of a `ROW`.
+    Fields(Vec<Usage>),
+}
+
+/// Gives the table's columns, with nulls for computed ones, and its watermarks.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Source {
+    /// What to read.
+    pub table: Arc<Table>,
+    /// For each column. Includes what the watermark reads.
+    pub usage: Vec<Usage>,
+}
+
+/// A filter and a projection, both over the input.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Calc {
+    /// Rows pass if it is true.
+    pub filter: Option<Expr>,
+    /// The output.
+    pub projection: Vec<Expr>,
+}
+
+/// Appends an element, the fields of a `ROW` element, or a key and its value.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Unnest {
+    /// An `ARRAY`, `MAP` or `MULTISET`.
+    pub collection: Expr,
+    /// Keeps rows without elements.
+    pub outer: bool,
+}
+
+/// A window table function that is not merged into an aggregate. Not for sessions.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AssignWindows {
+    /// The windows.
+    pub window: Window,
+    /// What places a row in them.
+    pub time: Time,
+}
+
+/// Aggregates by key. A group without rows has no result, even without keys.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Aggregate {
+    /// Columns to group by.
+    pub keys: Vec<usize>,
+    /// Empty for `DISTINCT`.
+    pub calls: Vec<AggregateCall>,
+}
+
+/// A `window_end` column that an earlier step computed from event time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WindowEnd {
+    /// The window is complete when the watermark reaches this time minus 1 ms.
+    pub column: usize,
+    /// It is a reading of the local clock, whereas watermarks are instants.
+    pub local: bool,
+}
+
+/// Where an aggregate's windows come from.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Windowing {
+    /// It assigns them itself.
+    Assign(Window, Time),
+    /// Rows carry them: the column of `window_start`, and the end.
+    Attached(usize, WindowEnd),
+}
+
+/// Emits each window once, when it is complete. Its input may have retractions, except for sessions.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WindowAggregate {
+    /// Its keys exclude the window.
+    pub aggregate: Aggregate,
+    /// The windows.
+    pub windowing: Windowing,
+}
+
+/// Aggregates over the preceding rows. Takes only inserts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Over {
+    /// `PARTITION BY`.
+    pub partition: Vec<usize>,
+    /// `ORDER BY`.
+    pub time: Time,
+    /// Which rows count.
+    pub frame: Frame,
+    /// What to append.
+    pub calls: Vec<AggregateCall>,
+}
+
+/// Keeping the first row gives only inserts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Deduplicate {
+    /// `PARTITION BY`.
+    pub keys: Vec<usize>,
+    /// `ORDER BY`.
+    pub time: Time,
+    /// `DESC`.
+    pub keep_last: bool,
+}
+
+/// Among equal rows, the earlier one ranks first.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopN {
+    /// Includes the window's columns, if there is one.
+    pub partition: Vec<usize>,
+    /// Empty for a plain `LIMIT`, which gives only inserts if it takes only inserts.
+    pub order: Vec<SortField>,
+    /// The first rank to keep, from 1.
+    pub first: u64,
+    /// The last rank to keep.
+    pub last: u64,
+    /// Appends the rank.
+    pub with_rank: bool,
+    /// Among equal rows the later one ranks first, as in deduplication by descending time.
+    pub later_wins: bool,
+    /// Emits only inserts, when the window is complete.
+    pub window: Option<WindowEnd>,
+}
+
+/// Two columns of one type that must be equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JoinKey {
+    /// In the left input.
+    pub left: usize,
+    /// In the right input.
+    pub right: usize,
+    /// `IS NOT DISTINCT FROM`.
+    pub nulls_match: bool,
+}
+
+/// The left columns, then the right ones.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Join {
+    /// Which rows it keeps.
+    pub kind: JoinKind,
+    /// May be empty.
+    pub keys: Vec<JoinKey>,
+    /// What else a pair must satisfy.
+    pub condition: Option<Expr>,
+    /// How long rows are kept.
+    pub strategy: JoinStrategy,
+}
+
+/// Each column refers to its own input; the left one comes first.
+#[derive(Clone, Debug, PartialEq)]
+pub enum JoinStrategy {
+    /// Keeps both sides. Takes all changes.
+    Regular,
+    /// The left time minus the right time is in this range of milliseconds. Inserts only; not `Semi` or `Anti`.
+    Interval(Time, Time, std::ops::RangeInclusive<i64>),
+    /// The keys include the window's start and end. Inserts only.
+    Window(WindowEnd, WindowEnd),
+    /// The right row as of the left row's event time. The keys are the right side's primary key. `Inner` or `Left`.
+    Temporal(usize, usize),
+}
+
+/// Asks a database for each row. Takes only inserts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Lookup {
+    /// Where to look.
+    pub table: Arc<Table>,
+    /// At least one.
+    pub keys: Vec<JoinKey>,
+    /// What else a pair must satisfy.
+    pub condition: Option<Expr>,
+    /// `LEFT JOIN`.
+    pub outer: bool,
+}

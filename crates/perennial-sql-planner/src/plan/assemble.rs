@@ -1,0 +1,134 @@
+//! Joins the queries of a job into one graph, and gives each step its uid.
+//!
+//! A uid is the sink, the kind of operator, and its number among those of its kind, counted from the sink with left
+//! inputs first: `revenue/aggregate-1`. Filters, projections and other sinks therefore do not affect it. Sources and
+//! stateless steps are shared. Stateful steps are not: an edit to one of their users would leave the other without state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_sql_expr::Field;
+
+use super::tree::Tree;
+use crate::physical::{JoinStrategy, Operator, Step, TopN};
+use crate::table::Table;
+
+pub(super) fn assemble(trees: Vec<Tree>) -> Vec<Step> {
+    let mut graph = Graph::default();
+    for tree in trees {
+        let sink = if let Operator::Sink(table) = &tree.operator { table.name.clone() } else { "select".to_owned() };
+        let query = unique(&mut graph.queries, &sink);
+        graph.numbers.clear();
+        graph.add(tree, &query);
+    }
+    name_sources(&mut graph.steps);
+    graph.steps
+}
+
+#[derive(Default)]
+struct Graph {
+    steps: Vec<Step>,
+    queries: BTreeSet<String>,
+    /// The operators of each kind in the current query so far.
+    numbers: BTreeMap<&'static str, usize>,
+}
+
+impl Graph {
+    fn add(&mut self, tree: Tree, query: &str) -> usize {
+        let Tree { operator, inputs, mut columns, changes, .. } = tree;
+        let kind = kind(&operator);
+        let uid = if matches!(operator, Operator::Sink(_) | Operator::Collect) {
+            format!("{query}/{kind}")
+        } else {
+            make_names_unique(&mut columns);
+            format!("{query}/{kind}-{}", self.numbers.entry(kind).and_modify(|number| *number += 1).or_insert(1))
+        };
+        let inputs = inputs.into_iter().map(|input| self.add(input, query)).collect();
+        let step = Step { operator, inputs, columns, changes, uid };
+        self.steps.iter().position(|earlier| can_share(earlier, &step)).unwrap_or_else(|| {
+            self.steps.push(step);
+            self.steps.len() - 1
+        })
+    }
+}
+
+/// Stored in savepoints: never rename one.
+fn kind(operator: &Operator) -> &'static str {
+    match operator {
+        Operator::Source(_) => "source",
+        Operator::Values(_) => "values",
+        Operator::Normalize(_) => "normalize",
+        Operator::Calc(_) => "calc",
+        Operator::Union => "union",
+        Operator::Unnest(_) => "unnest",
+        Operator::AssignWindows(_) => "windows",
+        Operator::Aggregate(_) => "aggregate",
+        Operator::WindowAggregate(_) => "window-aggregate",
+        Operator::Over(_) => "over",
+        Operator::Deduplicate(_) => "deduplicate",
+        Operator::TopN(TopN { window: None, .. }) => "top-n",
+        Operator::TopN(_) => "window-top-n",
+        Operator::TemporalSort(_) => "sort",
+        Operator::Join(join) => match join.strategy {
+            JoinStrategy::Regular => "join",
+            JoinStrategy::Interval(..) => "interval-join",
+            JoinStrategy::Window(..) => "window-join",
+            JoinStrategy::Temporal(..) => "temporal-join",
+        },
+        Operator::Lookup(_) => "lookup",
+        Operator::Materialize(_) => "materialize",
+        Operator::DropUpdateBefore => "drop-update-before",
+        Operator::Sink(_) | Operator::Collect => "sink",
+    }
+}
+
+fn can_share(a: &Step, b: &Step) -> bool {
+    match (&a.operator, &b.operator) {
+        (Operator::Source(a), Operator::Source(b)) => is_same_table(&a.table, &b.table),
+        (Operator::Calc(calc), Operator::Calc(other)) => {
+            a.inputs == b.inputs && a.columns == b.columns && calc == other && calc.is_deterministic()
+        }
+        _ => false,
+    }
+}
+
+/// Ignores the positions of options: equal hints may be written in several places.
+fn is_same_table(a: &Table, b: &Table) -> bool {
+    (&a.name, a.span, &a.columns, a.options.len()) == (&b.name, b.span, &b.columns, b.options.len())
+        && a.options.iter().all(|option| b.option(&option.key).is_some_and(|other| other.value == option.value))
+}
+
+/// Names a source after its table alone, so that any sink may come and go. Sources that differ but have one name keep
+/// the uids of their first readers, so that one never gets the offsets of another.
+fn name_sources(steps: &mut [Step]) {
+    let mut by_table: BTreeMap<String, Vec<&mut String>> = BTreeMap::new();
+    let mut taken: BTreeSet<String> = steps.iter().map(|step| step.uid.clone()).collect();
+    for step in steps {
+        if let Operator::Source(source) = &step.operator {
+            by_table.entry(source.table.name.clone()).or_default().push(&mut step.uid);
+        }
+    }
+    for (table, mut uids) in by_table {
+        if let [only] = uids.as_mut_slice() {
+            **only = unique(&mut taken, &format!("source/{table}"));
+        }
+    }
+}
+
+/// Names identify columns in savepoints, and both sides of a join may have an `id`.
+pub(super) fn make_names_unique(columns: &mut [Field]) {
+    let mut taken = BTreeSet::new();
+    for column in columns {
+        column.name = unique(&mut taken, &column.name);
+    }
+}
+
+/// Takes `name`, or else the first free one of `name#2`, `name#3` and so on.
+fn unique(taken: &mut BTreeSet<String>, name: &str) -> String {
+    let mut candidate = name.to_owned();
+    let mut number = 1;
+    while !taken.insert(candidate.clone()) {
+        number += 1;
+        candidate = format!("{name}#{number}");
+    }
+    candidate
+}

@@ -1,0 +1,167 @@
+//! `ROW_NUMBER()`, `ORDER BY` and `LIMIT`: deduplication, top-N and sorting by time.
+
+use perennial_sql_expr::{DataType, Expr, SortField, Value};
+
+use super::stream::{Attribute, Stream};
+use crate::SqlError;
+use crate::calls::{AggregateCall, AggregateFunction, Frame};
+use crate::logical::Relation;
+use crate::physical::{Deduplicate, Operator, Over, Time, TopN};
+use crate::plan::exprs::{self, Bounds, Columns};
+use crate::plan::tree::Tree;
+
+/// `ROW_NUMBER()` and the conditions directly above it.
+pub(super) fn row_number(
+    input: Stream,
+    partition: &[usize],
+    order: &[SortField],
+    conditions: Vec<Expr>,
+    relation: &Relation,
+) -> Result<Stream, SqlError> {
+    let rank = input.tree.width();
+    let bounds = conditions.iter().map(|condition| implied_bounds(condition, rank));
+    let bounds = bounds.fold(Bounds::default(), Bounds::intersect);
+    let Some(last) = bounds.upper else {
+        return Ok(running_count(input, partition, order, relation)?.filter(conditions, relation.span));
+    };
+    let first = bounds.lower.unwrap_or(1).max(1);
+    let mut stream = if first > last {
+        input.filter([exprs::boolean(false)], relation.span)
+    } else {
+        let top = TopN {
+            partition: partition.to_vec(),
+            order: order.to_vec(),
+            first: first.unsigned_abs(),
+            last: last.unsigned_abs(),
+            with_rank: first < last,
+            later_wins: false,
+            window: input.window(partition).map(|(_, end)| end).filter(|_| !input.tree.is_updating()),
+        };
+        ranked(input, top, relation)
+    };
+    if first >= last {
+        let mut projection = exprs::identity(&stream.tree.columns);
+        projection.push(Expr::literal(Value::Int(first), DataType::BigInt));
+        stream = stream.project(projection, relation.columns.clone(), relation.span);
+    }
+    Ok(stream.filter(conditions.into_iter().filter(|condition| exact_bounds(condition, rank).is_none()), relation.span))
+}
+
+/// The bounds of a condition that says nothing else.
+fn exact_bounds(condition: &Expr, rank: usize) -> Option<Bounds> {
+    let (_, name, value) = exprs::comparisons(condition).into_iter().find(|(x, ..)| x.as_column() == Some(rank))?;
+    Bounds::of(name, exprs::constant(value)?)
+}
+
+fn implied_bounds(condition: &Expr, rank: usize) -> Bounds {
+    let operands = condition.operands().iter().map(|operand| implied_bounds(operand, rank));
+    let alternatives: Option<Vec<i64>> = match exprs::as_call(condition) {
+        Some(("IN", [x, items @ ..])) if x.as_column() == Some(rank) => items.iter().map(exprs::constant).collect(),
+        Some(("OR", _)) => operands.map(|bounds| bounds.upper).collect(),
+        Some(("AND", _)) => return operands.fold(Bounds::default(), Bounds::intersect),
+        _ => return exact_bounds(condition, rank).unwrap_or_default(),
+    };
+    Bounds { lower: None, upper: alternatives.and_then(|uppers| uppers.into_iter().max()) }
+}
+
+/// The clock and whether it is descending, if the order is by a time attribute alone.
+fn time_order(input: &Stream, order: &[SortField]) -> Option<(Time, bool)> {
+    let [field] = order else { return None };
+    Some((input.time(field.column)?, field.descending))
+}
+
+/// Numbers all rows, which is possible only if no later row can come before an earlier one.
+fn running_count(
+    input: Stream,
+    partition: &[usize],
+    order: &[SortField],
+    relation: &Relation,
+) -> Result<Stream, SqlError> {
+    let hint = "limit it in an outer query, as in `SELECT * FROM (…) WHERE row_num <= 10`";
+    let Some((time, false)) = time_order(&input, order) else {
+        let message = "ROW_NUMBER() needs a constant upper limit, or an ascending time attribute as its order";
+        return Err(SqlError::new(relation.span, message).hint(hint));
+    };
+    input.require_inserts("ROW_NUMBER() without a limit", relation.span, hint)?;
+    let count = AggregateCall {
+        function: AggregateFunction::Count,
+        arguments: Vec::new(),
+        distinct: false,
+        filter: None,
+        ty: DataType::BigInt,
+        identity: "ROW_NUMBER()".to_owned(),
+    };
+    let over = Over { partition: partition.to_vec(), time, frame: Frame::Rows(None), calls: vec![count] };
+    Ok(input.ordered_by(time).extend(Operator::Over(over), relation.columns.clone(), relation.span))
+}
+
+fn ranked(input: Stream, mut top: TopN, relation: &Relation) -> Stream {
+    let Some((time, descending)) = time_order(&input, &top.order) else { return top_n(input, top, relation) };
+    if top.last == 1 && top.window.is_none() && !input.tree.is_updating() {
+        let Stream { tree, attributes, .. } = input.without_window().ordered_by(time);
+        let key = top.partition.iter().copied().collect();
+        let operator = Operator::Deduplicate(Deduplicate { keys: top.partition, time, keep_last: descending });
+        return Stream { attributes, ..Stream::keyed(tree.then(operator, super::retracts_if(descending)), key) };
+    }
+    top.later_wins = descending && (top.last == 1 || time == Time::Processing);
+    if time == Time::Processing && input.tree.is_updating() {
+        // The order of arrival is the same, and a retraction could not repeat the clock's reading.
+        top.order.clear();
+    }
+    top_n(input, top, relation)
+}
+
+fn top_n(input: Stream, top: TopN, relation: &Relation) -> Stream {
+    let is_final = top.window.is_some() || (top.order.is_empty() && !input.tree.is_updating());
+    let attributes = if top.window.is_some() { input.map_attributes(Attribute::after_window) } else { Vec::new() };
+    let mut columns = input.tree.columns.clone();
+    let mut place: Columns = top.partition.iter().copied().collect();
+    if top.with_rank {
+        place.insert(columns.len());
+        columns.extend(relation.columns.last().cloned());
+    }
+    // A row that changes its rank may appear at the new one before it leaves the old one, so the input's keys are lost.
+    let has_places = top.with_rank || top.first == top.last;
+    let tree = Tree { columns, ..relation.tree(Operator::TopN(top), vec![input.tree], super::retracts_if(!is_final)) };
+    Stream { attributes, ..if has_places { Stream::keyed(tree, place) } else { Stream::plain(tree) } }
+}
+
+pub(super) fn sort(
+    input: Stream,
+    order: &[SortField],
+    offset: u64,
+    limit: Option<u64>,
+    relation: &Relation,
+) -> Result<Stream, SqlError> {
+    match limit {
+        Some(0) => Ok(input.filter([exprs::boolean(false)], relation.span)),
+        Some(limit) => {
+            let top = TopN {
+                partition: Vec::new(),
+                order: order.to_vec(),
+                first: offset.saturating_add(1),
+                last: offset.saturating_add(limit),
+                with_rank: false,
+                later_wins: false,
+                window: None,
+            };
+            Ok(top_n(input, top, relation))
+        }
+        None if offset > 0 => Err(SqlError::unsupported(relation.span, "OFFSET without LIMIT").hint("add a LIMIT")),
+        None => sort_by_time(input, order, relation),
+    }
+}
+
+fn sort_by_time(input: Stream, order: &[SortField], relation: &Relation) -> Result<Stream, SqlError> {
+    let Some(first) = order.first() else { return Ok(input) };
+    input.require_inserts("ORDER BY without LIMIT", relation.span, "add a LIMIT, or remove ORDER BY")?;
+    match input.time(first.column).filter(|_| !first.descending) {
+        Some(time @ Time::Event(_)) => {
+            let operator = Operator::TemporalSort(order.to_vec());
+            Ok(input.ordered_by(time).extend(operator, relation.columns.clone(), relation.span))
+        }
+        Some(Time::Processing) if order.len() == 1 => Ok(input),
+        _ => Err(SqlError::new(relation.span, "a stream can be sorted only by an ascending time attribute")
+            .hint("add a LIMIT, or begin ORDER BY with a column that has a WATERMARK")),
+    }
+}

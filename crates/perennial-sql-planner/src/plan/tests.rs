@@ -1,0 +1,290 @@
+//! Plans of small queries. Their results are tested where they can run, in `perennial-sql`.
+
+use crate::physical::{Operator, Plan};
+use crate::table::{Changes, Connectors, Table};
+use crate::{Action, Session, SqlError};
+
+const TABLES: &str = "
+    CREATE TABLE t (k INT, v INT, s STRING, ts TIMESTAMP(3), pt AS PROCTIME(), WATERMARK FOR ts AS ts)
+        WITH ('connector' = 'append', 'password' = 'hunter2');
+    CREATE TABLE u LIKE t;
+    CREATE TABLE cdc (k INT PRIMARY KEY NOT ENFORCED, v INT, ts TIMESTAMP(3), pos BIGINT METADATA FROM 'offset',
+        WATERMARK FOR ts AS ts) WITH ('connector' = 'retract');
+    CREATE TABLE latest WITH ('connector' = 'upsert') LIKE cdc;
+    CREATE TABLE keyless LIKE cdc (EXCLUDING CONSTRAINTS);
+    CREATE TABLE dim (k INT, v INT, since TIMESTAMP(3), w AS COALESCE(v, 0)) WITH ('connector' = 'append');
+    CREATE TABLE files (k BIGINT, n BIGINT) WITH ('connector' = 'append');
+    CREATE TABLE db (k BIGINT PRIMARY KEY NOT ENFORCED, n BIGINT) WITH ('connector' = 'upsert');
+    CREATE TABLE events (person ROW<id INT, name STRING>, bid ROW<price INT, url STRING, ms BIGINT>,
+        ts AS TO_TIMESTAMP_LTZ(bid.ms, 3), WATERMARK FOR ts AS ts) WITH ('connector' = 'append');
+    CREATE VIEW w AS SELECT * FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE);
+    CREATE VIEW visits AS SELECT * FROM SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' MINUTE);
+    CREATE VIEW counts AS SELECT k, COUNT(*) AS n FROM t GROUP BY k;
+    CREATE VIEW positive AS SELECT * FROM cdc WHERE v > 0;
+";
+
+/// Connectors that are named after their changes.
+struct ByName;
+
+impl Connectors for ByName {
+    fn source(&self, table: &Table) -> Result<Changes, SqlError> {
+        Ok(match table.option("connector").unwrap().value.as_str() {
+            "append" => Changes::InsertOnly,
+            "upsert" => Changes::Upsert,
+            _ => Changes::Retract,
+        })
+    }
+
+    fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
+        self.source(table)
+    }
+
+    fn lookup(&self, _: &Table) -> Result<(), SqlError> {
+        Ok(())
+    }
+}
+
+fn try_plan(script: &str) -> Result<Plan, SqlError> {
+    let mut session = Session::new();
+    for statement in session.load("test.sql", &format!("{TABLES}{script};"))? {
+        if let Action::Query(job) | Action::Insert(job) = session.execute(&statement, &ByName)? {
+            return Ok(job.plan);
+        }
+    }
+    panic!("no query in {script}")
+}
+
+fn plan(script: &str) -> Plan {
+    try_plan(script).unwrap_or_else(|error| panic!("{script}: {error:?}"))
+}
+
+/// The steps in postfix order, without projections and sinks. A source is its table, and a filter is in brackets.
+fn outline(script: &str) -> String {
+    let plan = plan(script);
+    let steps = plan.steps.iter().enumerate().filter_map(|(index, step)| match &step.operator {
+        Operator::Source(source) => Some(source.table.name.clone()),
+        Operator::Calc(calc) => Some(format!("[{}]", calc.filter.as_ref()?.display(plan.input_columns(step, 0)))),
+        Operator::Sink(_) | Operator::Collect => None,
+        _ => Some(plan.describe(index)),
+    });
+    steps.collect::<Vec<_>>().join(" ")
+}
+
+/// Each case is `script => expected;`. Reports all that fail.
+fn check(cases: &str, actual: impl Fn(&str) -> String, agrees: fn(&str, &str) -> bool) {
+    let cases = cases.split_terminator(';').map(|case| case.split_once("=>").unwrap());
+    let failures = cases.filter_map(|(script, expected)| {
+        let actual = actual(script);
+        (!agrees(&actual, expected.trim())).then(|| format!("{script}=>{expected}\nbut got {actual}\n"))
+    });
+    let failures: String = failures.collect();
+    assert!(failures.is_empty(), "{failures}");
+}
+
+fn check_outlines(cases: &str) {
+    check(cases, outline, str::eq);
+}
+
+fn check_explains(cases: &str) {
+    check(cases, |script| plan(script).explain(), |text, part| text.lines().any(|line| line.ends_with(part)));
+}
+
+#[test]
+fn filters_move_down_only_where_the_result_stays_the_same() {
+    check_outlines(
+        "SELECT 1 FROM t, u WHERE t.k = u.k AND t.v > 1 AND u.v > 2 => t [v > 1] u [v > 2] Join(k);
+        SELECT 1 FROM t LEFT JOIN u ON t.k = u.k AND t.v > 1 AND u.v > 2 => t u [v > 2] Join(k);
+        SELECT 1 FROM t LEFT JOIN u ON t.k = u.k WHERE u.v IS NULL => t u Join(k) [v IS NULL];
+        INSERT INTO files SELECT t.k, u.v FROM t LEFT JOIN u ON t.k = u.k WHERE u.v > 2 => t u [v > 2] Join(k);
+        SELECT * FROM (SELECT * FROM t LIMIT 3) WHERE v > 1 => t TopN [v > 1];
+        SELECT k FROM counts WHERE k > 1 => t [k > 1] GroupAggregate(k);
+        SELECT v FROM visits WHERE v > 1 AND k > 2 => t [k > 2] WindowAggregate(k) Unnest [v > 1];
+        SELECT 1 FROM t JOIN cdc FOR SYSTEM_TIME AS OF t.ts c ON t.k = c.k WHERE c.v > 1 => t cdc TemporalJoin(k);",
+    );
+}
+
+#[test]
+fn an_expression_that_can_fail_stays_behind_its_guard() {
+    check_outlines(
+        "SELECT 1 FROM (SELECT k / v AS q FROM t WHERE v <> 0) WHERE q > 1 => t [(v <> 0) AND ((k / v) > 1)];
+        SELECT 1 FROM t JOIN u ON t.k = u.k WHERE 1 / t.k > 0 => t u Join(k);
+        SELECT 1 FROM (SELECT k FROM t WHERE k IN (SELECT k FROM u)) WHERE 1 / k > 0 => t u Join(k) [(1 / k) > 0];
+        SELECT 1 FROM t, u, dim WHERE CAST(t.s AS INT) = u.k AND u.v = dim.k => t u Join(CAST(s AS INT)) dim Join(v0);",
+    );
+}
+
+#[test]
+fn nested_projections_do_not_grow_exponentially() {
+    let views: String = (0..60).map(|n| format!("CREATE VIEW v{} AS SELECT k + k AS k FROM v{n};", n + 1)).collect();
+    let plan = plan(&format!("CREATE VIEW v0 AS SELECT k FROM t; {views} SELECT k FROM v60 WHERE k > 0"));
+    assert!(plan.explain().len() < 50_000);
+}
+
+#[test]
+fn windows_merge_into_aggregates_and_pass_on_to_later_operators() {
+    check_outlines(
+        "SELECT SUM(v + 1) FROM w WHERE v > 1 GROUP BY window_start, k, window_end => t [v > 1] WindowAggregate(k);
+        SELECT COUNT(*) FROM t GROUP BY k, SESSION(pt, INTERVAL '1' MINUTE) => t WindowAggregate(k);
+        SELECT SUM(e) FROM w, UNNEST(ARRAY[k, v]) a (e) GROUP BY window_start, window_end => t Unnest WindowAggregate;
+        SELECT MAX(window_end) FROM w GROUP BY window_start, window_end => t AssignWindows WindowAggregate;
+        SELECT COUNT(*) FROM w GROUP BY window_start => t AssignWindows GroupAggregate(window_start);
+        SELECT 1 FROM (SELECT ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY v) AS n FROM w) WHERE n < 3
+            => t AssignWindows WindowTopN(window_start, window_end);
+        SELECT 1 FROM w a JOIN w b ON a.window_start = b.window_start AND a.window_end = b.window_end
+            => t AssignWindows AssignWindows WindowJoin(window_end, window_start);",
+    );
+}
+
+#[test]
+fn ranks_use_the_operator_with_the_least_state() {
+    let ranked = |table, order, filter| {
+        outline(&format!(
+            "SELECT v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY {order}) n FROM {table}) {filter}"
+        ))
+    };
+    assert_eq!(ranked("t", "ts DESC", "WHERE n = 1 AND v > 1"), "t Deduplicate(k) [v > 1]");
+    assert_eq!(ranked("t", "pt", "WHERE 2 > n"), "t Deduplicate(k)");
+    assert_eq!(ranked("t", "ts", "WHERE n = 2"), "t TopN(k)");
+    assert_eq!(ranked("t", "ts", ""), "t OverAggregate(k)");
+    assert_eq!(ranked("t", "v", "WHERE n < 1"), "t [FALSE]");
+    assert_eq!(ranked("cdc", "PROCTIME() DESC", "WHERE n = 1"), "cdc TopN(k)");
+    assert_eq!(outline("SELECT v FROM t ORDER BY ts, v"), "t TemporalSort");
+}
+
+#[test]
+fn joins_use_the_strategy_with_the_least_state() {
+    check_outlines(
+        "SELECT 1 FROM t, u WHERE t.k = u.k AND t.pt BETWEEN u.pt AND u.pt + INTERVAL '1' HOUR => t u IntervalJoin(k);
+        SELECT 1 FROM t, u WHERE t.k = u.k AND t.ts > u.ts => t u Join(k);
+        SELECT 1 FROM t, cdc WHERE t.ts = cdc.ts => t cdc Join(ts);
+        SELECT pos FROM t JOIN latest FOR SYSTEM_TIME AS OF t.ts c ON t.k = c.k AND t.v = c.v => t latest TemporalJoin(k);
+        SELECT 1 FROM t JOIN dim FOR SYSTEM_TIME AS OF t.pt d ON CAST(t.k AS BIGINT) = d.k => t LookupJoin(dim);",
+    );
+    check_explains(
+        "SELECT 1 FROM t, u WHERE u.ts > t.ts AND u.ts - INTERVAL '5' SECOND <= t.ts => -5 s <= left.ts - right.ts <= -1 ms;
+        SELECT d.w FROM t LEFT JOIN dim FOR SYSTEM_TIME AS OF t.pt d ON t.v + 1 = d.k
+            => CASE WHEN NOT (k IS NULL) THEN COALESCE(v, 0) ELSE NULL END AS w;",
+    );
+}
+
+#[test]
+fn upsert_sinks_get_each_key_in_order_and_no_needless_deletes() {
+    check_outlines(
+        "INSERT INTO db SELECT k, v FROM t => t;
+        INSERT INTO db SELECT k, n FROM counts => t GroupAggregate(k) DropUpdateBefore;
+        INSERT INTO db SELECT k, v FROM latest => latest Normalize(k) DropUpdateBefore;
+        INSERT INTO db SELECT k, v FROM positive => cdc [v > 0];
+        INSERT INTO db SELECT n, k FROM counts => t GroupAggregate(k) Materialize(k);
+        INSERT INTO db SELECT k / 2, n FROM counts => t GroupAggregate(k) Materialize(k) DropUpdateBefore;
+        INSERT INTO db SELECT c.k, n FROM cdc c LEFT JOIN counts o ON c.k = o.k => cdc t GroupAggregate(k) Join(k);
+        INSERT INTO db SELECT c.k, n FROM cdc c JOIN counts o ON v = o.k => cdc t GroupAggregate(k) Join(v) Materialize(k);",
+    );
+}
+
+#[test]
+fn values_that_a_retraction_cannot_repeat_are_accepted_where_nothing_compares_them() {
+    check_outlines(
+        "INSERT INTO db SELECT k, UNIX_TIMESTAMP() FROM cdc => cdc DropUpdateBefore;
+        INSERT INTO db SELECT v, UNIX_TIMESTAMP() + k FROM cdc => cdc Materialize(k);
+        INSERT INTO db SELECT k, pos FROM cdc => cdc DropUpdateBefore;
+        SELECT SUM(v) FROM (SELECT *, NOW() FROM cdc) => cdc GroupAggregate;
+        SELECT MAX(NOW()) FROM t => t GroupAggregate;
+        SELECT MAX(pos) FROM cdc => cdc DropUpdateBefore Normalize(k) GroupAggregate;",
+    );
+}
+
+#[test]
+fn refusals_have_a_position_and_a_way_out() {
+    let refusal = |script: &str| {
+        let error = try_plan(script).expect_err(script);
+        assert!(error.span.line as usize >= TABLES.lines().count(), "{script}: {error:?}");
+        format!("{}: {}", error.message, error.hint.expect(script))
+    };
+    let cases = "INSERT INTO files SELECT * FROM counts => but an aggregation without a window produces updates;
+        INSERT INTO files SELECT k, v FROM t ON CONFLICT DO DEDUPLICATE => needs a primary key;
+        SELECT 1 FROM dim GROUP BY TUMBLE(since, INTERVAL '1' DAY) => add `WATERMARK FOR since;
+        SELECT 1 FROM t, dim GROUP BY TUMBLE(ts, INTERVAL '1' DAY) => regular joins;
+        SELECT 1 FROM cdc GROUP BY SESSION(ts, INTERVAL '1' DAY) => but the table `cdc` produces updates;
+        SELECT SUM(v) OVER (ORDER BY ts) FROM cdc => OVER takes only inserts;
+        SELECT ROW_NUMBER() OVER (ORDER BY v) FROM t => upper limit;
+        SELECT 1 FROM (SELECT ts, SUM(v) OVER (ORDER BY window_time) FROM w) GROUP BY TUMBLE(ts, INTERVAL '1' DAY)
+            => needs a time attribute;
+        SELECT v FROM t ORDER BY v => add a LIMIT;
+        SELECT CURRENT_WATERMARK(since) FROM dim => event-time attribute;
+        SELECT k FROM cdc WHERE v > UNIX_TIMESTAMP() => not deterministic;
+        SELECT MAX(NOW()) FROM cdc => not deterministic;
+        INSERT INTO db SELECT UNIX_TIMESTAMP(), n FROM counts => not deterministic;
+        SELECT MAX(pos) FROM keyless => add a PRIMARY KEY;
+        SELECT 1 FROM t JOIN u FOR SYSTEM_TIME AS OF t.ts r ON t.k = r.k => no PRIMARY KEY;
+        SELECT 1 FROM t JOIN cdc FOR SYSTEM_TIME AS OF t.ts r ON t.v = r.v => add an equality for k;
+        SELECT 1 FROM t JOIN positive FOR SYSTEM_TIME AS OF t.ts r ON t.k = r.k => is filtered;
+        SELECT 1 FROM t JOIN dim FOR SYSTEM_TIME AS OF t.pt r ON t.k < r.k => needs an equality;";
+    check(cases, refusal, |message, part| message.contains(part));
+}
+
+#[test]
+fn sources_read_only_what_is_used() {
+    check_explains(
+        "SELECT k FROM (SELECT k, MAX(s) FROM t GROUP BY k) => reads: k, ts;
+        SELECT bid.price FROM events WHERE person IS NULL => reads: person IS NULL, bid.price, bid.ms;
+        SELECT bid.url FROM events UNION ALL SELECT person.name FROM events => reads: person.name, bid.url, bid.ms;
+        SELECT e.person.id FROM events e, t => reads: person, bid.ms;",
+    );
+}
+
+#[test]
+fn uids_survive_changed_filters_projections_aggregates_and_sinks() {
+    let uids = |script: &str| {
+        let plan = plan(script);
+        let stateful = plan.steps.iter().enumerate().filter(|(index, _)| plan.state(*index).is_some());
+        stateful.map(|(_, step)| step.uid.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        uids("INSERT INTO db SELECT n, COUNT(*) FROM counts GROUP BY n"),
+        "source/t db/aggregate-2 db/aggregate-1"
+    );
+    let changed = "EXECUTE STATEMENT SET BEGIN
+        INSERT INTO files SELECT DISTINCT k, v FROM t;
+        INSERT INTO db SELECT n, SUM(k) / COUNT(*) FROM counts WHERE k > 1 GROUP BY n;
+        INSERT INTO db SELECT * FROM counts;
+        END";
+    assert_eq!(uids(changed), "source/t files/aggregate-1 db/aggregate-2 db/aggregate-1 db#2/aggregate-1");
+    let hinted = "SELECT k FROM t /*+ OPTIONS('a' = 'b') */ UNION ALL SELECT v FROM t /*+ OPTIONS('a' = 'b') */";
+    assert_eq!(uids(hinted), "source/t");
+    assert_eq!(uids(&format!("{hinted} UNION ALL SELECT k FROM t")), "select/source-1 select/source-3");
+}
+
+#[test]
+fn explain_shows_state_and_no_secrets() {
+    let expected = "\
+Sink(db) [upsert]
+|  connector: upsert
+|  primary key: k
++- DropUpdateBefore [upsert]
+   +- Calc [retract]
+      |  select: k, COUNT(*) AS n
+      +- GroupAggregate(k) [retract]
+         |  computes: COUNT(*)
+         |  state: accumulators; by k; kept for 2 h after the last write
+         |  uid: db/aggregate-1
+         +- Calc [insert-only]
+            |  select: k
+            +- Source(t) [insert-only]
+                  connector: append
+                  reads: k, ts
+                  watermark: ts
+                  state: read positions
+                  uid: source/t
+";
+    assert_eq!(plan("SET 'table.exec.state.ttl' = '2 h'; INSERT INTO db SELECT * FROM counts").explain(), expected);
+    assert_eq!(plan("SELECT 1 FROM t, u").warnings().len(), 2);
+    assert!(plan("SET 'table.exec.state.ttl' = '2 h'; SELECT 1 FROM t JOIN u USING (k)").warnings().is_empty());
+}
+
+#[test]
+fn a_monitored_directory_without_an_idle_timeout_gets_a_warning() {
+    let query = "SELECT k FROM t /*+ OPTIONS('source.monitor-interval' = '1 s') */";
+    assert!(plan(query).warnings().concat().contains("table.exec.source.idle-timeout"));
+    assert!(plan(&format!("SET 'table.exec.source.idle-timeout' = '1 s'; {query}")).warnings().is_empty());
+    assert!(plan(&query.replace("FROM t", "FROM dim")).warnings().is_empty());
+}

@@ -1,0 +1,271 @@
+//! Finds passwords in SQL text, to mask them or to move them out of a job's arguments.
+
+use std::ops::Range;
+
+use crate::script::lexer::{Kind, Lexeme, significant, slice};
+use crate::script::{blank_comments, quote_string, tidy};
+use crate::{Span, SqlError};
+
+const MASK: &str = "******";
+
+const PLACEHOLDER: &str = "${secret:";
+
+/// A shorter password may be an ordinary word, which is masked in a message only where it is delimited as a value.
+const DISTINCTIVE_BYTES: usize = 12;
+
+fn is_secret(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let last = key.rsplit(['.', '-', '_']).next().unwrap_or_default();
+    // The error about a misspelled key shows its line.
+    let is_password = ["pass", "pwd"].contains(&last) || strsim::osa_distance(last, "password") <= 2;
+    let is_listed = ["user.info", "user-info", "keystore.key", "key.pem", "jaas"].iter().any(|part| key.contains(part));
+    // The options of datagen contain column names.
+    !key.starts_with("fields.") && (is_password || is_listed || perennial_types::config::shown(&key, "-") != "-")
+}
+
+/// The passwords in `scheme://user:password@host?password=…` and in `host=… password=…`.
+fn in_address(text: &str) -> Vec<Range<usize>> {
+    let mut found = Vec::new();
+    // A password may contain any character, so it extends to the last `@`.
+    if let Some((scheme, rest)) = text.split_once("://")
+        && let Some((credentials, _)) = rest.rsplit_once('@')
+        && let Some((user, _)) = credentials.split_once(':')
+    {
+        found.push(scheme.len() + 4 + user.len()..scheme.len() + 3 + credentials.len());
+    }
+    let mut start = 0;
+    for parameter in text.split('&') {
+        let mut value = start;
+        let has_secret = parameter.split_inclusive('=').any(|part| {
+            value += part.len();
+            part.strip_suffix('=')
+                .and_then(|key| key.trim_end().rsplit(['?', ';', ' ', '/']).next())
+                .is_some_and(is_secret)
+        });
+        found.extend(has_secret.then_some(value..start + parameter.len()));
+        start += parameter.len() + 1;
+    }
+    found
+}
+
+fn in_value(key: &str, value: &str) -> Vec<Range<usize>> {
+    merged(in_address(value).into_iter().chain(is_secret(key).then_some(0..value.len())).collect())
+}
+
+fn merged(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
+    ranges.retain(|range| !range.is_empty());
+    ranges.sort_by_key(|range| range.start);
+    ranges.dedup_by(|next, kept| {
+        let overlaps = next.start <= kept.end;
+        if overlaps {
+            kept.end = kept.end.max(next.end);
+        }
+        overlaps
+    });
+    ranges
+}
+
+/// The value of an option, with its passwords masked.
+pub fn shown(key: &str, value: &str) -> String {
+    mask(value, 0..value.len(), &in_value(key, value))
+}
+
+/// Everything that may be a password, also in text with syntax errors. Sorted and disjoint.
+pub(crate) fn find(text: &str) -> Vec<Range<usize>> {
+    let lexemes: Vec<Lexeme> = significant(text).collect();
+    let mut found = Vec::new();
+    let mut rest = lexemes.as_slice();
+    while let Some((lexeme, after)) = rest.split_first() {
+        rest = after;
+        let content = lexeme.content();
+        let key = slice(text, content.clone());
+        if has_mismatched_quote(lexeme, after) {
+            // From here on, strings cannot be told from other text.
+            let tail = slice(text, lexeme.start..text.len());
+            if tail.contains("://") || tail.split(['\'', '"', ' ', '=']).any(is_secret) {
+                found.push(lexeme.start + 1..text.len());
+            }
+            break;
+        }
+        if lexeme.kind == Kind::Quoted {
+            found.extend(in_address(key).iter().map(|range| content.start + range.start..content.start + range.end));
+        }
+        let is_key = may_be_key(lexeme);
+        let value = match after {
+            [first, ..] if lexeme.is("SET") && first.kind == Kind::Word => unquoted_setting(text, first.start),
+            [sign, value @ ..] if is_key && (sign.is("=") || sign.is(":")) && is_secret(key) => {
+                value_range(text, value)
+            }
+            [value, ..] if is_key && value.kind == Kind::Quoted && is_secret(key) => value_range(text, after),
+            _ => None,
+        };
+        found.extend(value);
+    }
+    merged(found)
+}
+
+/// A hint may have a name as its key, but `WHERE token = 'a'` has no password.
+fn may_be_key(Lexeme { text, .. }: &Lexeme) -> bool {
+    text.contains(['\'', '"', '.', '-']) || text.trim_matches('`').eq_ignore_ascii_case("password")
+}
+
+fn has_mismatched_quote(lexeme: &Lexeme, after: &[Lexeme]) -> bool {
+    let is_keyword = |word: &Lexeme| "AND AS DAY ELSE END HOUR MINUTE OR SECOND THEN".split(' ').any(|it| word.is(it));
+    let touches = |next: &Lexeme| next.kind == Kind::Word && next.start == lexeme.end() && !is_keyword(next);
+    lexeme.kind == Kind::Unclosed || lexeme.text.starts_with(['\'', '"']) && after.first().is_some_and(touches)
+}
+
+/// A well-formed string, or else the rest of the line.
+fn value_range(text: &str, lexemes: &[Lexeme]) -> Option<Range<usize>> {
+    let (value, after) = lexemes.split_first()?;
+    let is_delimited = after.first().is_none_or(|next| next.start > value.end() || ",);".contains(next.text));
+    if value.kind == Kind::Quoted && is_delimited {
+        return Some(value.content());
+    }
+    Some(value.start..value.start + text.get(value.start..)?.lines().next()?.len())
+}
+
+/// The value of `SET key=value`.
+fn unquoted_setting(text: &str, start: usize) -> Option<Range<usize>> {
+    let setting = text.get(start..)?.split(';').next()?;
+    let (key, value) = setting.split_once('=')?;
+    let is_setting = !key.trim().contains(char::is_whitespace);
+    (is_setting && !in_value(key.trim(), value).is_empty()).then_some(start + key.len() + 1..start + setting.len())
+}
+
+/// A part of `text`, with a mask of fixed length for each of the sorted `secrets`.
+pub(crate) fn mask(text: &str, part: Range<usize>, secrets: &[Range<usize>]) -> String {
+    let mut masked = String::new();
+    let mut at = part.start;
+    for secret in secrets.iter().filter(|secret| secret.start.max(part.start) < secret.end.min(part.end)) {
+        masked.extend([slice(text, at..secret.start.max(at)), MASK]);
+        at = secret.end.min(part.end);
+    }
+    masked + slice(text, at..part.end)
+}
+
+/// Statements without their comments and passwords.
+pub fn redact(text: &str) -> String {
+    let text = tidy(&blank_comments(text));
+    mask(&text, 0..text.len(), &find(&text))
+}
+
+/// Masks the passwords of `script` where a message repeats them.
+pub(crate) fn scrub(mut message: String, script: &str) -> String {
+    for range in find(script) {
+        let secret = slice(script, range).replace("''", "'");
+        let anywhere = (secret.len() >= DISTINCTIVE_BYTES).then_some(("", ""));
+        for (open, close) in [("'", "'"), ("\"", "\""), ("`", "`"), (":", "@"), ("=", "")].into_iter().chain(anywhere) {
+            message = message.replace(&format!("{open}{secret}{close}"), &format!("{open}{MASK}{close}"));
+        }
+    }
+    message
+}
+
+/// Replaces the values of `'key' = 'value'` for which `replacement` returns something.
+fn replace_values(script: &str, mut replacement: impl FnMut(&str, &str) -> Option<String>) -> String {
+    let lexemes: Vec<Lexeme> = significant(script).collect();
+    let mut replaced = String::new();
+    let mut at = 0;
+    for window in lexemes.windows(3) {
+        if let [key, sign, value] = window
+            && sign.is("=")
+            && value.kind == Kind::Quoted
+            && value.text.starts_with('\'')
+            && let key = if may_be_key(key) { slice(script, key.content()) } else { "" }
+            && let Some(new) = replacement(key, &slice(script, value.content()).replace("''", "'"))
+        {
+            replaced.extend([slice(script, at..value.start), &quote_string(&new)]);
+            at = value.end();
+        }
+    }
+    replaced + slice(script, at..script.len())
+}
+
+/// The script with `${secret:1}`, `${secret:2}` and so on for the values that contain passwords, and those values.
+pub fn extract(script: &str) -> (String, Vec<String>) {
+    let mut values = Vec::new();
+    let script = replace_values(script, |key, value| {
+        (is_placeholder(value) || !in_value(key, value).is_empty()).then(|| {
+            values.push(value.to_owned());
+            format!("{PLACEHOLDER}{}}}", values.len())
+        })
+    });
+    (script, values)
+}
+
+/// Whether a value stands for one that [`extract`] has removed.
+pub fn is_placeholder(value: &str) -> bool {
+    value.starts_with(PLACEHOLDER)
+}
+
+/// Reverses [`extract`].
+pub fn insert(script: &str, values: &[String]) -> Result<String, SqlError> {
+    let mut missing = None;
+    let script = replace_values(script, |_, value| {
+        let number: usize = value.strip_prefix(PLACEHOLDER)?.strip_suffix('}')?.parse().ok()?;
+        let secret = values.get(number.wrapping_sub(1)).cloned();
+        missing = missing.or(secret.is_none().then_some(number));
+        secret
+    });
+    missing.map_or(Ok(script), |number| {
+        let error = SqlError::new(Span::default(), format!("there is no value for {PLACEHOLDER}{number}}}"));
+        Err(error.hint("set the option pipeline.sql.secrets to a JSON array of the values"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALID: [&str; 8] = [
+        "('user' = 'u', 'password' = 'hunter2', 'a' = 'b')",
+        "('PASSWORD' /* c */ =\n'it''s hunter2')",
+        "('url' = 'jdbc:postgresql://h/db?user=u&password=a;hunter2&ssl=true')",
+        "('url' = 'postgres://u:a@/hunter2@h/db')",
+        "('url' = 'host=h password = hunter2')",
+        "('properties.sasl.jaas.config' = 'Module required\n password=\"hunter2\";')",
+        "('avro-confluent.properties.basic.auth.user.info' = 'u:hunter2')",
+        "SELECT * FROM t /*+ OPTIONS('password'='hunter2', password='hunter2', `a.token`='hunter2') */",
+    ];
+
+    #[test]
+    fn passwords_are_masked_also_in_broken_statements() {
+        let broken = [
+            "('pasword' = 'hunter2')",
+            "('password' 'hunter2')",
+            "(\"password\": \"hunter2\")",
+            "(password = a-hunter2)",
+            "('password' = 'a'!hunter2')",
+            "-- 'password' = 'hunter2'",
+            "SET s3.secret-key=hunter2;",
+        ];
+        for text in VALID.into_iter().chain(broken) {
+            assert!(!redact(text).contains("hunter2"), "{text}");
+        }
+        let [text, ..] = VALID;
+        assert_eq!(redact(text), text.replace("hunter2", MASK));
+        for at in 0..text.len() {
+            let mut typo = text.to_owned();
+            typo.remove(at);
+            assert!(!redact(&typo).contains("hunter2"), "{typo}");
+        }
+    }
+
+    #[test]
+    fn other_values_are_shown() {
+        let text = "('url' = 'jdbc:postgresql://h:1/db?user=u', 'fields.token.length' = '5') WHERE token = 'a'";
+        assert_eq!(redact(text), text);
+        assert_eq!(shown("url", "pg://h?password=a&user=u"), "pg://h?password=******&user=u");
+    }
+
+    #[test]
+    fn extracted_passwords_are_inserted_again() {
+        for text in VALID.into_iter().chain(["a = '${secret:7}'"]) {
+            let (script, values) = extract(text);
+            assert!(!script.contains("hunter2"), "{script}");
+            assert_eq!(insert(&script, &values).unwrap(), text);
+            assert!(insert(&script, &[]).is_err());
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! A session turns statements into actions. It keeps the catalog and the options; its caller runs jobs and prints.
+
+pub mod options;
+mod show;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use options::Options;
+use perennial_sql_expr::Field;
+pub use show::Rows;
+
+use crate::catalog::{Catalog, Entry};
+use crate::logical::Output;
+use crate::parse::statement::{Command, Insert, Object, Pipeline, parse};
+use crate::physical::{Operator, Plan};
+use crate::script::{Sources, Statement, check_size, tidy};
+use crate::table::{Connectors, TableOption};
+use crate::{Span, SqlError, bind, plan, secrets};
+
+/// Parser, binder and planner recurse up to the nesting limits. Only the part of the stack that is used takes memory.
+const STACK_BYTES: usize = 64 << 20;
+
+const HELP: &str = "\
+Statements end with a semicolon.
+  CREATE TABLE | VIEW | DATABASE | CATALOG ...   declare an object for this session; DROP removes it
+  SELECT ...                                     run a query in this process; Ctrl-C stops it
+  INSERT INTO table SELECT ...                   submit a job
+  EXECUTE STATEMENT SET BEGIN INSERT ...; END    submit several inserts as one job
+  EXPLAIN SELECT | INSERT ...                    show the operators and their state
+  SHOW TABLES | VIEWS | DATABASES | CATALOGS | FUNCTIONS | JOBS
+  SHOW CREATE TABLE | VIEW name
+  DESCRIBE table | CONNECTOR name                list columns, or the options of a connector
+  SET ['key' = 'value'], RESET ['key']           list or change options
+  USE [CATALOG] name
+  STOP JOB 'id' [WITH SAVEPOINT [WITH DRAIN]]
+  QUIT
+In the shell, \\d lists tables, \\d NAME describes one, and \\q quits.";
+
+/// A planned query, insert or statement set.
+pub struct Job {
+    /// Its operators.
+    pub plan: Plan,
+    /// Its name, unless `pipeline.name` is set.
+    pub name: String,
+    /// The statements that give the same plan in a new session, with passwords.
+    pub script: String,
+    /// The job options that were set.
+    pub options: BTreeMap<String, String>,
+    /// Of its statement.
+    pub span: Span,
+}
+
+impl Job {
+    /// The columns of a query; `None` for inserts.
+    pub fn result_columns(&self) -> Option<&[Field]> {
+        self.plan.steps.iter().find(|step| step.operator == Operator::Collect).map(|step| step.columns.as_slice())
+    }
+}
+
+/// What remains to be done for a statement.
+pub enum Action {
+    /// Nothing: the session has changed.
+    Done,
+    /// Print this warning.
+    Warn(String),
+    /// Print this text.
+    Text(String),
+    /// Print these rows.
+    Rows(Rows),
+    /// Run the job and print its rows.
+    Query(Job),
+    /// Run or submit the job.
+    Insert(Job),
+    /// Print the plan of the job.
+    Explain(Job),
+    /// Print the options of the connector with this name.
+    DescribeConnector(String, Span),
+    /// List the jobs of the cluster.
+    ShowJobs,
+    /// End a job of the cluster.
+    StopJob {
+        /// Its id or name.
+        job: String,
+        /// Without a savepoint, it is cancelled.
+        savepoint: bool,
+        /// Fire all windows and timers first.
+        drain: bool,
+    },
+    /// Read no further statement.
+    Quit,
+}
+
+/// The tables, views and options that statements have declared.
+#[derive(Default)]
+pub struct Session {
+    catalog: Catalog,
+    options: Options,
+    /// What `RESET` restores.
+    initial: Options,
+    sources: Sources,
+}
+
+impl Session {
+    /// A session without tables, in UTC.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
+    pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
+        let nowhere = Span::default();
+        let option =
+            TableOption { key: key.to_owned(), value: value.to_owned(), key_span: nowhere, value_span: nowhere };
+        let warning = self.options.set(&option, &self.initial)?;
+        self.initial = self.options.clone();
+        Ok(warning)
+    }
+
+    /// The options in effect.
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// Splits a script into statements. Errors in them will refer to `name`.
+    pub fn load(&mut self, name: &str, text: &str) -> Result<Vec<Statement>, SqlError> {
+        check_size(name, text.len())?;
+        Ok(self.sources.add(name, text))
+    }
+
+    /// The message of an error with its position, its line and its hint, without passwords.
+    pub fn render(&self, error: &SqlError) -> String {
+        self.sources.render(error)
+    }
+
+    /// Carries out a statement as far as that needs no I/O. After an error, the session is unchanged.
+    pub fn execute(&mut self, statement: &Statement, connectors: &(dyn Connectors + Sync)) -> Result<Action, SqlError> {
+        let result = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("sql-planner".to_owned()).stack_size(STACK_BYTES);
+            match thread.spawn_scoped(scope, || self.apply(statement, connectors)) {
+                Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                Err(error) => Err(SqlError::new(statement.span, format!("cannot start the planner's thread: {error}"))),
+            }
+        });
+        result.map_err(|error| if error.span.line == 0 { SqlError { span: statement.span, ..error } } else { error })
+    }
+
+    fn apply(&mut self, statement: &Statement, connectors: &dyn Connectors) -> Result<Action, SqlError> {
+        let catalog = &mut self.catalog;
+        catalog.begin_statement();
+        match parse(statement)? {
+            Command::CreateTable(target, declaration, like) => catalog.create_table(&target, *declaration, like)?,
+            Command::CreateView(target, columns, query) => {
+                catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
+            }
+            Command::CreateDatabase(target) => catalog.namespaces.create_database(&target)?,
+            Command::CreateCatalog(target, database) => catalog.namespaces.create_catalog(&target, database)?,
+            Command::Drop { object: object @ (Object::Table | Object::View), target, .. } => {
+                catalog.drop_relation(object, &target)?
+            }
+            Command::Drop { object, target, cascade } => catalog.drop_namespace(object, &target, cascade)?,
+            Command::UseCatalog(name) => catalog.namespaces.current = catalog.namespaces.catalog(&name)?,
+            Command::UseDatabase(name) => catalog.namespaces.current = catalog.namespaces.database(&name)?,
+            Command::Set(option) => {
+                return Ok(self.options.set(&option, &self.initial)?.map_or(Action::Done, Action::Warn));
+            }
+            Command::Reset(Some((key, at))) => self.options.reset(&key, at, &self.initial)?,
+            Command::Reset(None) => self.options = self.initial.clone(),
+            Command::Show(listing, filter) => return self.show(listing, filter).map(Action::Rows),
+            Command::ShowCreate(object, name) => {
+                let definition = catalog.definition(&name)?;
+                return definition.check_kind(object, &name).map(|()| Action::Text(secrets::redact(&definition.sql)));
+            }
+            Command::ShowJobs => return Ok(Action::ShowJobs),
+            Command::DescribeConnector(name, at) => return Ok(Action::DescribeConnector(name, at)),
+            Command::StopJob { job, savepoint, drain } => return Ok(Action::StopJob { job, savepoint, drain }),
+            Command::Run { pipeline, text, explain } => {
+                let action = match pipeline {
+                    _ if explain => Action::Explain,
+                    Pipeline::Query(_) => Action::Query,
+                    Pipeline::Inserts(_) => Action::Insert,
+                };
+                return self.job(&pipeline, &text, statement.span, connectors).map(action);
+            }
+            Command::Help => return Ok(Action::Text(HELP.to_owned())),
+            Command::Quit => return Ok(Action::Quit),
+        }
+        Ok(Action::Done)
+    }
+
+    fn job(&self, pipeline: &Pipeline, text: &str, span: Span, connectors: &dyn Connectors) -> Result<Job, SqlError> {
+        let outputs = match pipeline {
+            Pipeline::Query(query) => {
+                vec![Output { query: bind::query(query, &self.catalog)?, table: None, deduplicate: false, span }]
+            }
+            Pipeline::Inserts(inserts) => inserts.iter().map(|insert| self.output(insert)).collect::<Result<_, _>>()?,
+        };
+        let sinks: Vec<&str> = outputs.iter().filter_map(|output| Some(output.table.as_ref()?.name.as_str())).collect();
+        let name = if sinks.is_empty() { "select".to_owned() } else { format!("insert-into_{}", sinks.join(",")) };
+        let plan = plan::plan(outputs, &self.options.settings(), connectors)?;
+        let script = [self.options.statements(), self.catalog.standalone(text)].concat().join(";\n") + ";";
+        check_size("the statement with its tables and views", script.len())?;
+        Ok(Job { plan, name, script, options: self.options.of_job(), span })
+    }
+
+    fn output(&self, insert: &Insert) -> Result<Output, SqlError> {
+        let Entry::Table(table) = bind::hinted(&insert.table, &self.catalog)? else {
+            return Err(SqlError::new(insert.span, "cannot insert into a view").hint("name a table"));
+        };
+        let query = bind::insert(&insert.query, &table, &insert.columns, &insert.partition, &self.catalog)?;
+        Ok(Output { query, table: Some(table), deduplicate: insert.deduplicate, span: insert.span })
+    }
+}

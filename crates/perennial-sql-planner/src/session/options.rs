@@ -1,0 +1,194 @@
+//! What `SET` changes: options of SQL itself, and options of the jobs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use perennial_config::{LoadError, Loader};
+use perennial_sql_expr::Zone;
+use perennial_types::config::{SetError, options};
+use perennial_types::parse_duration;
+
+use crate::physical::Settings;
+use crate::script::quote_string;
+use crate::table::TableOption;
+use crate::{Span, SqlError};
+
+/// The key of the session's time zone.
+pub const TIME_ZONE: &str = "table.local-time-zone";
+/// The key that makes the client wait for each `INSERT`.
+pub const DML_SYNC: &str = "table.dml-sync";
+/// The key that chooses how results are shown.
+pub const RESULT_MODE: &str = "sql-client.execution.result-mode";
+const STATE_TTL: &str = "table.exec.state.ttl";
+const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
+const NOT_NULL_ENFORCER: &str = "table.exec.sink.not-null-enforcer";
+const RUNTIME_MODE: &str = "execution.runtime-mode";
+
+/// Key, default and description of each option of SQL, for the reference.
+pub const SESSION_OPTIONS: [(&str, &str, &str); 7] = [
+    (
+        TIME_ZONE,
+        "",
+        "Zone of `TIMESTAMP_LTZ` values. By default the machine's in `perennial sql`, and UTC in a job's script file",
+    ),
+    (STATE_TTL, "0", "How long state is kept after its last update; 0 is forever"),
+    (IDLE_TIMEOUT, "0", "A source without rows for this long no longer holds back the watermark; 0 is never"),
+    (NOT_NULL_ENFORCER, "error", "A null for a `NOT NULL` column fails the job (`error`) or drops the row (`drop`)"),
+    (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
+    (
+        RESULT_MODE,
+        "tableau",
+        "`tableau` and `changelog` print each change; `table` shows the current rows, at most 100,000",
+    ),
+    (RUNTIME_MODE, "streaming", "`batch` and `automatic` are refused"),
+];
+
+/// Options with their supported values, the default first. Flink's other values would change results.
+const CHOICES: [(&str, &str); 13] = [
+    (DML_SYNC, "false true"),
+    (RESULT_MODE, "tableau changelog table"),
+    (NOT_NULL_ENFORCER, "error drop"),
+    (RUNTIME_MODE, "streaming"),
+    ("table.sql-dialect", "default"),
+    ("table.dynamic-table-options.enabled", "true"),
+    ("table.exec.legacy-cast-behaviour", "disabled"),
+    ("table.exec.sink.type-length-enforcer", "ignore"),
+    ("table.exec.sink.nested-constraint-enforcer", "ignore"),
+    ("table.exec.source.cdc-events-duplicate", "false"),
+    ("table.exec.emit.early-fire.enabled", "false"),
+    ("table.exec.emit.late-fire.enabled", "false"),
+    ("table.exec.deduplicate.insert-update-after-sensitive-enabled", "true"),
+];
+
+/// Prefixes of Flink's options that tune its execution or its display.
+const IGNORED: &str = "sql-client. table.display. table.optimizer. table.generated-code. table.plan. table.exec.mini-batch. \
+    table.exec.async- table.exec.rank. table.exec.sort. table.exec.spill- table.exec.uid. table.exec.simplify- \
+    table.exec.deduplicate.mini-batch. table.exec.sink.keyed-shuffle table.exec.sink.upsert-materialize \
+    table.exec.sink.require-on-conflict table.exec.window-agg. table.exec.interval-join. table.exec.operator-fusion- \
+    table.planner execution.result-mode";
+
+/// The options that were set in a session, validated and under their current keys.
+#[derive(Clone, Default)]
+pub struct Options(BTreeMap<String, String>);
+
+impl Options {
+    /// Whether a key belongs to SQL, and is unknown to a cluster.
+    pub fn is_sql_key(key: &str) -> bool {
+        key.starts_with("table.") || key.starts_with("sql-client.") || key == RUNTIME_MODE
+    }
+
+    /// Whether an option was set to this lower-case keyword.
+    pub fn is(&self, key: &str, value: &str) -> bool {
+        self.0.get(key).is_some_and(|set| set.eq_ignore_ascii_case(value))
+    }
+
+    /// The options that are submitted with a job.
+    pub fn of_job(&self) -> BTreeMap<String, String> {
+        self.0.clone().into_iter().filter(|(key, _)| !Self::is_sql_key(key)).collect()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter()
+    }
+
+    /// Returns a warning if the option has no effect.
+    pub(super) fn set(&mut self, option: &TableOption, initial: &Self) -> Result<Option<String>, SqlError> {
+        let key = current_key(&option.key);
+        let value = option.value.trim();
+        let invalid = |expected: &str| {
+            SqlError::unsupported(option.value_span, format!("the value `{value}` of `{key}`"))
+                .hint(format!("use {expected}"))
+        };
+        let choices = CHOICES.iter().find(|(known, _)| *known == key).map(|(_, values)| *values);
+        match (key, choices) {
+            (_, Some(values)) if values.split(' ').any(|known| known.eq_ignore_ascii_case(value)) => {}
+            (RUNTIME_MODE, _) => return Err(invalid("'streaming', which also ends when its input ends")),
+            (_, Some(values)) => return Err(invalid(&format!("'{}'", values.replace(' ', "' or '")))),
+            (TIME_ZONE, _) if value == "default" => return self.reset(key, option.key_span, initial).map(|()| None),
+            (TIME_ZONE, _) => {
+                _ = Zone::parse(value).ok_or_else(|| invalid("a zone such as 'Europe/Berlin' or 'GMT+08:00'"))?
+            }
+            (STATE_TTL | IDLE_TIMEOUT, _) => {
+                _ = parse_duration(value).map_err(|_| invalid("a duration such as '30 min'"))?
+            }
+            _ if is_ignored(key) => return Ok(Some(no_effect(key))),
+            _ if Self::is_sql_key(key) => return Err(unknown(key, option.key_span)),
+            _ => return self.set_job_option(key, option),
+        }
+        self.0.insert(key.to_owned(), value.to_owned());
+        Ok(None)
+    }
+
+    fn set_job_option(&mut self, key: &str, option: &TableOption) -> Result<Option<String>, SqlError> {
+        if key.starts_with("pipeline.sql.") {
+            return Err(SqlError::new(option.key_span, format!("`{key}` cannot be set in a script")));
+        }
+        let mut loader = Loader::new();
+        loader.flag(&format!("{key}={}", option.value));
+        let loaded = loader.finish().map_err(|failed| match failed.errors.first() {
+            Some(LoadError::Set(SetError::BadValue { expected, .. })) => {
+                SqlError::new(option.value_span, format!("invalid value for `{key}`"))
+                    .hint(format!("expected {expected}"))
+            }
+            _ => unknown(key, option.key_span),
+        })?;
+        let translated = perennial_config::translated(key, option.value.trim());
+        self.0.extend(translated.map(|(key, value)| (key.to_owned(), value.into_owned())));
+        Ok(loaded.warnings.first().map(|_| no_effect(key)))
+    }
+
+    pub(super) fn reset(&mut self, key: &str, at: Span, initial: &Self) -> Result<(), SqlError> {
+        let key = current_key(key);
+        let mut loader = Loader::new();
+        loader.flag(&format!("{key}="));
+        if options::find(key).is_none() && loader.finish().is_err() {
+            return Err(unknown(key, at));
+        }
+        self.0.remove(key);
+        self.0.extend(initial.0.get(key).map(|value| (key.to_owned(), value.clone())));
+        Ok(())
+    }
+
+    fn duration(&self, key: &str) -> Option<Duration> {
+        parse_duration(self.0.get(key)?).ok().filter(|duration| !duration.is_zero())
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        Settings {
+            zone: self.0.get(TIME_ZONE).and_then(|name| Zone::parse(name)).unwrap_or_default(),
+            state_ttl: self.duration(STATE_TTL),
+            idle_timeout: self.duration(IDLE_TIMEOUT),
+            drop_nulls: self.is(NOT_NULL_ENFORCER, "drop"),
+        }
+    }
+
+    /// The `SET` statements that give the same plan on any machine.
+    pub(super) fn statements(&self) -> Vec<String> {
+        let zone = (TIME_ZONE, self.0.get(TIME_ZONE).map_or("UTC", String::as_str));
+        let execution = self.iter().filter(|(key, _)| key.starts_with("table.exec."));
+        let all = [zone].into_iter().chain(execution.map(|(key, value)| (key.as_str(), value.as_str())));
+        all.map(|(key, value)| format!("SET '{key}' = {}", quote_string(value))).collect()
+    }
+}
+
+fn current_key(key: &str) -> &str {
+    match key.trim() {
+        "table.exec.resource.default-parallelism" => options::PARALLELISM_DEFAULT.key,
+        key => perennial_config::translated(key, "").map_or(key, |(current, _)| current),
+    }
+}
+
+fn is_ignored(key: &str) -> bool {
+    IGNORED.split(' ').any(|prefix| key.starts_with(prefix))
+}
+
+fn no_effect(key: &str) -> String {
+    format!("`{key}` is an option of Flink that has no effect here")
+}
+
+fn unknown(key: &str, at: Span) -> SqlError {
+    let known = CHOICES.iter().map(|(key, _)| *key).chain([TIME_ZONE, STATE_TTL, IDLE_TIMEOUT]);
+    SqlError::unsupported(at, format!("the option `{key}`"))
+        .hint("remove the statement")
+        .suggest(key, known.chain(options::all().map(|option| option.key)))
+}

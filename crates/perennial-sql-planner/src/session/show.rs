@@ -1,0 +1,113 @@
+//! The results of `SHOW`, `DESCRIBE` and `SET` without a key.
+
+use std::collections::BTreeSet;
+
+use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Field, Row, Value, Zone, functions};
+use sqlparser::ast::ObjectName;
+
+use super::Session;
+use crate::catalog::{Definition, Entry};
+use crate::parse::statement::{Filter, Listing};
+use crate::table::ColumnKind;
+use crate::{Span, SqlError, bind, secrets};
+
+/// A result that needs no job. All its columns are strings.
+#[derive(Debug)]
+pub struct Rows {
+    /// The header.
+    pub columns: Vec<Field>,
+    /// Only inserts.
+    pub rows: Vec<Row>,
+}
+
+impl Rows {
+    /// A result with these column names.
+    pub fn new<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> Self {
+        let row = |cells: [String; N]| Row::insert(cells.map(|cell| Value::String(cell.into())).into());
+        let columns = header.map(|name| Field::new(name, DataType::String)).into();
+        Self { columns, rows: rows.into_iter().map(row).collect() }
+    }
+
+    fn names(header: &str, names: impl IntoIterator<Item = impl ToString>) -> Self {
+        Self::new([header], names.into_iter().map(|name| [name.to_string()]).collect::<BTreeSet<_>>())
+    }
+
+    fn retain(&mut self, filter: &Filter) -> Result<(), SqlError> {
+        let fold =
+            |text: &str| Value::String(if filter.ignores_case { text.to_lowercase().into() } else { text.into() });
+        let operands = vec![Expr::column(0, DataType::String), Expr::literal(fold(&filter.pattern), DataType::String)];
+        let like =
+            functions::call("LIKE", operands).map_err(|error| SqlError::new(Span::default(), error.to_string()))?;
+        let like = Evaluator::new(&like, &Zone::default());
+        let matches = |row: &Row| like.test(&[fold(row.get(0).as_str().unwrap_or_default())]).unwrap_or(false);
+        self.rows.retain(|row| matches(row) != filter.is_negated);
+        Ok(())
+    }
+}
+
+impl Session {
+    pub(super) fn show(&self, listing: Listing, filter: Option<Filter>) -> Result<Rows, SqlError> {
+        let namespaces = &self.catalog.namespaces;
+        let current = &namespaces.current;
+        let database = |name: Option<ObjectName>| name.map_or(Ok(current.clone()), |name| namespaces.database(&name));
+        let mut rows = match listing {
+            Listing::Catalogs => Rows::names("catalog name", namespaces.catalogs.keys()),
+            Listing::CurrentCatalog => Rows::names("current catalog name", [&current.catalog]),
+            Listing::CurrentDatabase => Rows::names("current database name", [&current.database]),
+            Listing::Databases(name) => {
+                let parent = name.map_or(Ok(current.clone()), |name| namespaces.catalog(&name))?;
+                Rows::names("database name", namespaces.databases_of(&parent.catalog))
+            }
+            Listing::Tables(name) => {
+                Rows::names("table name", self.catalog.entries(&database(name)?).map(|(name, _)| name))
+            }
+            Listing::Views(name) => {
+                let parent = database(name)?;
+                let views = self.catalog.entries(&parent).filter(|(_, entry)| matches!(entry, Entry::View(_)));
+                Rows::names("view name", views.map(|(name, _)| name))
+            }
+            Listing::Columns(name) => Rows::new(
+                ["name", "type", "null", "key", "extras", "watermark"],
+                columns(self.catalog.definition(&name)?),
+            ),
+            Listing::Functions => {
+                let aggregates = bind::AGGREGATES.iter().map(|(name, _)| *name);
+                Rows::names("function name", functions::all().iter().map(|function| function.name).chain(aggregates))
+            }
+            Listing::Options => Rows::new(
+                ["key", "value"],
+                self.options.iter().map(|(key, value)| [key.clone(), secrets::shown(key, value)]),
+            ),
+        };
+        filter.map_or(Ok(()), |filter| rows.retain(&filter))?;
+        Ok(rows)
+    }
+}
+
+fn columns(definition: &Definition) -> Vec<[String; 6]> {
+    let (table, declaration) = match (&definition.entry, &definition.declaration) {
+        (Entry::Table(table), Some(declaration)) => (table, declaration),
+        (Entry::Table(_), None) => return Vec::new(),
+        (Entry::View(view), _) => {
+            let row = |field: &Field| [&field.name, &field.ty.to_string(), "TRUE", "", "", ""].map(str::to_owned);
+            return view.columns.iter().map(row).collect();
+        }
+    };
+    let key: Vec<&str> = declaration.primary_key.iter().map(|name| name.value.as_str()).collect();
+    let rows = table.columns.iter().zip(&declaration.columns).map(|(column, declared)| {
+        let watermark = declaration.watermark.as_ref().filter(|(name, _)| name.value == column.name);
+        let attribute = match column.kind {
+            ColumnKind::Computed(Expr { kind: ExprKind::Call("PROCTIME", _), .. }) => " *PROCTIME*",
+            _ => watermark.map_or("", |_| " *ROWTIME*"),
+        };
+        [
+            column.name.clone(),
+            format!("{}{attribute}", column.ty),
+            if column.not_null { "FALSE" } else { "TRUE" }.to_owned(),
+            if key.contains(&column.name.as_str()) { format!("PRI({})", key.join(", ")) } else { String::new() },
+            declared.extras().unwrap_or_default(),
+            watermark.map(|(_, expression)| expression.text.clone()).unwrap_or_default(),
+        ]
+    });
+    rows.collect()
+}

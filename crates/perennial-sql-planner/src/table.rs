@@ -1,0 +1,112 @@
+//! Tables as `CREATE TABLE` declares them, and what the planner needs to know about their connectors.
+
+use perennial_sql_expr::{DataType, Expr, Field};
+
+use crate::{Span, SqlError};
+
+/// A declared table, with `LIKE` and `OPTIONS` hints applied.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Table {
+    /// Without catalog and database.
+    pub name: String,
+    /// Of the name in its declaration.
+    pub span: Span,
+    /// In declared order.
+    pub columns: Vec<Column>,
+    /// Empty if it has none.
+    pub primary_key: Vec<usize>,
+    /// The columns of `PARTITIONED BY`.
+    pub partitioned_by: Vec<usize>,
+    /// Its `WATERMARK FOR`.
+    pub watermark: Option<Watermark>,
+    /// Its `WITH`, each key once.
+    pub options: Vec<TableOption>,
+}
+
+/// A column of a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Column {
+    /// Case-sensitive.
+    pub name: String,
+    /// Declared, or that of its expression.
+    pub ty: DataType,
+    /// Declared `NOT NULL`, or part of the primary key.
+    pub not_null: bool,
+    /// Where its values come from.
+    pub kind: ColumnKind,
+    /// Of the name.
+    pub span: Span,
+}
+
+/// Where the values of a column come from.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnKind {
+    /// The format, or a partition directory.
+    Physical,
+    /// The connector.
+    Metadata {
+        /// Such as `timestamp`.
+        key: String,
+        /// Read, but not written.
+        is_virtual: bool,
+    },
+    /// An expression over the table's columns that are not computed.
+    Computed(Expr),
+}
+
+/// Event time of a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Watermark {
+    /// The time attribute.
+    pub column: usize,
+    /// Over the table's columns that are not computed.
+    pub expr: Expr,
+}
+
+/// One `'key' = 'value'`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TableOption {
+    /// Without quotes.
+    pub key: String,
+    /// Without quotes. May be a secret.
+    pub value: String,
+    /// Of the key.
+    pub key_span: Span,
+    /// Of the value.
+    pub value_span: Span,
+}
+
+impl Table {
+    /// The names and types of all its columns.
+    pub fn fields(&self) -> Vec<Field> {
+        self.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect()
+    }
+
+    /// The option with this key.
+    pub fn option(&self, key: &str) -> Option<&TableOption> {
+        self.options.iter().find(|option| option.key == key)
+    }
+}
+
+/// The kinds of changes in a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Changes {
+    /// Only `+I`.
+    InsertOnly,
+    /// By primary key: `+I` and `+U` replace the key's row, `-D` and `-U` remove it and may carry only the key.
+    Upsert,
+    /// `+I` and `+U` add a row; `-U` and `-D` remove an equal one that was added before.
+    Retract,
+}
+
+/// Validates a table's options for one use, without I/O.
+pub trait Connectors {
+    /// The changes that reading it gives.
+    fn source(&self, table: &Table) -> Result<Changes, SqlError>;
+
+    /// The changes that it accepts.
+    fn sink(&self, table: &Table) -> Result<Changes, SqlError>;
+
+    /// Checks that it can be the right side of a lookup join.
+    fn lookup(&self, table: &Table) -> Result<(), SqlError>;
+}
