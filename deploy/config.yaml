@@ -375,6 +375,15 @@
 # Takes `true` or `false`.
 # pipeline.operator-chaining.enabled: true
 
+# Statements of a SQL job without their passwords, for the web UI. The job sets it itself.
+# Takes a string.
+# pipeline.sql.script: ~
+
+# JSON array of the values for `${secret:1}`, `${secret:2}` and so on in the script of a SQL job. `perennial sql` sets
+# it, so that passwords are not among the job's arguments.
+# Takes a string.
+# pipeline.sql.secrets: ~
+
 # Whether watermark alignment accepts a source that cannot pause single splits, and pauses only its whole subtasks.
 # Otherwise the job fails when such a split has to pause. The Kafka source can pause single partitions.
 # Takes `true` or `false`.

@@ -194,6 +194,11 @@ options! {
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
         "Address `s3://…` at which the job has files, such as those it reads. A job sets it itself. TaskManagers then give \
          their variables `AWS_…` to its executors.";
+    PIPELINE_SQL_SCRIPT: Option<String> = "pipeline.sql.script", "",
+        "Statements of a SQL job without their passwords, for the web UI. The job sets it itself.";
+    PIPELINE_SQL_SECRETS: Option<String> = "pipeline.sql.secrets", "",
+        "JSON array of the values for `${secret:1}`, `${secret:2}` and so on in the script of a SQL job. `perennial sql` \
+         sets it, so that passwords are not among the job's arguments.";
     AUTO_WATERMARK_INTERVAL: Duration = "pipeline.auto-watermark-interval", "200 ms",
         "How often watermarks are emitted. With 0, none are emitted before the end of the input.";
     ALLOW_UNALIGNED_SOURCE_SPLITS: bool = "pipeline.watermark-alignment.allow-unaligned-source-splits", "false",

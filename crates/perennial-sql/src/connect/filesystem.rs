@@ -1,0 +1,225 @@
+//! The connector `filesystem`: files on a disk or in S3.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use perennial::{DataStream, SuppressRestarts};
+use perennial_connectors::{BucketAssigner, FileSink, FileSinks, FileSource, FileSources, RollingPolicy};
+use perennial_formats::FormatError;
+use perennial_sql_expr::{DataType, Row, Value, Zone};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::table::{Changes, Table};
+use perennial_types::ByteSize;
+
+use super::columns::{Layout, fatal, physical, set, written_metadata};
+use super::partition::{DEFAULT_NAME, Partitioning};
+use super::watermark::{self, Emit};
+use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, partition_by};
+use crate::formats::{Format, Transport};
+use crate::options::{OptionSpec, Options};
+
+/// Files up to this size keep the order of their rows, on which `FIRST_VALUE` and deduplication depend.
+const BLOCK_BYTES: u64 = 64 << 20;
+
+const NO_COMPACTION: &str = "remove it; the checkpoint interval and 'sink.rolling-policy.*' decide the size of files";
+const NO_PARTITION_COMMIT: &str = "remove it; files appear with checkpoints, and partitions are not marked as complete";
+
+pub(super) const FILESYSTEM: ConnectorSpec = ConnectorSpec {
+    name: "filesystem",
+    description: "Reads and writes files on a disk or in S3, exactly once. Each job adds its own files to the directory. \
+                  A file appears when the input ends, or with the first checkpoint after it is finished: by default after 30 minutes. \
+                  `PARTITIONED BY` columns are directories `name=value`. One subtask writes a changelog, as a file for each \
+                  checkpoint, and one reads it, in the order of file names. Only one job can write a changelog to a directory.",
+    metadata: "`file.path` and `file.name` (STRING); on a disk also `file.size` (BIGINT) and `file.modification-time` \
+               (TIMESTAMP_LTZ(3)). All are read-only.",
+    options: &[OPTIONS, watermark::OPTIONS],
+    unsupported: &[
+        ("auto-compaction", NO_COMPACTION),
+        ("compaction.", NO_COMPACTION),
+        ("sink.partition-commit.", NO_PARTITION_COMMIT),
+        ("partition.time-extractor.", NO_PARTITION_COMMIT),
+        ("source.path.regex-pattern", "use * and ? in 'path'"),
+    ],
+    table_keys: |table| Ok(format(table)?.0.option_keys()),
+    source: Some(source),
+    sink: Some(sink),
+};
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new(
+        "path",
+        "",
+        "Required: a path, `file://…` or `s3://bucket/…`. A source also takes a single file, `*` and `?`",
+    ),
+    OptionSpec::new("format", "", "Required"),
+    OptionSpec::new("partition.default-name", DEFAULT_NAME, "The partition of null and of blank text"),
+    OptionSpec::new("source.monitor-interval", "", "Looks for new files this often and never ends"),
+    OptionSpec::new(
+        "sink.rolling-policy.file-size",
+        "128 MB",
+        "Finishes a file of this size. It appears with the next checkpoint",
+    ),
+    OptionSpec::new(
+        "sink.rolling-policy.rollover-interval",
+        "30 min",
+        "Finishes a file of this age. Avro, Parquet and files in S3 are also finished at each checkpoint",
+    ),
+    OptionSpec::new(
+        "sink.rolling-policy.inactivity-interval",
+        "30 min",
+        "Finishes a file that got no row for this long",
+    ),
+    OptionSpec::new(
+        "sink.rolling-policy.check-interval",
+        "",
+        "No effect: the policy is checked at each write and checkpoint",
+    ),
+    OptionSpec::new(
+        "sink.shuffle-by-partition.enable",
+        "false",
+        "One subtask writes each partition, which gives fewer files",
+    ),
+    SINK_PARALLELISM,
+    SCAN_PARALLELISM,
+];
+
+#[derive(Clone, Copy)]
+enum Metadata {
+    Path,
+    Name,
+    Size,
+    ModificationTime,
+}
+
+/// The format, and the columns that are in the files.
+fn format(table: &Table) -> Result<(Format<'_>, Vec<usize>), SqlError> {
+    let columns: Vec<_> =
+        physical(table).map(|(index, _)| index).filter(|index| !table.partitioned_by.contains(index)).collect();
+    Ok((Format::new(table, "format", &columns, Transport::Files)?, columns))
+}
+
+fn path<'a>(options: &Options<'a>) -> Result<&'a str, SqlError> {
+    let path = options.require("path")?;
+    match path.split_once("://") {
+        _ if path.is_empty() => Err(options.error("path", "is empty")),
+        None | Some(("file" | "s3" | "s3a", _)) => Ok(path),
+        Some((scheme, _)) => Err(options
+            .error("path", format!("has the scheme `{scheme}`, which is not supported"))
+            .hint("use s3://, or a directory that is mounted on every TaskManager")),
+    }
+}
+
+fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
+    let options = Options::new(scan.table, "");
+    let path = path(&options)?;
+    let (format, columns) = format(scan.table)?;
+    let mut offered =
+        vec![("file.path", DataType::String, Metadata::Path), ("file.name", DataType::String, Metadata::Name)];
+    if !matches!(path.split_once("://"), Some(("s3" | "s3a", _))) {
+        offered.push(("file.size", DataType::BigInt, Metadata::Size));
+        offered.push(("file.modification-time", DataType::TimestampLtz(3), Metadata::ModificationTime));
+    }
+    let (layout, reader) = Layout::new(scan, &format, columns, "", &offered)?;
+    let mut columns =
+        FileColumns { layout, partitioning: Partitioning::of(scan.table, scan.zone)?, file: File::default() };
+    let mut source = FileSource::new(path, reader).with_file_path(move |row, path| columns.complete(row, path));
+    if format.skips_bad_rows() {
+        source = source.skip_bad_rows();
+    }
+    let (source, emit) = match options.get("source.monitor-interval")? {
+        Some(interval) => (source.monitor_continuously(interval), Emit::Both),
+        None => (source.with_block_size(BLOCK_BYTES).with_watermarks_per_file(), Emit::OnProgress),
+    };
+    let changes = format.changes();
+    let is_serial = changes != Changes::InsertOnly;
+    Ok(TableSource { changes, emit, is_serial, add: Box::new(|env, _| env.read_files(source)) })
+}
+
+/// Fills the columns that are the same for all rows of a file.
+#[derive(Clone)]
+struct FileColumns {
+    layout: Layout<Metadata>,
+    partitioning: Partitioning,
+    file: File,
+}
+
+/// The file of the previous row.
+#[derive(Clone, Default)]
+struct File {
+    path: PathBuf,
+    partition: Vec<(usize, Value)>,
+    size: Value,
+    modified: Value,
+}
+
+impl FileColumns {
+    #[inline]
+    fn complete(&mut self, row: &mut Row, path: &Path) -> Result<(), FormatError> {
+        if self.file.path.as_os_str() != path.as_os_str() {
+            self.file = self.describe(path)?;
+        }
+        self.layout.complete(row, |metadata| match metadata {
+            Metadata::Path => Value::String(path.to_string_lossy().into()),
+            Metadata::Name => Value::String(path.file_name().unwrap_or_default().to_string_lossy().into()),
+            Metadata::Size => self.file.size.clone(),
+            Metadata::ModificationTime => self.file.modified.clone(),
+        })?;
+        self.file.partition.iter().for_each(|(column, value)| set(&mut row.values, *column, value.clone()));
+        Ok(())
+    }
+
+    fn describe(&self, path: &Path) -> Result<File, FormatError> {
+        let partition = self.partitioning.values(path).map_err(fatal)?;
+        let mut file = File { path: path.to_owned(), partition, ..File::default() };
+        if self.layout.metadata.iter().any(|(_, kind)| matches!(kind, Metadata::Size | Metadata::ModificationTime)) {
+            let status = path.metadata().map_err(|error| FormatError::Unavailable(error.into()))?;
+            file.size = Value::Int(status.len().cast_signed());
+            file.modified =
+                Value::timestamp(status.mtime().saturating_mul(1000).saturating_add(status.mtime_nsec() / 1_000_000));
+        }
+        Ok(file)
+    }
+}
+
+fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+    let options = Options::new(table, "");
+    let (format, columns) = format(table)?;
+    written_metadata::<Metadata>(table, &[], zone)?;
+    let writer = format.writer(None)?.with_positions(columns);
+    let sink = FileSink::new(path(&options)?, writer).with_rolling_policy(rolling_policy(table)?);
+    let shuffles = options.flag("sink.shuffle-by-partition.enable")?;
+    let changes = format.changes();
+    if table.partitioned_by.is_empty() {
+        let add = move |rows: &DataStream<Row>| match changes {
+            Changes::InsertOnly => sink.append(rows),
+            // With one file for each checkpoint, names sort as the changes were written, also after rescaling.
+            // The files of two jobs would have no order, so this sink refuses the second.
+            _ => rows.global().sink_to_files(sink.with_rolling_policy(RollingPolicy::on_checkpoint())),
+        };
+        return Ok(TableSink { changes, add: Box::new(add) });
+    }
+    if changes != Changes::InsertOnly {
+        let error = SqlError::unsupported(table.span, "writing a changelog to a partitioned table");
+        return Err(error.hint("remove PARTITIONED BY: changes in different directories have no order"));
+    }
+    let partitioning = Partitioning::of(table, zone)?;
+    let limits = partitioning.clone();
+    let sink = sink.with_bucket_assigner(BucketAssigner::by(move |row| partitioning.directory(row)));
+    let columns = table.partitioned_by.clone();
+    let add = move |rows: &DataStream<Row>| {
+        let check = move |row: &Row| limits.check_length(row).map(|()| true).map_err(SuppressRestarts::new);
+        let rows = rows.try_filter(check).name("PartitionCheck");
+        sink.append(&if shuffles { partition_by(&rows, columns) } else { rows })
+    };
+    Ok(TableSink { changes, add: Box::new(add) })
+}
+
+fn rolling_policy(table: &Table) -> Result<RollingPolicy, SqlError> {
+    let options = Options::new(table, "sink.rolling-policy.");
+    let half_an_hour = Duration::from_secs(30 * 60);
+    Ok(RollingPolicy::default()
+        .with_max_part_bytes(options.get("file-size")?.unwrap_or(ByteSize(128 << 20)).0)
+        .with_rollover_interval(options.get("rollover-interval")?.unwrap_or(half_an_hour))
+        .with_inactivity_interval(options.get("inactivity-interval")?.unwrap_or(half_an_hour)))
+}

@@ -1,0 +1,171 @@
+//! The connector `jdbc`, for PostgreSQL: its options and its sink.
+
+mod query;
+mod url;
+mod values;
+
+use std::time::Duration;
+
+use perennial::{DataStream, Record};
+use perennial_connectors::{PostgresSink, PostgresSinks};
+use perennial_sql_expr::{DataType, Row, Zone};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::table::{Changes, Table};
+use serde::{Serialize, Serializer};
+
+use super::columns::physical;
+use super::registry::delivery_guarantee;
+use super::{ConnectorSpec, SINK_PARALLELISM, TableSink};
+use crate::options::{OptionSpec, Options};
+
+pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
+    name: "jdbc",
+    description: "A table of PostgreSQL: a sink that appends, or upserts by the primary key; the right side of a lookup join; or a \
+                  source that reads at most 1,000,000 rows into memory with one query. Column names are folded to lower case \
+                  unless they include double quotes. `ROW`, `MAP`, `MULTISET` and intervals are not supported. A lookup key \
+                  that the column cannot parse, such as a malformed `uuid`, fails the job.",
+    metadata: "",
+    options: &[OPTIONS],
+    unsupported: &[
+        ("scan.partition.", "remove it; one query reads the table"),
+        ("lookup.partial-cache.expire-after-access", "use 'lookup.partial-cache.expire-after-write'"),
+    ],
+    // Another database is the first thing to report, before the options of its driver.
+    table_keys: |table| url::check_database(&Options::new(table, "")).map(|()| Vec::new()),
+    source: Some(query::scan),
+    sink: Some(sink),
+};
+
+const RETRIES: &str = "No effect: the [connector](connectors.md#postgresql) has its own retries";
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new(
+        "url",
+        "",
+        "Required: `jdbc:postgresql://host:port/database`, with parameters such as `sslmode` and `currentSchema`",
+    ),
+    OptionSpec::new("table-name", "", "Required, as PostgreSQL names it: `visits`, `shop.\"Visits\"`"),
+    OptionSpec::new("username", "", "The user"),
+    OptionSpec::new("password", "", "The user's password"),
+    OptionSpec::new(
+        "sink.delivery-guarantee",
+        "at-least-once",
+        "With `exactly-once`, rows appear with checkpoints. Not in Flink",
+    ),
+    OptionSpec::new("sink.buffer-flush.max-rows", "1000", "Writes a batch of this size; 0 for no limit"),
+    OptionSpec::new("sink.buffer-flush.interval", "1 s", "Writes a batch of this age; 0 for the default"),
+    SINK_PARALLELISM,
+    OptionSpec::new(
+        "lookup.cache",
+        "NONE",
+        "`PARTIAL` caches the rows of keys, and requires one of the next two options",
+    ),
+    OptionSpec::new("lookup.partial-cache.max-rows", "1000000", "The most keys that a process caches"),
+    OptionSpec::new("lookup.partial-cache.expire-after-write", "", "How long a key is cached"),
+    OptionSpec::new(
+        "lookup.partial-cache.cache-missing-key",
+        "true",
+        "Keys without rows are cached too. `false` is not supported",
+    ),
+    OptionSpec::new("lookup.cache.max-rows", "", "With `lookup.cache.ttl`, the former way to enable the cache"),
+    OptionSpec::new("lookup.cache.ttl", "", "See `lookup.cache.max-rows`"),
+    OptionSpec::new("driver", "", "No effect"),
+    OptionSpec::new("scan.fetch-size", "", "No effect"),
+    OptionSpec::new("scan.auto-commit", "", "No effect"),
+    OptionSpec::new("sink.max-retries", "", RETRIES),
+    OptionSpec::new("lookup.max-retries", "", RETRIES),
+    OptionSpec::new("connection.max-retry-timeout", "", RETRIES),
+];
+
+/// A table in a database.
+#[derive(Clone)]
+pub(super) struct Database {
+    /// As libpq takes it, with the password.
+    address: String,
+    table: String,
+    columns: Vec<StoredColumn>,
+    /// The number of declared columns, computed ones included.
+    width: usize,
+    cache: query::Cache,
+    zone: Zone,
+}
+
+#[derive(Clone)]
+struct StoredColumn {
+    index: usize,
+    /// As the database spells it.
+    name: String,
+    ty: DataType,
+}
+
+impl Database {
+    pub(super) fn of(table: &Table, zone: &Zone) -> Result<Self, SqlError> {
+        let options = Options::new(table, "");
+        let mut columns = Vec::new();
+        for (index, column) in physical(table) {
+            if !values::is_supported(&column.ty) {
+                let error = SqlError::unsupported(column.span, format!("the type {} in a jdbc table", column.ty));
+                return Err(error.hint("declare the column as STRING, which also reads and writes json and jsonb"));
+            }
+            // Flink does not quote names, so the server folds them.
+            let quoted = column.name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+            let name = quoted.map_or_else(|| column.name.to_ascii_lowercase(), str::to_owned);
+            columns.push(StoredColumn { index, name, ty: column.ty.clone() });
+        }
+        Ok(Self {
+            address: url::address(&options)?,
+            table: options.require("table-name")?.to_owned(),
+            columns,
+            width: table.columns.len(),
+            cache: query::Cache::of(table)?,
+            zone: zone.clone(),
+        })
+    }
+}
+
+/// A row as the server parses it.
+#[derive(Clone, Record)]
+struct Change {
+    is_delete: bool,
+    values: Vec<Option<String>>,
+}
+
+impl Serialize for Change {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.values.serialize(serializer)
+    }
+}
+
+fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+    let options = Options::new(table, "");
+    let Database { address, table: name, columns, zone, .. } = Database::of(table, zone)?;
+    let mut sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name))
+        .with_delivery_guarantee(delivery_guarantee(&options)?);
+    if let Some(rows) = options.get::<u32>("sink.buffer-flush.max-rows")? {
+        sink = sink.with_batch_size(if rows == 0 { usize::MAX } else { rows as usize });
+    }
+    if let Some(interval) =
+        options.get::<Duration>("sink.buffer-flush.interval")?.filter(|interval| !interval.is_zero())
+    {
+        sink = sink.with_batch_interval(interval);
+    }
+    let changes = if table.primary_key.is_empty() { Changes::InsertOnly } else { Changes::Upsert };
+    if changes == Changes::Upsert {
+        let key = columns.iter().filter(|column| table.primary_key.contains(&column.index));
+        sink = sink.with_key(key.map(|column| &column.name)).with_deletes(|change: &Change| change.is_delete);
+    }
+    let encode = move |row: Row| Change {
+        is_delete: row.kind.is_retraction(),
+        values: columns.iter().map(|column| values::write(row.get(column.index), &column.ty, &zone)).collect(),
+    };
+    let parallelism = super::parallelism(table, SINK_PARALLELISM)?;
+    let add = move |rows: &DataStream<Row>| {
+        let encoded = rows.map(encode).name("Encode");
+        // With the sink's parallelism, so that the changes of a key stay in one subtask.
+        if let Some(parallelism) = parallelism {
+            encoded.set_parallelism(parallelism);
+        }
+        encoded.forward().sink_to_postgres(sink)
+    };
+    Ok(TableSink { changes, add: Box::new(add) })
+}

@@ -1,0 +1,185 @@
+//! Reads PostgreSQL: by key for a lookup join, or a whole table as one lookup without a key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use perennial::{AsyncSettings, DataStream, StreamExecutionEnvironment, SuppressRestarts, UserError};
+use perennial_connectors::PostgresLookup;
+use perennial_sql_expr::{DataType, Evaluator, Row, Value};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::physical::Lookup;
+use perennial_sql_planner::table::{Changes, Table};
+use serde_json::value::RawValue;
+
+use super::{Database, StoredColumn, values};
+use crate::connect::columns::set;
+use crate::connect::watermark::Emit;
+use crate::connect::{Scan, TableSource};
+use crate::operators::Context;
+use crate::options::Options;
+
+/// The result of a query is in memory at once.
+const ROWS_MAX: usize = 1_000_000;
+
+const CACHED_KEYS_DEFAULT: u32 = 1_000_000;
+
+/// Flink's default. It leaves time for the connector's own retries.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+#[derive(Debug, thiserror::Error)]
+enum QueryError {
+    #[error("a value in the column `{column}` of `{table}` is not a valid {ty}")]
+    Value { table: String, column: String, ty: DataType },
+    #[error(
+        "a jdbc query returned more than {ROWS_MAX} rows; use a lookup join or a view with fewer rows, or read the table through Debezium"
+    )]
+    TooManyRows,
+}
+
+/// By default nothing is cached.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Cache {
+    keys: u32,
+    ttl: Duration,
+}
+
+impl Cache {
+    pub(super) fn of(table: &Table) -> Result<Self, SqlError> {
+        let options = Options::new(table, "lookup.");
+        if options.get("partial-cache.cache-missing-key")? == Some(false) {
+            let error = options.error("partial-cache.cache-missing-key", "cannot be `false`");
+            return Err(error.hint("shorten 'lookup.partial-cache.expire-after-write', or use no cache"));
+        }
+        if options.choice("cache", &[("NONE", false), ("PARTIAL", true)])? == Some(true) {
+            return match (options.get("partial-cache.max-rows")?, options.get("partial-cache.expire-after-write")?) {
+                (None, None) => Err(options.missing("partial-cache.expire-after-write")),
+                (keys, ttl) => {
+                    Ok(Self { keys: keys.unwrap_or(CACHED_KEYS_DEFAULT), ttl: ttl.unwrap_or(Duration::MAX) })
+                }
+            };
+        }
+        match (options.get::<i32>("cache.max-rows")?, options.get("cache.ttl")?) {
+            (Some(keys), Some(ttl)) => Ok(Self { keys: keys.try_into().unwrap_or(0), ttl }),
+            (Some(_), None) => Err(options.missing("cache.ttl")),
+            (None, Some(_)) => Err(options.missing("cache.max-rows")),
+            (None, None) => Ok(Self::default()),
+        }
+    }
+}
+
+/// A checkpoint has either the request or all of its rows, so each row is read once although the query has no order.
+pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
+    let mut database = Database::of(scan.table, scan.zone)?;
+    database.columns.retain(|column| scan.uses(column.index));
+    database.cache = Cache::default();
+    // In the order of the server, rows would be late at random.
+    if scan.table.watermark.is_some() {
+        let error = SqlError::unsupported(scan.table.span, "reading a jdbc table that has a WATERMARK");
+        return Err(error.hint("remove the WATERMARK, or join the table FOR SYSTEM_TIME AS OF a PROCTIME() column"));
+    }
+    let add = move |env: &StreamExecutionEnvironment, context: &Context<'_>| {
+        let request = env.generate(|_| Row::insert(Vec::new())).count(1);
+        let request = request.uid(&format!("{}-request", context.step.uid)).name("Request");
+        database.query(&request, "true", Vec::new(), Matcher { condition: None, padding: None })
+    };
+    Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial: false, add: Box::new(add) })
+}
+
+impl StoredColumn {
+    fn quoted(&self) -> String {
+        format!("\"{}\"", self.name.replace('"', "\"\""))
+    }
+
+    fn equals_parameter(&self, number: usize, nulls_match: bool) -> String {
+        // Otherwise the parameter gets the column's type, and a key beyond its range fails instead of matching nothing.
+        let cast = match self.ty {
+            DataType::Decimal(..) => "::numeric",
+            _ if self.ty.is_integer() => "::bigint",
+            _ => "",
+        };
+        format!("{} {} ${number}{cast}", self.quoted(), if nulls_match { "IS NOT DISTINCT FROM" } else { "=" })
+    }
+}
+
+impl Database {
+    pub(in crate::connect) fn join(self, rows: &DataStream<Row>, lookup: &Lookup) -> Result<DataStream<Row>, SqlError> {
+        let mut terms = Vec::new();
+        let mut parameters = Vec::new();
+        for (number, key) in (1..).zip(&lookup.keys) {
+            let column = self.columns.iter().find(|column| column.index == key.right);
+            let column =
+                column.ok_or_else(|| SqlError::unsupported(lookup.table.span, "a lookup by a computed column"))?;
+            terms.push(column.equals_parameter(number, key.nulls_match));
+            parameters.push((key.left, column.ty.clone()));
+        }
+        let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));
+        let padding = lookup.outer.then(|| vec![Value::Null; self.width]);
+        Ok(self.query(rows, &terms.join(" AND "), parameters, Matcher { condition, padding }))
+    }
+
+    /// Runs a query for each row. `parameters` are the columns of that row which `filter` refers to.
+    fn query(
+        self,
+        rows: &DataStream<Row>,
+        filter: &str,
+        parameters: Vec<(usize, DataType)>,
+        matcher: Matcher,
+    ) -> DataStream<Row> {
+        let selected = self.columns.iter().map(|column| {
+            let cast = if column.ty == DataType::String { "::text" } else { "" };
+            format!("{}{cast} AS \"{}\"", column.quoted(), column.index)
+        });
+        let selected = selected.collect::<Vec<_>>().join(", ");
+        let query = format!("SELECT {selected} FROM {} WHERE {filter} LIMIT {}", self.table, ROWS_MAX + 1);
+        let lookup = PostgresLookup::new(&self.address, &query).with_cache(self.cache.keys as usize, self.cache.ttl);
+        let zone = self.zone.clone();
+        let function = lookup.try_join(
+            move |row: &Row| parameters.iter().map(|(column, ty)| values::write(row.get(*column), ty, &zone)).collect(),
+            move |json| self.read(json),
+            move |row, found| Ok(matcher.join(&row, found)?),
+        );
+        rows.ordered_wait(AsyncSettings::new(TIMEOUT), function)
+    }
+
+    /// Reads a JSON object whose keys are the indexes of columns.
+    fn read(&self, json: &str) -> Result<Vec<Value>, UserError> {
+        let fields: BTreeMap<usize, &RawValue> = serde_json::from_str(json)?;
+        let mut row = vec![Value::Null; self.width];
+        for StoredColumn { index, name, ty } in &self.columns {
+            let Some(value) = fields.get(index).and_then(|json| values::read(json.get(), ty, &self.zone)) else {
+                let error = QueryError::Value { table: self.table.clone(), column: name.clone(), ty: ty.clone() };
+                return Err(SuppressRestarts::new(error).into());
+            };
+            set(&mut row, *index, value);
+        }
+        Ok(row)
+    }
+}
+
+/// Joins a row with what the database has returned for it.
+struct Matcher {
+    condition: Option<Evaluator>,
+    /// The nulls that a `LEFT JOIN` appends to a row without a match.
+    padding: Option<Vec<Value>>,
+}
+
+impl Matcher {
+    fn join(&self, left: &Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
+        if found.len() > ROWS_MAX {
+            return Err(SuppressRestarts::new(QueryError::TooManyRows));
+        }
+        let pair = |right: &[Value]| Row::insert([left.values.as_slice(), right].concat());
+        let mut joined = Vec::new();
+        for right in found {
+            let matches =
+                self.condition.as_ref().map_or(Ok(true), |condition| condition.test_pair(&left.values, right));
+            if matches.map_err(SuppressRestarts::new)? {
+                joined.push(pair(right));
+            }
+        }
+        if joined.is_empty() {
+            joined.extend(self.padding.as_deref().map(pair));
+        }
+        Ok(joined)
+    }
+}

@@ -1,0 +1,98 @@
+//! Values go to PostgreSQL as text and come back as JSON, so the server converts between its types and the declared ones.
+
+use perennial_sql_expr::{DataType, Timestamp, Value, Zone, text};
+use serde_json::value::RawValue;
+
+pub(super) fn is_supported(ty: &DataType) -> bool {
+    match ty {
+        DataType::Array(element) => is_supported(element),
+        DataType::Map(..)
+        | DataType::Multiset(_)
+        | DataType::Row(_)
+        | DataType::IntervalMillis
+        | DataType::IntervalMonths => false,
+        _ => true,
+    }
+}
+
+/// The input syntax of a value, or none for null.
+pub(super) fn write(value: &Value, ty: &DataType, zone: &Zone) -> Option<String> {
+    Some(match (value, ty) {
+        (Value::Null, _) => return None,
+        (Value::Bytes(bytes), _) => {
+            let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+            "\\x".chars().chain(digits.filter_map(|digit| char::from_digit(digit.into(), 16))).collect()
+        }
+        (Value::Timestamp(time), DataType::TimestampLtz(_)) => {
+            with_offset(Timestamp { millis: zone.to_local(time.millis), ..*time }, time.millis)
+        }
+        (Value::Timestamp(time), _) => with_offset(*time, zone.to_instant(time.millis)),
+        (Value::List(items), DataType::Array(element)) => {
+            let item = |item| match write(item, element, zone) {
+                None => "NULL".to_owned(),
+                Some(inner) if matches!(**element, DataType::Array(_)) => inner,
+                Some(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+            };
+            format!("{{{}}}", items.iter().map(item).collect::<Vec<_>>().join(","))
+        }
+        _ => text::format(value, ty, zone),
+    })
+}
+
+/// A `timestamp` column ignores the offset and a `timestamptz` column applies it, so the server's time zone never matters.
+fn with_offset(local: Timestamp, instant_ms: i64) -> String {
+    let mut text = String::new();
+    text::write_timestamp(&mut text, local, 0);
+    let sign = if local.millis < instant_ms { '-' } else { '+' };
+    let seconds = local.millis.abs_diff(instant_ms) / 1000;
+    format!("{text}{sign}{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// A value from its JSON, or none if it is not of this type.
+pub(super) fn read(json: &str, ty: &DataType, zone: &Zone) -> Option<Value> {
+    if json == "null" {
+        return Some(Value::Null);
+    }
+    let text: String = if json.starts_with('"') { serde_json::from_str(json).ok()? } else { json.to_owned() };
+    match ty {
+        DataType::Array(element) => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+            items.iter().map(|item| read(item.get(), element, zone)).collect::<Option<_>>().map(Value::List)
+        }
+        DataType::Bytes => {
+            let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+            text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect::<Option<_>>().map(Value::Bytes)
+        }
+        DataType::Timestamp(digits) | DataType::TimestampLtz(digits) => {
+            let (date, time) = text.split_once(['T', ' ']).unwrap_or((&text, "00:00:00"));
+            let (clock, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+            let Value::Timestamp(local) = text::parse(&format!("{date} {clock}"), &DataType::Timestamp(*digits), zone)?
+            else {
+                return None;
+            };
+            let millis = match (offset, ty) {
+                ("", DataType::Timestamp(_)) => local.millis,
+                ("", _) => zone.to_instant(local.millis),
+                (_, DataType::Timestamp(_)) => zone.to_local(local.millis - offset_ms(offset)?),
+                _ => local.millis - offset_ms(offset)?,
+            };
+            Some(Value::Timestamp(Timestamp { millis, ..local }))
+        }
+        // A cast would drop the fraction.
+        _ if ty.is_integer()
+            && text.split_once('.').is_some_and(|(_, fraction)| fraction.contains(|digit| digit != '0')) =>
+        {
+            None
+        }
+        // A cast makes null of a decimal that does not fit.
+        _ => text::parse(&text, ty, zone).filter(|value| !value.is_null()),
+    }
+}
+
+/// Parses `+HH[:MM[:SS]]`.
+fn offset_ms(text: &str) -> Option<i64> {
+    let (sign, digits) = text.split_at_checked(1)?;
+    let parts = digits.split(':').zip([3_600_000, 60_000, 1000]);
+    let millis: i64 = parts.map(|(part, unit)| Some(i64::from(part.parse::<u8>().ok()?) * unit)).sum::<Option<_>>()?;
+    Some(if sign == "-" { -millis } else { millis })
+}

@@ -1,0 +1,117 @@
+//! Rows as records of a topic.
+
+use perennial_connectors::{KafkaRecordSerializationSchema, KafkaSink, KafkaSinks, ProducerRecord};
+use perennial_formats::{FormatError, SerializationSchema};
+use perennial_sql_expr::{DataType, Evaluator, Row, Value, Zone};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::table::{Changes, Table};
+
+use super::{Part, Topics, headers_type};
+use crate::connect::TableSink;
+use crate::connect::columns::written_metadata;
+use crate::connect::registry::delivery_guarantee;
+use crate::formats::Writer;
+
+pub(super) fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+    let topics = Topics::of(table)?;
+    let Topics { options, changes, key, value, .. } = &topics;
+    options.choice("sink.partitioner", &[("default", ()), ("round-robin", ())])?;
+    let offered = [
+        ("topic", DataType::String, Metadata::Topic),
+        ("timestamp", DataType::TimestampLtz(3), Metadata::Timestamp),
+        ("headers", headers_type(), Metadata::Headers),
+    ];
+    let metadata = written_metadata(table, &offered, zone)?;
+    let names = topics.names()?;
+    if names.len() > 1 && !metadata.iter().any(|(kind, _)| matches!(kind, Metadata::Topic)) {
+        let error = options.error("topic", "names several topics to write");
+        return Err(error.hint("name one, or add a column `topic` STRING METADATA that chooses among them"));
+    }
+    let first = names.first().copied().unwrap_or_default();
+    let writer = |part: &Part<'_>, role| {
+        let subject = (names.len() == 1).then(|| format!("{first}-{role}"));
+        part.format()?.writer(subject.as_deref()).map(|writer| writer.with_positions(part.columns.clone()))
+    };
+    let encoder = Encoder {
+        key: key.as_ref().map(|key| writer(key, "key")).transpose()?,
+        value: writer(value, "value")?,
+        metadata,
+        changes: *changes,
+        topics: names.iter().map(|name| (*name).to_owned()).collect(),
+    };
+    let mut sink =
+        KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(delivery_guarantee(options)?);
+    for (key, value) in topics.properties()? {
+        sink = sink.with_property(key, value);
+    }
+    Ok(TableSink { changes: *changes, add: Box::new(|rows| rows.sink_to_kafka(sink)) })
+}
+
+#[derive(Clone, Copy)]
+enum Metadata {
+    Topic,
+    Timestamp,
+    Headers,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MetadataError {
+    #[error("the topic of a row is `{0}`, which the option `topic` does not name")]
+    Topic(String),
+    #[error("the timestamp of a Kafka record cannot be before 1970")]
+    Timestamp,
+}
+
+#[derive(Clone)]
+struct Encoder {
+    key: Option<Writer>,
+    value: Writer,
+    metadata: Vec<(Metadata, Evaluator)>,
+    changes: Changes,
+    topics: Vec<String>,
+}
+
+impl Encoder {
+    fn write_metadata(&self, kind: Metadata, value: Value, out: &mut ProducerRecord) -> Result<(), MetadataError> {
+        match (kind, value) {
+            (Metadata::Topic, Value::Null) if self.topics.len() == 1 => {}
+            (Metadata::Topic, Value::String(name)) if self.topics.iter().any(|topic| topic == name.as_str()) => {
+                out.set_topic(name)
+            }
+            (Metadata::Topic, other) => return Err(MetadataError::Topic(other.as_str().unwrap_or("NULL").to_owned())),
+            (Metadata::Timestamp, Value::Timestamp(time)) if time.millis < 0 => return Err(MetadataError::Timestamp),
+            (Metadata::Timestamp, Value::Timestamp(time)) => out.set_timestamp(time.millis),
+            (Metadata::Headers, Value::Map(headers)) => {
+                for (name, value) in headers.iter().filter_map(|(name, value)| Some((name.as_str()?, value))) {
+                    out.add_header(name, if let Value::Bytes(bytes) = value { Some(bytes) } else { None });
+                }
+            }
+            (Metadata::Timestamp | Metadata::Headers, _) => {}
+        }
+        Ok(())
+    }
+}
+
+impl KafkaRecordSerializationSchema<Row> for Encoder {
+    fn open(&mut self) -> Result<(), FormatError> {
+        self.key.iter_mut().try_for_each(Writer::open)?;
+        self.value.open()
+    }
+
+    fn serialize(&mut self, row: &Row, out: &mut ProducerRecord) -> Result<(), FormatError> {
+        match self.key.as_mut().filter(|key| !key.is_null(row)) {
+            Some(key) => key.serialize(row, out.key())?,
+            // In another partition, a retraction could overtake the row that it removes.
+            None if self.changes == Changes::Retract => out.set_partition(0),
+            None => {}
+        }
+        let is_delete = self.changes == Changes::Upsert && row.kind.is_retraction();
+        if !is_delete && !self.value.is_null(row) {
+            self.value.serialize(row, out.value())?;
+        }
+        for (kind, value) in &self.metadata {
+            self.write_metadata(*kind, value.eval(&row.values)?, out)?;
+        }
+        Ok(())
+    }
+}

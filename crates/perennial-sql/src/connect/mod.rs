@@ -1,0 +1,168 @@
+//! Connects tables to the sources and sinks of `perennial-connectors`.
+//!
+//! A connector first checks a table without I/O, and returns a function that adds its operators. The planner needs only the first half.
+
+mod columns;
+mod datagen;
+mod filesystem;
+mod jdbc;
+mod kafka;
+mod partition;
+mod print;
+mod registry;
+mod watermark;
+
+use std::num::NonZeroU32;
+
+use perennial::{DataStream, DataStreamSink, Key, StreamExecutionEnvironment, SuppressRestarts};
+use perennial_sql_expr::{Row, RowKey, Zone};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::physical::{Lookup, Operator, Source, Usage};
+use perennial_sql_planner::table::{Changes, ColumnKind, Table};
+
+pub use registry::{CONNECTORS, ConnectorSpec, Registry};
+
+use crate::operators::Context;
+use crate::options::{OptionSpec, Options};
+use watermark::Emit;
+
+const SCAN_PARALLELISM: OptionSpec = OptionSpec::new(
+    "scan.parallelism",
+    "",
+    "Subtasks of the source, instead of the job's parallelism. Not for changelogs",
+);
+const SINK_PARALLELISM: OptionSpec =
+    OptionSpec::new("sink.parallelism", "", "Subtasks of the sink, instead of the job's parallelism");
+
+/// A table that a query reads.
+struct Scan<'a> {
+    table: &'a Table,
+    /// By column. Columns beyond its end are read whole.
+    usage: &'a [Usage],
+    zone: &'a Zone,
+}
+
+impl Scan<'_> {
+    fn uses(&self, column: usize) -> bool {
+        self.usage.get(column) != Some(&Usage::Unused)
+    }
+}
+
+/// Adds a source's operators. The last one gets its uid and name from the caller.
+type AddSource = Box<dyn FnOnce(&StreamExecutionEnvironment, &Context<'_>) -> DataStream<Row>>;
+
+type AddSink = Box<dyn FnOnce(&DataStream<Row>) -> DataStreamSink>;
+
+/// A source whose options are valid.
+struct TableSource {
+    changes: Changes,
+    emit: Emit,
+    /// One subtask has to read everything, because the order of all rows matters.
+    is_serial: bool,
+    add: AddSource,
+}
+
+/// A sink whose options are valid.
+struct TableSink {
+    changes: Changes,
+    add: AddSink,
+}
+
+/// The rows of a table, with its watermarks.
+pub(crate) fn source(
+    env: &StreamExecutionEnvironment,
+    source: &Source,
+    context: &Context<'_>,
+) -> Result<DataStream<Row>, SqlError> {
+    let table = &*source.table;
+    let scan = Scan { table, usage: &source.usage, zone: &context.settings.zone };
+    let TableSource { emit, is_serial, add, .. } = registry::source(&scan)?;
+    let parallelism = parallelism(table, SCAN_PARALLELISM)?;
+    let scale = |stream: DataStream<Row>| match parallelism {
+        _ if is_serial => stream.set_parallelism(1).set_max_parallelism(1),
+        Some(parallelism) => stream.set_parallelism(parallelism),
+        None => stream,
+    };
+    let rows = scale(add(env, context).uid(&context.step.uid).name(&context.name));
+    let rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
+    // The identity has the job's parallelism, so later operators can forward its rows, which keeps them in order.
+    Ok(if is_serial { rows.global().map(|row| row).name("Changelog") } else { rows })
+}
+
+/// Writes rows that have the table's columns.
+pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
+    let TableSink { changes, add } = registry::sink(table, &context.settings.zone)?;
+    let parallelism = parallelism(table, SINK_PARALLELISM)?;
+    let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
+    let key = &table.primary_key;
+    let is_materialized =
+        context.inputs.iter().any(|input| matches!(&input.operator, Operator::Materialize(by) if by == key));
+    let rows = match parallelism {
+        None if is_materialized => rows.forward(),
+        _ if !key.is_empty() && changes != Changes::InsertOnly => partition_by(&rows, key.clone()),
+        _ if !context.is_updating(0) => rows,
+        // A retraction equals the row that it removes, so both reach the same subtask.
+        Some(_) => partition_by(&rows, (0..table.columns.len()).collect()),
+        None => rows.forward(),
+    };
+    let sink = add(&rows).uid(&context.step.uid).name(&context.name);
+    if let Some(parallelism) = parallelism {
+        sink.set_parallelism(parallelism);
+    }
+    Ok(())
+}
+
+/// Appends the matching rows of a database table to each row.
+pub(crate) fn lookup(
+    rows: &DataStream<Row>,
+    lookup: &Lookup,
+    context: &Context<'_>,
+) -> Result<DataStream<Row>, SqlError> {
+    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup)?;
+    // Rows that wait for an answer are in savepoints. A query with other input columns must not restore them.
+    let columns = context.describe_rows(0).key_hash();
+    Ok(joined.uid(&format!("{}-{columns:08x}", context.step.uid)).name(&context.name))
+}
+
+fn parallelism(table: &Table, option: OptionSpec) -> Result<Option<u32>, SqlError> {
+    Ok(Options::new(table, "").get(option.key)?.map(NonZeroU32::get))
+}
+
+fn partition_by(rows: &DataStream<Row>, columns: Vec<usize>) -> DataStream<Row> {
+    rows.partition_custom(move |row, subtasks| RowKey::new(&row.values, &columns).key_hash() % subtasks)
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "the column `{column}` of `{table}` is NOT NULL, but a row has null there; to drop such rows, \
+     SET 'table.exec.sink.not-null-enforcer' = 'DROP'"
+)]
+struct NullViolation {
+    table: String,
+    column: String,
+}
+
+fn enforce_not_null(rows: &DataStream<Row>, table: &Table, changes: Changes, drops: bool) -> DataStream<Row> {
+    let mut required = Vec::new();
+    for (index, column) in table.columns.iter().enumerate() {
+        if column.not_null
+            && matches!(column.kind, ColumnKind::Physical | ColumnKind::Metadata { is_virtual: false, .. })
+        {
+            required.push((index, NullViolation { table: table.name.clone(), column: column.name.clone() }));
+        }
+    }
+    if required.is_empty() {
+        return rows.clone();
+    }
+    let key = table.primary_key.clone();
+    let check = move |row: &Row| {
+        let needs_only_key = changes == Changes::Upsert && row.kind.is_retraction();
+        let is_violated = |column: &usize| row.get(*column).is_null() && (!needs_only_key || key.contains(column));
+        match required.iter().find(|(column, _)| is_violated(column)) {
+            None => Ok(true),
+            Some(_) if drops => Ok(false),
+            Some((_, violation)) => Err(SuppressRestarts::new(violation.clone())),
+        }
+    };
+    rows.try_filter(check).name("NotNullEnforcer")
+}

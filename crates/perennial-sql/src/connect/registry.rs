@@ -1,0 +1,156 @@
+//! The table of connectors, and the checks that they share.
+
+use perennial::DataStream;
+use perennial_connectors::DeliveryGuarantee;
+use perennial_sql_expr::Zone;
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
+
+use super::watermark::WatermarkOptions;
+use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource};
+use super::{datagen, filesystem, jdbc, kafka, parallelism, print};
+use crate::options::{OptionSpec, Options};
+
+type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
+type CheckSink = fn(&Table, &Zone) -> Result<TableSink, SqlError>;
+
+/// A value of the option `connector`.
+pub struct ConnectorSpec {
+    /// The value.
+    pub name: &'static str,
+    /// For the reference.
+    pub description: &'static str,
+    /// Its metadata columns, for the reference; empty if it has none.
+    pub metadata: &'static str,
+    /// In groups, which connectors share.
+    pub(super) options: &'static [&'static [OptionSpec]],
+    /// Options of Flink that are refused: how their keys begin, and what to do instead.
+    pub(super) unsupported: &'static [(&'static str, &'static str)],
+    /// The keys that depend on the table: those of its formats or its columns.
+    pub(super) table_keys: fn(&Table) -> Result<Vec<String>, SqlError>,
+    pub(super) source: Option<CheckSource>,
+    pub(super) sink: Option<CheckSink>,
+}
+
+/// All connectors.
+pub const CONNECTORS: &[ConnectorSpec] =
+    &[kafka::KAFKA, kafka::UPSERT_KAFKA, filesystem::FILESYSTEM, jdbc::JDBC, datagen::DATAGEN, print::PRINT, BLACKHOLE];
+
+const BLACKHOLE: ConnectorSpec = ConnectorSpec {
+    name: "blackhole",
+    description: "A sink that discards all changes.",
+    metadata: "",
+    options: &[],
+    unsupported: &[],
+    table_keys: |_| Ok(Vec::new()),
+    source: None,
+    sink: Some(|_, _| Ok(TableSink { changes: Changes::Retract, add: Box::new(DataStream::discard) })),
+};
+
+impl ConnectorSpec {
+    /// Its options, without those of formats.
+    pub fn options(&self) -> impl Iterator<Item = &'static OptionSpec> {
+        self.options.iter().copied().flatten()
+    }
+
+    /// The connector of a table, all of whose options it knows.
+    fn of(table: &Table) -> Result<&'static Self, SqlError> {
+        if let Some(old) = table.option("connector.type") {
+            return Err(SqlError::unsupported(old.key_span, "`connector.type`, the option of Flink before 1.11,").hint(
+                "write 'connector' and the current option names, such as 'topic' for 'connector.topic' and 'format' for 'format.type'",
+            ));
+        }
+        let option = table.option("connector").ok_or_else(|| Options::new(table, "").missing("connector"))?;
+        let name = &option.value;
+        let Some(connector) = CONNECTORS.iter().find(|connector| connector.name == name) else {
+            let error = SqlError::new(option.value_span, format!("there is no connector `{name}`"));
+            return Err(if name.ends_with("-cdc") {
+                error.hint("capture the changes with Debezium, and read them with 'connector' = 'kafka', 'format' = 'debezium-json'")
+            } else {
+                error.suggest(name, CONNECTORS.iter().map(|connector| connector.name))
+            });
+        };
+        connector.check_keys(table)?;
+        match table.columns.iter().find(|column| matches!(column.kind, ColumnKind::Metadata { .. })) {
+            Some(column) if connector.metadata.is_empty() => {
+                Err(SqlError::new(column.span, format!("the connector `{name}` has no metadata columns")))
+            }
+            _ => Ok(connector),
+        }
+    }
+
+    fn check_keys(&self, table: &Table) -> Result<(), SqlError> {
+        let mut keys = (self.table_keys)(table)?;
+        keys.push("connector".to_owned());
+        let is_known = |key: &String| keys.contains(key) || self.options().any(|option| option.matches(key));
+        let Some(unknown) = table.options.iter().find(|option| !is_known(&option.key)) else { return Ok(()) };
+        let key = &unknown.key;
+        if let Some((_, hint)) = self.unsupported.iter().find(|(start, _)| key.starts_with(start)) {
+            return Err(SqlError::unsupported(unknown.key_span, format!("the option `{key}`")).hint(*hint));
+        }
+        keys.extend(
+            self.options().filter(|option| !option.key.contains(['*', '#'])).map(|option| option.key.to_owned()),
+        );
+        let message = format!("there is no option `{key}` for the {} table `{}`", self.name, table.name);
+        Err(SqlError::new(unknown.key_span, message).suggest(key, keys))
+    }
+
+    fn cannot(&self, table: &Table, action: &str) -> SqlError {
+        let span = table.option("connector").map_or(table.span, |option| option.value_span);
+        SqlError::new(span, format!("the {} table `{}` cannot be {action}", self.name, table.name))
+    }
+}
+
+pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
+    let table = scan.table;
+    let connector = ConnectorSpec::of(table)?;
+    let source = connector.source.ok_or_else(|| connector.cannot(table, "read"))?(scan)?;
+    WatermarkOptions::of(table)?;
+    if parallelism(table, SCAN_PARALLELISM)?.is_some() && source.changes != Changes::InsertOnly {
+        let error = Options::new(table, "").error(SCAN_PARALLELISM.key, "is not supported for a changelog");
+        return Err(error.hint("remove it, and SET 'parallelism.default'"));
+    }
+    Ok(source)
+}
+
+pub(super) fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+    let connector = ConnectorSpec::of(table)?;
+    parallelism(table, SINK_PARALLELISM)?;
+    connector.sink.ok_or_else(|| connector.cannot(table, "written"))?(table, zone)
+}
+
+pub(super) fn lookup(table: &Table, zone: &Zone) -> Result<jdbc::Database, SqlError> {
+    let connector = ConnectorSpec::of(table)?;
+    if connector.name != jdbc::JDBC.name {
+        return Err(connector.cannot(table, "joined as of processing time").hint(
+            "a lookup join needs a jdbc table; otherwise use a regular join, or join as of event time with a PRIMARY KEY and a WATERMARK",
+        ));
+    }
+    jdbc::Database::of(table, zone)
+}
+
+/// `sink.delivery-guarantee`. No sink is faster for giving less than at least once.
+pub(super) fn delivery_guarantee(options: &Options<'_>) -> Result<DeliveryGuarantee, SqlError> {
+    use DeliveryGuarantee::{AtLeastOnce, ExactlyOnce};
+    let choices = [("at-least-once", AtLeastOnce), ("exactly-once", ExactlyOnce), ("none", AtLeastOnce)];
+    let former = options.choice("sink.semantic", &choices)?;
+    Ok(options.choice("sink.delivery-guarantee", &choices)?.or(former).unwrap_or(AtLeastOnce))
+}
+
+/// Answers the planner's questions from [`CONNECTORS`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Registry;
+
+impl Connectors for Registry {
+    fn source(&self, table: &Table) -> Result<Changes, SqlError> {
+        Ok(source(&Scan { table, usage: &[], zone: &Zone::default() })?.changes)
+    }
+
+    fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
+        Ok(sink(table, &Zone::default())?.changes)
+    }
+
+    fn lookup(&self, table: &Table) -> Result<(), SqlError> {
+        lookup(table, &Zone::default()).map(drop)
+    }
+}

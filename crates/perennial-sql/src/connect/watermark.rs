@@ -1,0 +1,218 @@
+//! `WATERMARK FOR`: the largest value of an expression in each split, before any filter.
+
+use std::time::Duration;
+
+use perennial::{DataStream, SuppressRestarts, WatermarkGenerator, WatermarkStrategy};
+use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Row, Value, Zone};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::physical::Settings;
+use perennial_sql_planner::table::{ColumnKind, Table, Watermark};
+use perennial_types::config::ConfigValue;
+use perennial_types::config::options::AUTO_WATERMARK_INTERVAL;
+
+use super::columns::set;
+use crate::options::{OptionSpec, Options};
+
+/// The default of `pipeline.auto-watermark-interval`.
+const DEFAULT_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new("scan.watermark.idle-timeout", "", "Overrides `table.exec.source.idle-timeout`"),
+    OptionSpec::new(
+        "scan.watermark.emit.strategy",
+        "on-periodic",
+        "`on-event` emits a watermark after each row that advances it",
+    ),
+];
+
+pub(super) const ALIGNMENT_OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new(
+        "scan.watermark.alignment.group",
+        "",
+        "Sources of one group pause while they are too far ahead of it",
+    ),
+    OptionSpec::new(
+        "scan.watermark.alignment.max-drift",
+        "",
+        "How far ahead a partition may be; required with a group",
+    ),
+    OptionSpec::new(
+        "scan.watermark.alignment.update-interval",
+        "1 s",
+        "How often TaskManagers exchange the group's watermark",
+    ),
+];
+
+/// When a source emits its watermark.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Emit {
+    /// Every `pipeline.auto-watermark-interval`.
+    Periodic,
+    /// After a row that advances it by more than that interval. No clock is involved, so the same rows are late in each run.
+    OnProgress,
+    /// In both cases.
+    Both,
+}
+
+pub(super) struct WatermarkOptions<'a> {
+    idle_timeout: Option<Duration>,
+    on_event: bool,
+    /// The group and its maximum drift.
+    alignment: Option<(&'a str, Duration)>,
+    update_interval: Duration,
+}
+
+impl<'a> WatermarkOptions<'a> {
+    pub(super) fn of(table: &'a Table) -> Result<Self, SqlError> {
+        let options = Options::new(table, "scan.watermark.");
+        let alignment = match (options.text("alignment.group"), options.get("alignment.max-drift")?) {
+            (Some(_), None) => return Err(options.missing("alignment.max-drift")),
+            (None, Some(_)) => return Err(options.missing("alignment.group")),
+            (group, drift) => group.zip(drift),
+        };
+        Ok(Self {
+            idle_timeout: options.get("idle-timeout")?,
+            on_event: options.choice("emit.strategy", &[("on-periodic", false), ("on-event", true)])?.unwrap_or(false),
+            alignment,
+            update_interval: options.get("alignment.update-interval")?.unwrap_or(Duration::from_secs(1)),
+        })
+    }
+}
+
+/// Adds the table's watermarks, if it has any. `scale` gives an operator the source's parallelism, which keeps it in the source's chain.
+pub(super) fn assign(
+    rows: &DataStream<Row>,
+    table: &Table,
+    emit: Emit,
+    settings: &Settings,
+    scale: &dyn Fn(DataStream<Row>) -> DataStream<Row>,
+) -> Result<DataStream<Row>, SqlError> {
+    let Some(time) = table.watermark.as_ref().and_then(|watermark| EventTime::new(table, watermark, &settings.zone))
+    else {
+        return Ok(rows.clone());
+    };
+    let options = WatermarkOptions::of(table)?;
+    let interval = rows.environment().option(AUTO_WATERMARK_INTERVAL.key).and_then(|text| Duration::parse(&text));
+    let step = match emit {
+        _ if options.on_event => 0,
+        Emit::Periodic => i64::MAX,
+        Emit::OnProgress | Emit::Both => {
+            interval.unwrap_or(DEFAULT_INTERVAL).as_millis().try_into().unwrap_or(i64::MAX)
+        }
+    };
+    let is_periodic = emit != Emit::OnProgress;
+    let generator = Generator { formula: time.formula.clone(), step, is_periodic, highest: None, emitted: 0 };
+    let column = time.column;
+    let mut strategy = WatermarkStrategy::for_generator(move || generator.clone())
+        .with_timestamp_assigner(move |row: &Row| row.get(column).as_millis().unwrap_or(i64::MIN));
+    if let Some(timeout) = options.idle_timeout.or(settings.idle_timeout).filter(|timeout| !timeout.is_zero()) {
+        strategy = strategy.with_idleness(timeout);
+    }
+    if let Some((group, drift)) = options.alignment {
+        strategy = strategy.with_watermark_alignment_every(group, drift, options.update_interval);
+    }
+    let timed = scale(rows.try_map(move |row| time.prepare(row)).name("EventTime"));
+    Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks")))
+}
+
+/// The watermark of a row.
+#[derive(Clone)]
+enum Formula {
+    /// This many milliseconds before its event time: nearly all tables.
+    Delay(i64),
+    Other(Evaluator),
+}
+
+impl Formula {
+    fn new(expr: &Expr, time_column: usize, zone: &Zone) -> Self {
+        match (&expr.kind, expr.operands()) {
+            (ExprKind::Column(column), _) if *column == time_column => Self::Delay(0),
+            (
+                ExprKind::Call("-", _),
+                [time, Expr { kind: ExprKind::Literal(Value::Int(delay)), ty: DataType::IntervalMillis }],
+            ) if time.as_column() == Some(time_column) => Self::Delay(*delay),
+            _ => Self::Other(Evaluator::new(expr, zone)),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the event time `{0}` of a row is null; declare the WATERMARK for a computed column that replaces null, such as with COALESCE"
+)]
+struct NullEventTime(String);
+
+/// Does what can fail, because a [`WatermarkGenerator`] cannot.
+#[derive(Clone)]
+struct EventTime {
+    name: String,
+    column: usize,
+    /// The watermark depends on the event time. Otherwise the source may have skipped that column.
+    is_read: bool,
+    computed: Option<Evaluator>,
+    formula: Formula,
+}
+
+impl EventTime {
+    fn new(table: &Table, watermark: &Watermark, zone: &Zone) -> Option<Self> {
+        let column = watermark.column;
+        let declared = table.columns.get(column)?;
+        let stored = Expr::column(column, declared.ty.clone());
+        let computed = if let ColumnKind::Computed(expr) = &declared.kind { Some(expr) } else { None };
+        let expr = watermark.expr.replace(&mut |part| (Some(part) == computed).then(|| stored.clone()));
+        let mut is_read = false;
+        expr.visit(&mut |part| is_read |= part.as_column() == Some(column));
+        let computed = computed.filter(|_| is_read).map(|expr| Evaluator::new(expr, zone));
+        let name = format!("{}.{}", table.name, declared.name);
+        Some(Self { name, column, is_read, computed, formula: Formula::new(&expr, column, zone) })
+    }
+
+    /// Stores a computed event time in its column, which is free until the next projection.
+    #[inline]
+    fn prepare(&self, mut row: Row) -> Result<Row, SuppressRestarts> {
+        if let Some(computed) = &self.computed {
+            let time = computed.eval(&row.values).map_err(SuppressRestarts::new)?;
+            set(&mut row.values, self.column, time);
+        }
+        // A delete may have only its key.
+        if self.is_read && row.get(self.column).is_null() && !row.kind.is_retraction() {
+            return Err(SuppressRestarts::new(NullEventTime(self.name.clone())));
+        }
+        if let Formula::Other(formula) = &self.formula {
+            formula.eval(&row.values).map_err(SuppressRestarts::new)?;
+        }
+        Ok(row)
+    }
+}
+
+#[derive(Clone)]
+struct Generator {
+    formula: Formula,
+    /// A larger advance is emitted at once.
+    step: i64,
+    is_periodic: bool,
+    highest: Option<i64>,
+    /// Starts at 1970, as in Flink, so that the same rows are late there.
+    emitted: i64,
+}
+
+impl WatermarkGenerator<Row> for Generator {
+    fn on_event(&mut self, row: &Row, time: i64) -> Option<i64> {
+        let watermark = match &self.formula {
+            Formula::Delay(delay) => time.saturating_sub(*delay),
+            Formula::Other(formula) => formula.eval(&row.values).ok()?.as_millis()?,
+        };
+        // The largest watermark would announce the end of the input.
+        let watermark = watermark.min(i64::MAX - 1);
+        self.highest = self.highest.max(Some(watermark));
+        if watermark.saturating_sub(self.emitted) <= self.step {
+            return None;
+        }
+        self.emitted = watermark;
+        Some(watermark)
+    }
+
+    fn on_periodic_emit(&mut self) -> Option<i64> {
+        self.highest.filter(|_| self.is_periodic)
+    }
+}

@@ -1,0 +1,166 @@
+//! The formats `avro` and `avro-confluent`: their options, and the schema that Flink derives from a table.
+
+use std::collections::BTreeSet;
+
+use perennial_formats::{Avro, AvroConfluent, AvroFile, FormatError, SchemaRegistry};
+use perennial_sql_expr::DataType;
+use perennial_sql_planner::SqlError;
+use serde_json::{Value as Json, json};
+
+use super::{Format, FormatSpec, Kind};
+use crate::options::OptionSpec;
+
+pub(super) const SPEC: FormatSpec = FormatSpec {
+    name: "avro",
+    description: "Avro container files, or messages without a header whose schema is derived from the table.",
+    options: &[
+        CODEC,
+        ENCODING,
+        LEGACY_TIMESTAMPS,
+        OptionSpec::new(
+            SCHEMA.key,
+            "",
+            "The schema of messages and written files, instead of the derived one. Not in Flink.",
+        ),
+    ],
+    kind: Kind::Avro,
+};
+
+pub(super) const CONFLUENT_SPEC: FormatSpec = FormatSpec {
+    name: "avro-confluent",
+    description: "Avro messages whose schemas are in a Confluent schema registry.",
+    options: &[URL, SUBJECT, SCHEMA, CREDENTIALS, USER_INFO, OLD_URL, OLD_SUBJECT],
+    kind: Kind::AvroConfluent,
+};
+
+const CODEC: OptionSpec = OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate`.");
+const ENCODING: OptionSpec = OptionSpec::new("encoding", "binary", "Only `binary`.");
+const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
+    "timestamp_mapping.legacy",
+    "true",
+    "Maps `TIMESTAMP` to `timestamp-*` rather than `local-timestamp-*`.",
+);
+const URL: OptionSpec = OptionSpec::new("url", "", "The address of the registry. Required.");
+const SUBJECT: OptionSpec =
+    OptionSpec::new("subject", "", "Where a sink registers its schema, instead of `TOPIC-value` or `TOPIC-key`.");
+const SCHEMA: OptionSpec =
+    OptionSpec::new("schema", "", "The schema to read into and to register, instead of the derived one.");
+const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "Only `USER_INFO`.");
+const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the registry.");
+const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");
+const OLD_SUBJECT: OptionSpec = OptionSpec::new("schema-registry.subject", "", "The former name of `subject`.");
+
+/// A registry compares record names, so a subject that Flink has written needs the same one.
+const RECORD_NAME: &str = "org.apache.flink.avro.generated.record";
+
+pub(super) fn messages(format: &Format<'_>) -> Result<Avro<()>, SqlError> {
+    with_schema(format, Avro::new)
+}
+
+pub(super) fn file_writer(format: &Format<'_>) -> Result<AvroFile<()>, SqlError> {
+    format.options.choice(CODEC.key, &[(CODEC.default, ())])?;
+    with_schema(format, |schema| AvroFile::new().with_schema(schema))
+}
+
+pub(super) fn confluent_reader(format: &Format<'_>) -> Result<AvroConfluent<()>, SqlError> {
+    let avro = confluent(format)?;
+    match format.options.text(SCHEMA.key) {
+        Some(_) => with_schema(format, |schema| avro.with_reader_schema(schema)),
+        None => Ok(avro),
+    }
+}
+
+pub(super) fn confluent_writer(
+    format: &Format<'_>,
+    default_subject: Option<&str>,
+) -> Result<AvroConfluent<()>, SqlError> {
+    let options = &format.options;
+    let subject = options.text(SUBJECT.key).or(options.text(OLD_SUBJECT.key)).or(default_subject);
+    let subject = subject.ok_or_else(|| options.missing(SUBJECT.key))?;
+    let avro = confluent(format)?;
+    with_schema(format, |schema| avro.with_subject(subject, schema))
+}
+
+fn confluent(format: &Format<'_>) -> Result<AvroConfluent<()>, SqlError> {
+    let options = &format.options;
+    let url = options.text(URL.key).or(options.text(OLD_URL.key)).ok_or_else(|| options.missing(URL.key))?;
+    options.choice(CREDENTIALS.key, &[(CREDENTIALS.default, ())])?;
+    let mut registry = SchemaRegistry::new(url);
+    if let Some((user, password)) = options.parse(USER_INFO.key, "`user:password`", |text| text.split_once(':'))? {
+        registry = registry.with_basic_auth(user, password);
+    }
+    Ok(AvroConfluent::new(registry))
+}
+
+/// Calls `build` with the declared schema, or else with the derived one.
+fn with_schema<T>(format: &Format<'_>, build: impl FnOnce(&str) -> Result<T, FormatError>) -> Result<T, SqlError> {
+    let options = &format.options;
+    options.choice(ENCODING.key, &[(ENCODING.default, ())])?;
+    if let Some(schema) = options.text(SCHEMA.key) {
+        return build(schema).map_err(|error| options.error(SCHEMA.key, format!("is not a valid schema: {error}")));
+    }
+    let mut schema =
+        Derivation { is_legacy: options.get(LEGACY_TIMESTAMPS.key)?.unwrap_or(true), names: BTreeSet::new() };
+    let columns = format.columns.iter().map(|(_, column)| (column.name.as_str(), &column.ty, column.not_null));
+    build(&schema.record(RECORD_NAME, columns).to_string())
+        .map_err(|error| SqlError::new(format.table.span, format!("the table has no valid Avro schema: {error}")))
+}
+
+struct Derivation {
+    is_legacy: bool,
+    /// Of the records so far: the paths `a.b` and `a_b` would get the same.
+    names: BTreeSet<String>,
+}
+
+impl Derivation {
+    /// `fields` gives name, type and whether it is `NOT NULL`.
+    fn record<'a>(&mut self, name: &str, fields: impl Iterator<Item = (&'a str, &'a DataType, bool)>) -> Json {
+        let mut name = name.to_owned();
+        while !self.names.insert(name.clone()) {
+            name.push('_');
+        }
+        let fields = fields.map(|(field, ty, not_null)| {
+            let ty = self.schema(ty, &format!("{name}_{field}"));
+            if not_null {
+                json!({"name": field, "type": ty})
+            } else {
+                json!({"name": field, "type": ["null", ty], "default": null})
+            }
+        });
+        json!({"type": "record", "name": name, "fields": fields.collect::<Json>()})
+    }
+
+    fn schema(&mut self, ty: &DataType, name: &str) -> Json {
+        let logical = |stored: &str, logical: &str| json!({"type": stored, "logicalType": logical});
+        match ty {
+            DataType::Null => "null".into(),
+            DataType::Boolean => "boolean".into(),
+            DataType::TinyInt | DataType::SmallInt | DataType::Int | DataType::IntervalMonths => "int".into(),
+            DataType::BigInt | DataType::IntervalMillis => "long".into(),
+            DataType::Float => "float".into(),
+            DataType::Double => "double".into(),
+            DataType::String => "string".into(),
+            DataType::Bytes => "bytes".into(),
+            DataType::Decimal(precision, scale) => {
+                json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
+            }
+            DataType::Date => logical("int", "date"),
+            DataType::Time(_) => logical("int", "time-millis"),
+            DataType::Timestamp(digits) | DataType::TimestampLtz(digits) => {
+                let local = if self.is_legacy || matches!(ty, DataType::TimestampLtz(_)) { "" } else { "local-" };
+                let unit = match digits {
+                    0..=3 => "millis",
+                    4..=6 => "micros",
+                    _ => "nanos",
+                };
+                logical("long", &format!("{local}timestamp-{unit}"))
+            }
+            DataType::Array(element) => json!({"type": "array", "items": ["null", self.schema(element, name)]}),
+            DataType::Map(_, value) => json!({"type": "map", "values": ["null", self.schema(value, name)]}),
+            DataType::Multiset(_) => json!({"type": "map", "values": ["null", "int"]}),
+            DataType::Row(fields) => {
+                self.record(name, fields.iter().map(|field| (field.name.as_str(), &field.ty, false)))
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Reads the fields of CSV into values.
+
+use std::borrow::Cow;
+
+use perennial_formats::names::match_columns;
+use perennial_formats::{ColumnError, CsvFile, CsvFormat, FormatError};
+use perennial_sql_expr::{DataType, Row, Value};
+use perennial_sql_planner::SqlError;
+
+use super::{DELIMITER, Dialect, HEADER, NULL, SKIP_FIRST};
+use crate::formats::error::{Problem, RowError, excerpt, utf8};
+use crate::formats::node::{self, Member, Node};
+use crate::formats::{Format, Transport, scalar};
+
+#[derive(Clone)]
+pub(in crate::formats) struct Decoder {
+    dialect: Dialect,
+    members: Vec<Member>,
+    capacity: usize,
+    is_lenient: bool,
+    is_by_name: bool,
+    /// Whether a header that was not declared is an error. Among strings alone, it is a valid row.
+    rejects_header: bool,
+    /// The header that `targets` was made for.
+    header: Vec<String>,
+    /// For each field of a row, the index of its member.
+    targets: Vec<Option<usize>>,
+}
+
+impl Decoder {
+    pub(in crate::formats) fn new(format: &Format<'_>, members: Vec<Member>) -> Result<Self, SqlError> {
+        let dialect = Dialect::new(format)?;
+        let is_typed = format.columns.iter().any(|(_, column)| column.ty != DataType::String);
+        Ok(Self {
+            capacity: format.table.columns.len(),
+            is_lenient: format.skips_bad_rows,
+            is_by_name: format.options.flag(HEADER.key)?,
+            rejects_header: is_typed
+                && !dialect.format.header
+                && !format.skips_bad_rows
+                && format.transport == Transport::Files,
+            header: Vec::new(),
+            targets: (0..members.len()).map(Some).collect(),
+            dialect,
+            members,
+        })
+    }
+
+    pub(in crate::formats) fn format(&self) -> &CsvFormat {
+        &self.dialect.format
+    }
+
+    pub(in crate::formats) fn read_message(&self, message: &[u8], out: &mut Vec<Row>) -> Result<(), RowError> {
+        let mut rest = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
+        while let Some(row) = self.format().next_row(&mut rest, true) {
+            if !self.format().is_comment(row) {
+                self.read(row, self.format(), out)?;
+            }
+            if rest.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::formats) fn read_row(
+        &mut self,
+        row: &[u8],
+        file: &CsvFile,
+        out: &mut Vec<Row>,
+    ) -> Result<(), FormatError> {
+        if self.is_by_name && self.header != file.header() {
+            self.match_header(file)?;
+        }
+        Ok(self.read(row, &file.format, out)?)
+    }
+
+    fn match_header(&mut self, file: &CsvFile) -> Result<(), FormatError> {
+        let header = file.header();
+        let columns = match_columns(&self.names(), header).map_err(ColumnError::from)?;
+        if let Some((member, _)) = self.members.iter().zip(&columns).find(|(_, column)| column.is_none()) {
+            let found = header.join(&char::from(file.format.delimiter).to_string());
+            let hint = self.delimiter_hint(&found, &file.format).unwrap_or_else(|| {
+                format!("to read columns by position, set '{}{}' instead", self.dialect.prefix, SKIP_FIRST.key)
+            });
+            let problem = Problem::NotInHeader { name: member.name.clone(), found: excerpt(&found) };
+            return Err(RowError::from(problem).hint(hint).for_whole_file());
+        }
+        self.targets =
+            (0..header.len()).map(|field| columns.iter().position(|column| *column == Some(field))).collect();
+        self.header = header.to_vec();
+        Ok(())
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.members.iter().map(|member| member.name.as_str()).collect()
+    }
+
+    fn read(&self, row: &[u8], format: &CsvFormat, out: &mut Vec<Row>) -> Result<(), RowError> {
+        // In a single column, an empty line is an empty field.
+        if !row.is_empty() || self.targets.len() == 1 {
+            let row = utf8(row)?;
+            out.push(Row::insert(self.values(row, format).map_err(|error| self.explain(error, row, format))?));
+        }
+        Ok(())
+    }
+
+    fn values(&self, row: &str, format: &CsvFormat) -> Result<Vec<Value>, RowError> {
+        let mut values = node::nulls(self.members.len(), self.capacity);
+        let mut rest = Some(row);
+        let mut found = 0;
+        let mut has_surplus = false;
+        while rest.is_some() {
+            let target = self.targets.get(found).copied().flatten();
+            let target = target.and_then(|index| self.members.get(index).zip(values.get_mut(index)));
+            let field = self.take_field(format, &mut rest);
+            found += 1;
+            let Some((member, slot)) = target else {
+                // Spreadsheets pad rows with delimiters.
+                has_surplus |= !field.ok_or(Problem::Quote)?.0.is_empty() && found > self.targets.len();
+                continue;
+            };
+            let (text, is_quoted) = field.ok_or_else(|| RowError::from(Problem::Quote).within(&member.name))?;
+            // A query that reads only strings would not notice the header.
+            if found == 1
+                && self.rejects_header
+                && text.eq_ignore_ascii_case(&member.name)
+                && self.count_names(row, format) == self.members.len()
+            {
+                return Err(Problem::Header.into());
+            }
+            if member.is_used() {
+                *slot = self.value(&text, is_quoted, &member.node).map_err(|error| error.within(&member.name))?;
+            }
+        }
+        let expected = self.targets.len();
+        if has_surplus || found < expected && !self.is_lenient {
+            return Err(Problem::FieldCount { expected, found }.into());
+        }
+        Ok(values)
+    }
+
+    /// The next field, and whether it is quoted or escaped.
+    #[inline]
+    fn take_field<'a>(&self, format: &CsvFormat, rest: &mut Option<&'a str>) -> Option<(Cow<'a, str>, bool)> {
+        let row = (*rest)?;
+        let field = format.take_field(rest)?;
+        let Some(escape) = format.escape.map(char::from) else { return Some(field) };
+        let written = row.get(..row.len() - rest.map_or(0, |rest| rest.len() + 1))?;
+        if !written.contains(escape) || self.dialect.null.as_deref() == Some(written) {
+            return Some(field);
+        }
+        // Flink also has escapes outside quotes, and for more characters.
+        let quote = format.quote.map(char::from).filter(|_| field.1);
+        let mut characters = match quote {
+            Some(quote) => written.split_once(quote)?.1.rsplit_once(quote)?.0.chars(),
+            None => {
+                *rest = None;
+                row.chars()
+            }
+        };
+        let mut text = String::new();
+        while let Some(character) = characters.next() {
+            if quote.is_none() && character == char::from(format.delimiter) {
+                *rest = Some(characters.as_str());
+                break;
+            }
+            let is_escape = character == escape || Some(character) == quote;
+            text.push(if is_escape { unescape(characters.next()?) } else { character });
+        }
+        Some((text.into(), true))
+    }
+
+    fn value(&self, text: &str, is_quoted: bool, node: &Node) -> Result<Value, RowError> {
+        let is_text = matches!(node, Node::Scalar(DataType::String | DataType::Bytes));
+        let can_be_quoted = is_text || matches!(node, Node::Array(_) | Node::Row(_));
+        if self.dialect.null.as_deref() == Some(text) && !(is_quoted && can_be_quoted) {
+            return Ok(Value::Null);
+        }
+        let parts = || text.split(&self.dialect.element_delimiter);
+        let value = match node {
+            Node::Scalar(ty) if is_text || !text.trim_ascii().is_empty() => scalar::parse(text, ty).map_err(|error| {
+                if matches!(text, "NULL" | "null" | "NA" | "N/A" | r"\N") {
+                    return error.hint(format!("set '{}{}' = '{text}'", self.dialect.prefix, NULL.key));
+                }
+                error
+            }),
+            Node::Array(_) if text.is_empty() => Ok(Value::List(Vec::new())),
+            Node::Array(element) => {
+                parts().map(|part| self.value(part, false, element)).collect::<Result<_, _>>().map(Value::List)
+            }
+            Node::Row(members) if !text.is_empty() => self.nested_row(text, members),
+            _ => Ok(Value::Null),
+        };
+        value.or_else(|error| if self.is_lenient { Ok(Value::Null) } else { Err(error) })
+    }
+
+    fn nested_row(&self, text: &str, members: &[Member]) -> Result<Value, RowError> {
+        let parts = text.split(&self.dialect.element_delimiter);
+        let found = parts.clone().count();
+        if found != members.len() && !self.is_lenient {
+            return Err(Problem::FieldCount { expected: members.len(), found }.into());
+        }
+        let mut values = node::nulls(members.len(), 0);
+        for ((member, slot), part) in members.iter().zip(&mut values).zip(parts) {
+            *slot = self.value(part, false, &member.node).map_err(|error| error.within(&member.name))?;
+        }
+        Ok(Value::List(values))
+    }
+
+    /// How many of the columns a row names.
+    fn count_names(&self, row: &str, format: &CsvFormat) -> usize {
+        let mut rest = Some(row);
+        let fields: Vec<_> = std::iter::from_fn(|| Some(format.take_field(&mut rest)?.0)).collect();
+        match_columns(&self.names(), &fields).map_or(0, |columns| columns.iter().flatten().count())
+    }
+
+    /// Names the option that the table seems to lack.
+    #[cold]
+    fn explain(&self, error: RowError, row: &str, format: &CsvFormat) -> RowError {
+        if let Some(hint) = self.delimiter_hint(row, format) {
+            return error.hint(hint);
+        }
+        let named = self.count_names(row, format);
+        if self.rejects_header && (named > 0 || !error.has_hint() && !row.bytes().any(|byte| byte.is_ascii_digit())) {
+            let option = if named == self.members.len() { HEADER } else { SKIP_FIRST };
+            return error
+                .hint(format!("if this line is a header, set '{}{}' = 'true'", self.dialect.prefix, option.key));
+        }
+        error
+    }
+
+    fn delimiter_hint(&self, row: &str, format: &CsvFormat) -> Option<String> {
+        let is_enough = |delimiter: &char| row.split(*delimiter).count() >= self.members.len();
+        let other =
+            [',', ';', '\t', '|'].into_iter().find(is_enough).filter(|_| !is_enough(&format.delimiter.into()))?;
+        Some(format!("it may need '{}{}' = {other:?}", self.dialect.prefix, DELIMITER.key))
+    }
+}
+
+fn unescape(character: char) -> char {
+    match character {
+        '0' => '\0',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        other => other,
+    }
+}

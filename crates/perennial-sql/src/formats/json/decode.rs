@@ -1,0 +1,169 @@
+//! Reads JSON into values, in one pass and without a tree in between.
+
+use perennial_sql_expr::{DataType, Value, Zone, text};
+use perennial_sql_planner::SqlError;
+
+use super::scanner::Scanner;
+use super::{FAIL_ON_MISSING, TIMESTAMPS};
+use crate::formats::error::{Problem, RowError, utf8};
+use crate::formats::node::{self, Member, Node};
+use crate::formats::{Format, scalar};
+
+#[derive(Clone)]
+pub(in crate::formats) struct Decoder {
+    members: Vec<Member>,
+    capacity: usize,
+    prefix: String,
+    is_iso: bool,
+    is_lenient: bool,
+    fails_on_missing: bool,
+}
+
+impl Decoder {
+    pub(in crate::formats) fn new(format: &Format<'_>, members: Vec<Member>) -> Result<Self, SqlError> {
+        let fails_on_missing = format.options.flag(FAIL_ON_MISSING.key)?;
+        if fails_on_missing && format.skips_bad_rows {
+            return Err(format.options.error(FAIL_ON_MISSING.key, "cannot be combined with `ignore-parse-errors`"));
+        }
+        Ok(Self {
+            members,
+            capacity: format.table.columns.len(),
+            prefix: format.prefix.clone(),
+            is_iso: super::is_iso(format)?,
+            is_lenient: format.skips_bad_rows,
+            fails_on_missing,
+        })
+    }
+
+    /// Calls `emit` with the values of each object in the message.
+    #[inline]
+    pub(in crate::formats) fn read(
+        &self,
+        message: &[u8],
+        mut emit: impl FnMut(Vec<Value>) -> Result<(), RowError>,
+    ) -> Result<(), RowError> {
+        let mut json = Scanner::new(utf8(message)?);
+        json.eat("\u{feff}");
+        let mut row = |json: &mut Scanner<'_>| match json.peek() {
+            Some(b'{') => emit(self.object(json, &self.members, self.capacity)?),
+            _ => Err(json.error("an object")),
+        };
+        while let Some(first) = json.peek() {
+            if first == b'[' { json.items(b']', &mut row)? } else { row(&mut json)? }
+        }
+        Ok(())
+    }
+
+    fn object(&self, json: &mut Scanner<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
+        let start = *json;
+        let mut values = node::nulls(members.len(), capacity);
+        let mut next = 0;
+        json.items(b'}', |json| {
+            json.peek();
+            let found = match members.get(next) {
+                Some(member) if json.eat(&member.quoted) => Some((next, member)),
+                _ => node::find(members, &json.string()?, next),
+            };
+            json.colon()?;
+            let Some((index, member)) = found else { return json.skip() };
+            next = index + 1;
+            match values.get_mut(index).filter(|_| member.is_used()) {
+                Some(slot) => self.value(json, &member.node, slot),
+                None => json.skip(),
+            }
+            .map_err(|error| error.within(&member.name))
+        })?;
+        if self.fails_on_missing {
+            check_complete(start, members, &values)?;
+        }
+        Ok(values)
+    }
+
+    /// Writes to `slot`, because returning the value would copy it at each level.
+    #[inline]
+    fn value(&self, json: &mut Scanner<'_>, node: &Node, slot: &mut Value) -> Result<(), RowError> {
+        let first = json.peek();
+        if json.eat("null") {
+            *slot = Value::Null;
+            return Ok(());
+        }
+        match (node, first) {
+            (Node::Scalar(DataType::String), Some(b'"')) => *slot = Value::String(json.string()?.into()),
+            (Node::Scalar(DataType::String), _) => *slot = Value::String(json.compact()?.into()),
+            (Node::Scalar(ty), Some(b'"')) => *slot = self.tolerate(self.quoted(&json.string()?, ty))?,
+            (Node::Scalar(ty), _) if !matches!(ty, DataType::Bytes) => {
+                let mut ahead = *json;
+                if scalar::is_integral(ty)
+                    && let Some(number) = ahead.short_integer()
+                    && ty.wrap(number) == number
+                {
+                    *json = ahead;
+                    *slot = Value::Int(number);
+                } else {
+                    *slot = self.tolerate(unquoted(json.raw()?, ty))?;
+                }
+            }
+            (Node::Row(members), Some(b'{')) => *slot = Value::List(self.object(json, members, 0)?),
+            (Node::Array(element), Some(b'[')) => *slot = self.array(json, element)?,
+            (Node::Map(_, value), Some(b'{')) => *slot = self.map(json, value)?,
+            _ => *slot = self.tolerate(Err(RowError::invalid(json.raw()?, node)))?,
+        }
+        Ok(())
+    }
+
+    /// Only errors of conversion pass through here: after a syntax error the rest of the row has no meaning.
+    #[inline]
+    fn tolerate(&self, value: Result<Value, RowError>) -> Result<Value, RowError> {
+        value.or_else(|error| if self.is_lenient { Ok(Value::Null) } else { Err(error) })
+    }
+
+    #[inline]
+    fn quoted(&self, text: &str, ty: &DataType) -> Result<Value, RowError> {
+        let (other_separator, other_standard) = if self.is_iso { (b' ', "SQL") } else { (b'T', "ISO-8601") };
+        if text.as_bytes().get(scalar::DATE_BYTES) == Some(&other_separator) && ty.is_timestamp() {
+            let hint = format!("set '{}{}' = '{other_standard}'", self.prefix, TIMESTAMPS.key);
+            return Err(RowError::invalid(text, ty).hint(hint));
+        }
+        scalar::parse(text, ty)
+    }
+
+    fn array(&self, json: &mut Scanner<'_>, element: &Node) -> Result<Value, RowError> {
+        let mut elements = Vec::new();
+        json.items(b']', |json| self.value(json, element, elements.push_mut(Value::Null)))?;
+        Ok(Value::List(elements))
+    }
+
+    fn map(&self, json: &mut Scanner<'_>, value: &Node) -> Result<Value, RowError> {
+        let mut entries = Vec::new();
+        json.items(b'}', |json| {
+            let (_, slot) = entries.push_mut((Value::String(json.string()?.into()), Value::Null));
+            json.colon()?;
+            self.value(json, value, slot)
+        })?;
+        Ok(Value::map(entries))
+    }
+}
+
+/// As in Flink, a number loses its fraction in an `INT` or `BIGINT` column.
+#[inline]
+fn unquoted(json: &str, ty: &DataType) -> Result<Value, RowError> {
+    scalar::parse(json, ty).or_else(|error| match ty {
+        DataType::Int | DataType::BigInt => text::parse(json, ty, &Zone::default()).ok_or(error),
+        _ => Err(error),
+    })
+}
+
+/// Scans an object again if it has nulls, to tell explicit ones from missing fields.
+fn check_complete(mut json: Scanner<'_>, members: &[Member], values: &[Value]) -> Result<(), RowError> {
+    let nulls = members.iter().zip(values).filter(|(member, value)| member.is_used() && value.is_null());
+    let mut missing: Vec<&str> = nulls.map(|(member, _)| member.name.as_str()).collect();
+    if !missing.is_empty() {
+        json.items(b'}', |json| {
+            let key = json.string()?;
+            missing.retain(|name| *name != key);
+            json.colon()?;
+            json.skip()
+        })?;
+    }
+    missing.first().map_or(Ok(()), |name| Err(RowError::from(Problem::Missing).within(name)))
+}

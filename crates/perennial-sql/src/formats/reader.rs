@@ -1,0 +1,105 @@
+//! One reader type for all formats, so that each connector is compiled once.
+
+use std::io::Cursor;
+use std::sync::Arc;
+
+use perennial_formats::dynamic::{TableFile, open_avro, open_parquet};
+use perennial_formats::{
+    Avro, AvroConfluent, CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, OpenFile, SeekRead,
+};
+use perennial_sql_expr::Row;
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::physical::Usage;
+
+use super::raw::Raw;
+use super::typed::Converter;
+use super::{Format, Kind, Transport, avro, csv, debezium, json, parquet};
+
+type Open = fn(Box<dyn SeekRead>) -> Result<Box<dyn TableFile>, FormatError>;
+
+/// Gives rows with the format's columns, followed by the requested metadata.
+#[derive(Clone)]
+pub(crate) struct Reader(Decoder);
+
+#[derive(Clone)]
+enum Decoder {
+    Avro(Avro<()>, Converter),
+    AvroConfluent(AvroConfluent<()>, Converter),
+    Csv(csv::Decoder),
+    Debezium(debezium::Decoder),
+    File(Open, Converter),
+    Json(json::Decoder),
+    Raw(Raw),
+}
+
+impl Format<'_> {
+    /// `usage` is by column of the table, and whole beyond its end. `metadata` has keys of [`metadata`](Self::metadata).
+    pub(crate) fn reader(&self, usage: &[Usage], metadata: &[&str]) -> Result<Reader, SqlError> {
+        self.check_types()?;
+        let members = self.members(usage);
+        Ok(Reader(match self.spec.kind {
+            Kind::Avro if self.transport == Transport::Files => Decoder::File(open_avro, Converter::new(self, members)),
+            Kind::Avro => Decoder::Avro(avro::messages(self)?, Converter::new(self, members)),
+            Kind::AvroConfluent => Decoder::AvroConfluent(avro::confluent_reader(self)?, Converter::new(self, members)),
+            Kind::Csv => Decoder::Csv(csv::Decoder::new(self, members)?),
+            Kind::Debezium => Decoder::Debezium(debezium::Decoder::new(self, members, metadata)?),
+            Kind::Json => Decoder::Json(json::Decoder::new(self, members)?),
+            Kind::Parquet => {
+                parquet::check_time_zone(self)?;
+                Decoder::File(open_parquet, Converter::new(self, members))
+            }
+            Kind::Raw => Decoder::Raw(Raw::new(self)?),
+        }))
+    }
+}
+
+impl Reader {
+    fn append(&mut self, message: &[u8], out: &mut Vec<Row>) -> Result<(), FormatError> {
+        match &mut self.0 {
+            Decoder::Avro(avro, converter) => out.push(converter.message(avro.read_value(message)?)?),
+            Decoder::AvroConfluent(avro, converter) => out.push(converter.message(avro.read_value(message)?)?),
+            Decoder::Csv(csv) => csv.read_message(message, out)?,
+            Decoder::Debezium(debezium) => debezium.read(message, out)?,
+            Decoder::File(open, converter) => {
+                for row in converter.clone().file(open(Box::new(Cursor::new(message.to_vec())))?)? {
+                    out.push(row?);
+                }
+            }
+            Decoder::Json(json) => json.read(message, |values| {
+                out.push(Row::insert(values));
+                Ok(())
+            })?,
+            Decoder::Raw(raw) => out.push(Row::insert(vec![raw.read(message)?])),
+        }
+        Ok(())
+    }
+}
+
+impl DeserializationSchema<Row> for Reader {
+    fn deserialize(&mut self, message: &[u8], out: &mut Vec<Row>) -> Result<(), FormatError> {
+        let before = out.len();
+        self.append(message, out).inspect_err(|_| out.truncate(before))
+    }
+
+    fn framing(&self) -> Framing {
+        match self.0 {
+            Decoder::Avro(..) | Decoder::AvroConfluent(..) => Framing::LengthPrefixed,
+            Decoder::Csv(_) => Framing::Rows,
+            Decoder::File(..) => Framing::Whole,
+            Decoder::Debezium(_) | Decoder::Json(_) | Decoder::Raw(_) => Framing::Lines,
+        }
+    }
+
+    fn rows(&self) -> Option<CsvFormat> {
+        if let Decoder::Csv(csv) = &self.0 { Some(csv.format().clone()) } else { None }
+    }
+
+    fn deserialize_row(&mut self, row: &[u8], file: &CsvFile, out: &mut Vec<Row>) -> Result<(), FormatError> {
+        if let Decoder::Csv(csv) = &mut self.0 { csv.read_row(row, file, out) } else { self.deserialize(row, out) }
+    }
+
+    fn file(&self) -> Option<OpenFile<Row>> {
+        let Decoder::File(open, converter) = self.0.clone() else { return None };
+        Some(Arc::new(move |file, _| converter.clone().file(open(file)?)))
+    }
+}

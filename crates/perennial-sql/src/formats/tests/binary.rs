@@ -1,0 +1,102 @@
+//! Avro, Parquet and raw bytes.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+
+use ::parquet::data_type::{Int96, Int96Type};
+use ::parquet::file::writer::SerializedFileWriter;
+use ::parquet::schema::parser::parse_message_type;
+
+use super::round_trip::{nested, round_trip};
+use super::*;
+
+#[test]
+fn a_file_is_read_into_other_types_only_if_its_values_fit() {
+    for (written, json, declared, expected) in [
+        (T::Int, "300", T::Decimal(5, 1), "(300.0, NULL)"),
+        (T::Int, "300", T::TinyInt, "!column `a`: `300` is not a valid TINYINT"),
+        (T::Double, "2", T::Int, "(2, NULL)"),
+        (T::Double, "1e300", T::Float, "!FLOAT"),
+        (T::Decimal(5, 2), "1.25", T::Double, "(1.25, NULL)"),
+        (T::Decimal(5, 2), "1.25", T::BigInt, "!BIGINT"),
+        (T::Date, r#""2025-01-02""#, T::Timestamp(3), "!TIMESTAMP"),
+        (T::Timestamp(9), r#""2025-01-02 03:04:05.678""#, T::TimestampLtz(1), "(2025-01-02 03:04:05.6, NULL)"),
+        (T::BigInt, "1700000000000000", T::Timestamp(6), "!TO_TIMESTAMP_LTZ"),
+        (T::Array(T::Int.into()), "[1]", T::String, "!STRING"),
+    ] {
+        let written = [written];
+        let rows = from_json(&written, &format!(r#"{{"a":{json}}}"#));
+        for name in ["avro", "parquet"] {
+            let file = write(&table(name, &written), Files, &rows).unwrap();
+            check(&show(&table(name, &[declared.clone(), T::Int]), &[], &file), expected);
+        }
+    }
+}
+
+#[test]
+fn columns_of_files_are_found_by_name() {
+    for (name, written) in [("avro", "unitPrice"), ("parquet", "Unit (price)")] {
+        let mut table = table(name, &[T::Int]);
+        table.columns[0].name = written.into();
+        let file = write(&table, Files, &[Row::insert(vec![Value::Int(1)])]).unwrap();
+        for (declared, expected) in [("unit_price", "(1)"), ("other", "!none of its columns")] {
+            table.columns[0].name = declared.into();
+            check(&show(&table, &[], &file), expected);
+        }
+    }
+}
+
+#[test]
+fn int96_timestamps_keep_their_nanoseconds() {
+    let schema = parse_message_type("message m { required int96 a; }").unwrap();
+    let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), Default::default()).unwrap();
+    let mut group = file.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    let times = [2_440_587, 5_373_484].map(|julian_day| Int96::from(vec![1_000_000_007, 0, julian_day]));
+    column.typed::<Int96Type>().write_batch(&times, None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    let rows = show(&table("parquet", &[T::Timestamp(9)]), &[], &file.into_inner().unwrap());
+    check(&rows, "(1969-12-31 00:00:01.000000007)(9999-12-31 00:00:01.000000007)");
+}
+
+#[test]
+fn bytes_of_messages() {
+    let long = r#"avro schema={"type":"record","name":"r","fields":[{"name":"a","type":"long"}]}"#;
+    for (declaration, ty, not_null, value, expected) in [
+        ("avro", T::Int, false, Value::Int(3), &[2, 6][..]),
+        ("avro", T::Int, true, Value::Int(3), &[6]),
+        (long, T::Int, false, Value::Int(3), &[6]),
+        ("raw", T::SmallInt, false, Value::Int(-2), &[255, 254]),
+        ("raw charset=iso-8859-1", T::String, false, Value::String("ä".into()), &[0xe4]),
+    ] {
+        let mut table = table(declaration, &[ty]);
+        table.columns[0].not_null = not_null;
+        let rows = [Row::insert(vec![value])];
+        let framed = write(&table, Messages, &rows).unwrap();
+        assert_eq!(&framed[4..], expected);
+        assert_eq!(read(&table, Messages, &[], &framed).unwrap(), rows);
+    }
+}
+
+#[test]
+fn a_schema_is_registered_and_fetched() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let declaration = format!("avro-confluent url=http://{} basic-auth.user-info=u:p", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        // The body of the registration is also the answer to the lookup.
+        let mut answer = r#"{"id":7}"#.to_owned();
+        for expected in ["POST /subjects/t%2Dvalue ", "GET /schemas/ids/7 "] {
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let head: Vec<_> =
+                stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            assert!(head[0].starts_with(expected) && head.iter().any(|line| line.ends_with("Basic dTpw")), "{head:?}");
+            let length =
+                head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+            let body = std::io::read_to_string(stream.by_ref().take(length.unwrap_or(0))).unwrap();
+            write!(stream.get_mut(), "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{answer}", answer.len()).unwrap();
+            answer = body;
+        }
+    });
+    round_trip(&declaration, Messages, &nested());
+}

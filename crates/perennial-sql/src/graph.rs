@@ -1,0 +1,193 @@
+//! Builds the dataflow of a plan.
+//!
+//! The engine rebalances between operators of different parallelism, which would let a retraction overtake its row. So every
+//! updating stream gets an explicit partitioner. Rescaling preserves partitioners, and keeps both ends of a forward edge equal.
+
+use std::collections::BTreeMap;
+
+use perennial::testing::Verifier;
+use perennial::{DataStream, Key, StreamExecutionEnvironment};
+use perennial_sql_expr::{Row, RowKey, RowKind};
+use perennial_sql_planner::physical::{Calc, Operator, Plan, Step};
+use perennial_sql_planner::table::Changes;
+use perennial_sql_planner::{Span, SqlError};
+
+use crate::operators::sorted::{materialize, temporal_sort, top_n};
+use crate::operators::{Context, aggregate, calc, consumers, deduplicate, join, over, unnest, values, window};
+use crate::{connect, verify};
+
+/// Adds the plan's operators to `env`. Returns the result of a `SELECT`. There is a verifier under `perennial chaos`.
+pub(crate) fn build(
+    env: &StreamExecutionEnvironment,
+    plan: &Plan,
+    verifier: Option<&Verifier>,
+) -> Result<Option<DataStream<Row>>, SqlError> {
+    let mut graph = Graph { env, plan, verifier, streams: BTreeMap::new(), result: None };
+    for (index, step) in plan.steps.iter().enumerate() {
+        // A `Calc` may have been built with an earlier one.
+        if !graph.streams.contains_key(&index) {
+            graph.add(index, step)?;
+        }
+    }
+    Ok(graph.result)
+}
+
+struct Graph<'a> {
+    env: &'a StreamExecutionEnvironment,
+    plan: &'a Plan,
+    verifier: Option<&'a Verifier>,
+    /// The output of each step.
+    streams: BTreeMap<usize, DataStream<Row>>,
+    result: Option<DataStream<Row>>,
+}
+
+impl Graph<'_> {
+    fn add(&mut self, index: usize, step: &Step) -> Result<(), SqlError> {
+        let plan = self.plan;
+        let context = Context {
+            step,
+            inputs: step.inputs.iter().filter_map(|input| plan.steps.get(*input)).collect(),
+            steps: &plan.steps,
+            settings: &plan.settings,
+            name: plan.describe(index),
+        };
+        let inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
+        match (&step.operator, inputs.as_slice()) {
+            (Operator::Source(source), []) => {
+                let mut rows = verify::source(self.verifier, connect::source(self.env, source, &context)?, step);
+                if step.changes == Changes::Retract {
+                    rows = consumers::guard(&keep_order(rows, step), &source.table.name, &context);
+                }
+                self.set_output(index, rows);
+            }
+            (Operator::Sink(table), [rows]) => match self.verifier {
+                Some(verifier) => verify::sink(verifier, rows, table, &context)?,
+                None => connect::sink(rows, table, &context)?,
+            },
+            (Operator::Collect, [rows]) => {
+                self.result = Some(if context.is_updating(0) { rows.global() } else { rows.clone() })
+            }
+            // These two add no operator, so their inputs keep their partitioners.
+            (Operator::Union, [first, others @ ..]) => _ = self.streams.insert(index, first.union(others)),
+            (Operator::Calc(calc), [rows]) if calc::is_identity(calc, context.input_columns(0).len()) => {
+                self.streams.insert(index, rows.clone());
+            }
+            (Operator::Calc(calc), [rows]) => self.add_calcs(index, calc, rows, &context),
+            _ => self.set_output(index, operator(self.env, &inputs, &context)?),
+        }
+        Ok(())
+    }
+
+    /// Builds a `Calc` together with the later ones that have the same input.
+    fn add_calcs(&mut self, index: usize, calc: &Calc, rows: &DataStream<Row>, context: &Context<'_>) {
+        let mut indexes = vec![index];
+        let mut siblings = Vec::new();
+        for (index, step) in self.plan.steps.iter().enumerate().skip(index + 1) {
+            if let Operator::Calc(sibling) = &step.operator
+                && step.inputs == context.step.inputs
+                && !calc::is_identity(sibling, context.input_columns(0).len())
+            {
+                indexes.push(index);
+                siblings.push(sibling);
+            }
+        }
+        for (index, output) in indexes.into_iter().zip(calc::build(rows, calc, &siblings, context)) {
+            self.set_output(index, output);
+        }
+    }
+
+    fn set_output(&mut self, index: usize, rows: DataStream<Row>) {
+        self.streams.extend(self.plan.steps.get(index).map(|step| (index, keep_order(rows, step))));
+    }
+}
+
+/// Builds a step that has one output of its own.
+pub(crate) fn operator(
+    env: &StreamExecutionEnvironment,
+    inputs: &[DataStream<Row>],
+    context: &Context<'_>,
+) -> Result<DataStream<Row>, SqlError> {
+    Ok(match (&context.step.operator, inputs) {
+        (Operator::Values(rows), []) => values::build(env, rows, context),
+        (Operator::Normalize(keys), [rows]) => deduplicate::normalize(rows, keys, context),
+        (Operator::Unnest(spec), [rows]) => unnest::build(rows, spec, context),
+        (Operator::AssignWindows(spec), [rows]) => window::assign(rows, spec, context),
+        (Operator::Aggregate(spec), [rows]) => aggregate::build(rows, spec, context),
+        (Operator::WindowAggregate(spec), [rows]) => window::aggregate(rows, spec, context),
+        (Operator::Over(spec), [rows]) => over::build(rows, spec, context),
+        (Operator::Deduplicate(spec), [rows]) => deduplicate::build(rows, spec, context),
+        (Operator::TopN(spec), [rows]) => top_n::build(rows, spec, context),
+        (Operator::TemporalSort(order), [rows]) => temporal_sort::build(rows, order, context),
+        (Operator::Join(spec), [left, right]) => join::build(left, right, spec, context),
+        (Operator::Lookup(spec), [rows]) => connect::lookup(rows, spec, context)?,
+        (Operator::Materialize(keys), [rows]) => materialize::build(rows, keys, context),
+        (Operator::DropUpdateBefore, [rows]) => {
+            rows.filter(|row| row.kind != RowKind::UpdateBefore).name(&context.name).uid(&context.step.uid)
+        }
+        _ => {
+            let message = format!("internal error: `{}` was planned with {} inputs", context.name, inputs.len());
+            return Err(SqlError::new(Span::default(), message));
+        }
+    })
+}
+
+/// Chooses how a step's output reaches operators that do not partition it themselves.
+fn keep_order(rows: DataStream<Row>, step: &Step) -> DataStream<Row> {
+    let can_forward = rows.parallelism() == Some(rows.environment().parallelism());
+    match &step.operator {
+        // Keeps the written order, and does not tie the rest of the job to a source that cannot be rescaled.
+        Operator::Values(_) => rows.global(),
+        _ if step.changes == Changes::InsertOnly => rows,
+        _ if can_forward => rows.forward(),
+        Operator::Source(source) if !source.table.primary_key.is_empty() => {
+            let key = source.table.primary_key.clone();
+            rows.partition_custom(move |row, subtasks| RowKey::new(&row.values, &key).key_hash() % subtasks)
+        }
+        _ => rows.global(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_sql_expr::Value;
+    use perennial_sql_planner::physical::Source;
+    use perennial_sql_planner::table::Table;
+
+    use super::*;
+
+    #[test]
+    fn changes_from_a_single_subtask_keep_their_order_in_a_parallel_job() {
+        for primary_key in [vec![], vec![0]] {
+            let table = Table {
+                name: "t".to_owned(),
+                span: Span::default(),
+                columns: Vec::new(),
+                primary_key,
+                partitioned_by: Vec::new(),
+                watermark: None,
+                options: Vec::new(),
+            };
+            let operator = Operator::Source(Source { table: table.into(), usage: Vec::new() });
+            let step = Step {
+                operator,
+                inputs: Vec::new(),
+                columns: Vec::new(),
+                changes: Changes::Retract,
+                uid: String::new(),
+            };
+            let env = StreamExecutionEnvironment::local();
+            env.set_parallelism(3);
+            let rows =
+                env.from_collection((0..20_000).map(|n| Row::insert(vec![Value::Int(n % 7), Value::Int(n / 7)])));
+            // Each subtask has its own copy.
+            let mut versions = BTreeMap::new();
+            let skips_a_version = move |row: &Row| {
+                let version = row.get(1).as_int().unwrap();
+                versions.insert(row.get(0).clone(), version).unwrap_or(-1) != version - 1
+            };
+            let misplaced = keep_order(rows, &step).filter(skips_a_version).collect();
+            env.execute("order").unwrap();
+            assert_eq!(misplaced.take().len(), 0);
+        }
+    }
+}

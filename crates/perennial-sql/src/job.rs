@@ -1,0 +1,96 @@
+//! The job `sql` of the `perennial` binary. Every process that needs its graph plans the script again.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use perennial::testing::Verifier;
+use perennial::{Args, JobError, StreamExecutionEnvironment};
+use perennial_sql_planner::physical::{Operator, Source, Step};
+use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
+use perennial_types::config::options::{PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS, STATE_RECOVERY_PATH};
+use perennial_types::{PlanRequest, local_path};
+
+use crate::{Error, execute, graph, read_script};
+
+/// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`.
+pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
+    let (name, text) = script(env, args)?;
+    let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
+    let values = values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set it to a JSON array of strings"))?;
+    let mut session = Session::new();
+    let built = secrets::insert(&text, &values).and_then(|text| {
+        let job = only_insert(&mut session, name, &text)?;
+        job.options.iter().for_each(|(key, value)| _ = env.set_option(key, value));
+        env.set_job_name(&job.name).set_option(PIPELINE_SQL_SCRIPT.key, &secrets::redact(&job.script));
+        graph::build(env, &job.plan, Verifier::new(args).ok().as_ref())
+    });
+    built.map(drop).map_err(|error| Error::rendered(&session, &error))
+}
+
+/// What submits a planned statement as the job `entry`. Passwords go into an option, because arguments are shown to everyone.
+pub fn request(entry: &str, job: &Job, mut config: BTreeMap<String, String>) -> Result<PlanRequest, SqlError> {
+    job.plan.steps.iter().try_for_each(check_path)?;
+    config.extend(job.options.clone());
+    // An operator that refuses its plan must point into the user's script, not into the generated one.
+    graph::build(&crate::local::environment(&config), &job.plan, None)?;
+    let (script, values) = secrets::extract(&job.script);
+    if !values.is_empty() {
+        config.insert(PIPELINE_SQL_SECRETS.key.to_owned(), serde_json::Value::from(values).to_string());
+    }
+    Ok(PlanRequest { job: Some(entry.to_owned()), args: vec!["--script".to_owned(), script], config })
+}
+
+/// The file connectors refuse this too, but without a position.
+fn check_path(step: &Step) -> Result<(), SqlError> {
+    let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { return Ok(()) };
+    let relative = table.option("path").filter(|path| local_path(&path.value).is_ok_and(|path| !path.starts_with('/')));
+    relative.map_or(Ok(()), |path| {
+        Err(SqlError::new(path.value_span, "a job on a cluster cannot use a relative path")
+            .hint("name an absolute path that all TaskManagers have, or run the statement here with --local"))
+    })
+}
+
+fn usage(problem: &str, remedy: &str) -> Error {
+    JobError::Job { problem: problem.to_owned(), remedy: remedy.to_owned() }.into()
+}
+
+fn script<'a>(env: &StreamExecutionEnvironment, args: &'a Args) -> Result<(&'a str, String), Error> {
+    let remedy = "attach a file to the job (`--files`, or `files` in a job file) and pass `--file NAME`";
+    let has_password = |text| secrets::extract(text).1.iter().any(|value| !secrets::is_placeholder(value));
+    match (args.get("file"), args.get("script")) {
+        // A path could name different scripts on different machines, or after a restart.
+        (Some(name), None) if name.contains('/') => Err(usage("`--file` takes a name without directories", remedy)),
+        (Some(name), None) => Ok((name, read_script(name, File::open(env.cached_file(name)?))?)),
+        (None, Some(text)) if has_password(text) => {
+            Err(usage("the web UI would show the password in `--script`", remedy))
+        }
+        (None, Some(text)) => Ok(("--script", text.to_owned())),
+        _ => Err(usage("the job needs either `--file NAME` or `--script SQL`", remedy)),
+    }
+}
+
+fn only_insert(session: &mut Session, name: &str, text: &str) -> Result<Job, SqlError> {
+    let mut found = None;
+    for statement in session.load(name, text)? {
+        let refusal = |message: &str, hint: &str| Err(SqlError::new(statement.span, message).hint(hint));
+        match execute(session, &statement)? {
+            Action::Insert(_) if found.is_some() => {
+                return refusal("a job can have only one INSERT", "combine them: EXECUTE STATEMENT SET BEGIN … END;");
+            }
+            Action::Insert(job) if job.options.contains_key(STATE_RECOVERY_PATH.key) => {
+                return refusal(
+                    "the script of a job cannot SET its savepoint",
+                    "use `-s`, or `initial-savepoint` in a job file",
+                );
+            }
+            Action::Insert(job) => found = Some(job),
+            Action::Query(_) | Action::StopJob { .. } => {
+                return refusal("this statement cannot be part of a job", "run it with `perennial sql`");
+            }
+            Action::Warn(warning) => tracing::warn!("{warning}"),
+            Action::Quit => break,
+            _ => {}
+        }
+    }
+    found.ok_or_else(|| SqlError::new(Span::default(), format!("{name} has no INSERT statement")))
+}

@@ -1,0 +1,112 @@
+//! Runs a statement in this process.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use perennial::testing::TestJob;
+use perennial::{JobError, Sink, StreamExecutionEnvironment, UserError};
+use perennial_sql_expr::{Field, Row, Zone};
+use perennial_sql_planner::{Action, Job, Session, SqlError};
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, MANAGED_MEMORY_SIZE, PARALLELISM_DEFAULT};
+use perennial_types::error_chain;
+
+use crate::{Error, execute, graph};
+
+/// Batches that wait for the reader of a result. A slow reader then slows the query down.
+const QUEUED_BATCHES: usize = 4;
+
+/// How soon the end of a job, or the wish to cancel it, is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// State beyond this goes to disk.
+const STATE_MEMORY: &str = "256 mb";
+
+/// Without checkpoints, an endless `INSERT` would never commit.
+const CHECKPOINT_INTERVAL: &str = "10 s";
+
+/// A query ignores these: a restart would repeat its rows, and the session's savepoint belongs to an `INSERT`.
+const RECOVERY_OPTIONS: [&str; 3] = ["execution.checkpointing.", "execution.state-recovery.", "restart-strategy."];
+
+struct ResultSink(SyncSender<Vec<Row>>);
+
+impl Sink<Row> for ResultSink {
+    fn write(&mut self, batch: &mut Vec<Row>) -> Result<(), UserError> {
+        // Without a reader, the job is being cancelled.
+        _ = self.0.send(std::mem::take(batch));
+        Ok(())
+    }
+}
+
+pub(crate) fn environment(options: &BTreeMap<String, String>) -> StreamExecutionEnvironment {
+    let env = StreamExecutionEnvironment::local();
+    env.set_option(PARALLELISM_DEFAULT.key, PARALLELISM_DEFAULT.default)
+        .set_option(MANAGED_MEMORY_SIZE.key, STATE_MEMORY);
+    options.iter().for_each(|(key, value)| _ = env.set_option(key, value));
+    env
+}
+
+/// Runs a job to its end, or until `receive` returns false. `receive` gets the rows of a query, and empty batches while
+/// there are none. The job's own options override `options`.
+pub fn run_local(
+    job: &Job,
+    mut options: BTreeMap<String, String>,
+    receive: &mut dyn FnMut(Vec<Row>) -> bool,
+) -> Result<(), SqlError> {
+    options.extend(job.options.clone());
+    options.entry(CHECKPOINTING_INTERVAL.key.to_owned()).or_insert_with(|| CHECKPOINT_INTERVAL.to_owned());
+    let is_query = job.result_columns().is_some();
+    if is_query {
+        options.retain(|key, _| !RECOVERY_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
+    }
+    let env = environment(&options);
+    let (sender, batches) = sync_channel(QUEUED_BATCHES);
+    if let Some(rows) = graph::build(env.set_job_name(&job.name), &job.plan, None)? {
+        let sender = sender.clone();
+        rows.sink_to(move |_| ResultSink(sender.clone())).name("Result").set_parallelism(1);
+    }
+    let failed = |error: JobError| SqlError::new(job.span, error_chain(&error));
+    let running = TestJob::start(&env).map_err(failed)?;
+    while !running.has_ended() {
+        if !receive(batches.recv_timeout(POLL_INTERVAL).unwrap_or_default()) {
+            // Releases a sink that waits for the queue.
+            drop(batches);
+            // Stopping commits what the sinks have written.
+            return if is_query { running.cancel().map(drop) } else { running.stop().map(drop) }.map_err(failed);
+        }
+    }
+    batches.try_iter().all(receive);
+    running.wait().map(drop).map_err(failed)
+}
+
+/// All changes of one `SELECT`.
+#[derive(Debug)]
+pub struct QueryResult {
+    /// Its columns.
+    pub columns: Vec<Field>,
+    /// In the order of arrival.
+    pub rows: Vec<Row>,
+    /// The session's time zone.
+    pub zone: Zone,
+}
+
+/// Runs the queries and inserts of a script in this process, and keeps the results in memory. Errors call it `script.sql`.
+pub fn run_script(script: &str) -> Result<Vec<QueryResult>, Error> {
+    let mut session = Session::new();
+    collect_results(&mut session, script).map_err(|error| Error::rendered(&session, &error))
+}
+
+fn collect_results(session: &mut Session, script: &str) -> Result<Vec<QueryResult>, SqlError> {
+    let mut results = Vec::new();
+    for statement in session.load("script.sql", script)? {
+        let (Action::Query(job) | Action::Insert(job)) = execute(session, &statement)? else { continue };
+        let mut rows = Vec::new();
+        run_local(&job, BTreeMap::new(), &mut |batch| {
+            rows.extend(batch);
+            true
+        })?;
+        let zone = job.plan.settings.zone.clone();
+        results.extend(job.result_columns().map(|columns| QueryResult { columns: columns.to_vec(), rows, zone }));
+    }
+    Ok(results)
+}

@@ -1,0 +1,86 @@
+//! `GROUP BY` without a window, and the accumulators that windows and `OVER` share with it.
+
+mod accumulator;
+mod group;
+mod layout;
+#[cfg(test)]
+pub(super) mod model;
+mod multisets;
+mod numeric;
+#[cfg(test)]
+mod tests;
+
+use perennial::{DataStream, KeyState, Record, UserError};
+use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_planner::physical::Aggregate;
+use perennial_sql_planner::table::Changes;
+
+pub(super) use self::accumulator::Needs;
+pub(super) use self::group::{Aggregator, Group};
+pub(super) use self::layout::setup;
+pub(super) use self::multisets::Multisets;
+use super::keyed::{Call, Keyed, RowFunction};
+use super::{Context, key_by, lineage};
+
+pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
+    let calls = lineage::calls(context, &spec.calls);
+    let needs = Needs { retract: context.is_updating(0), merge: false };
+    let function = GroupBy {
+        aggregator: Aggregator::new(&calls, context.input_columns(0), needs),
+        key_count: spec.keys.len(),
+        repeats_results: context.ttl().is_some() && context.step.changes != Changes::InsertOnly,
+    };
+    let setup = setup(context, &spec.keys, &calls, needs, "aggregates");
+    key_by(rows, &spec.keys, context.ttl()).transform(setup, Keyed::new(function)).uid(&context.step.uid)
+}
+
+#[derive(Clone, Default, Record)]
+struct GroupState {
+    group: Group,
+    sets: Multisets,
+}
+
+struct GroupBy {
+    aggregator: Aggregator,
+    key_count: usize,
+    /// Emits unchanged results too, so that they do not expire downstream while their group is active.
+    repeats_results: bool,
+}
+
+impl RowFunction<GroupState> for GroupBy {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
+        let is_new = state.group.rows() == 0;
+        if is_new && row.kind.is_retraction() {
+            return Ok(());
+        }
+        let aggregator = &self.aggregator;
+        let GroupState { group, sets } = &mut **state;
+        aggregator.remove_unused([&*group], sets);
+        if is_new {
+            *group = aggregator.group();
+            aggregator.add(group, &row.values, sets);
+        }
+        let mut current = Vec::with_capacity(self.key_count + aggregator.width());
+        call.key.key().0.append_values(&mut current)?;
+        aggregator.append_results(group, sets, &mut current);
+        if is_new {
+            call.out.push(Row::insert(current));
+            return Ok(());
+        }
+        aggregator.apply(group, &row, sets);
+        if group.rows() == 0 {
+            call.out.push(Row::new(RowKind::Delete, current));
+            state.clear();
+            return Ok(());
+        }
+        let mut updated = row.values;
+        updated.clear();
+        updated.reserve_exact(current.len());
+        updated.extend(current.iter().take(self.key_count).cloned());
+        aggregator.append_results(group, sets, &mut updated);
+        if self.repeats_results || updated.get(self.key_count..) != current.get(self.key_count..) {
+            call.out.extend([Row::new(RowKind::UpdateBefore, current), Row::new(RowKind::UpdateAfter, updated)]);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! Filters and projections.
+
+use std::mem::take;
+
+use perennial::operator::{Operator, OperatorSetup};
+use perennial::{Collector, DataStream, OutputTag, ProcessFunction, UserError};
+use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, Value, Zone};
+use perennial_sql_planner::physical::Calc;
+
+use super::Context;
+use super::paths::{Path, Reads, path, take_at};
+
+/// Whether it only renames the columns of its input.
+pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
+    calc.filter.is_none() && calc.projection.iter().map(Expr::as_column).eq((0..input_width).map(Some))
+}
+
+/// One operator for `calc` and for `siblings`, which read the same input: separate ones would each get a copy of every row.
+/// Returns their outputs, that of `calc` first.
+pub(crate) fn build(
+    rows: &DataStream<Row>,
+    calc: &Calc,
+    siblings: &[&Calc],
+    context: &Context<'_>,
+) -> Vec<DataStream<Row>> {
+    let zone = &context.settings.zone;
+    let tags: Vec<OutputTag<Row>> = (0..siblings.len()).map(|index| OutputTag::new(&index.to_string())).collect();
+    let operator = Calcs {
+        main: Program::new(calc, zone),
+        siblings: siblings.iter().map(|sibling| Program::new(sibling, zone)).zip(tags.iter().cloned()).collect(),
+        watermark: i64::MIN,
+    };
+    let name = if siblings.is_empty() {
+        context.name.clone()
+    } else {
+        format!("{} and {} more", context.name, siblings.len())
+    };
+    let main = rows.transform(OperatorSetup::new(&name).stateless(), operator).uid(&context.step.uid);
+    [main.clone()].into_iter().chain(tags.iter().map(|tag| main.get_side_output(tag))).collect()
+}
+
+#[derive(Clone)]
+struct Calcs {
+    main: Program,
+    siblings: Vec<(Program, OutputTag<Row>)>,
+    watermark: i64,
+}
+
+impl ProcessFunction<Row, Row> for Calcs {
+    fn process_element(&mut self, row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        let watermark = self.watermark;
+        // The last program that accepts the row may consume it.
+        let mut last = None;
+        for (program, tag) in &mut self.siblings {
+            if program.accepts(&row, watermark)?
+                && let Some((earlier, tag)) = last.replace((program, &*tag))
+            {
+                out.output(tag, earlier.project_copy(&row, watermark)?);
+            }
+        }
+        if self.main.accepts(&row, watermark)? {
+            if let Some((earlier, tag)) = last {
+                out.output(tag, earlier.project_copy(&row, watermark)?);
+            }
+            out.collect(self.main.project(row, watermark)?);
+        } else if let Some((program, tag)) = last {
+            out.output(tag, program.project(row, watermark)?);
+        }
+        Ok(())
+    }
+}
+
+impl Operator<Row> for Calcs {
+    fn on_watermark(&mut self, watermark: i64, _: &mut Collector<'_, Row>) -> Result<i64, UserError> {
+        self.watermark = watermark;
+        Ok(watermark)
+    }
+}
+
+#[derive(Clone)]
+struct Program {
+    filter: Option<Evaluator>,
+    outputs: Vec<Output>,
+    /// The outputs are the first columns of the input.
+    is_prefix: bool,
+    /// The allocation of the previous input row, for the next output row.
+    spare: Vec<Value>,
+}
+
+#[derive(Clone)]
+struct Output {
+    evaluator: Evaluator,
+    /// Where to move the value from, if no later output reads it.
+    moved_from: Option<Path>,
+}
+
+impl Program {
+    fn new(calc: &Calc, zone: &Zone) -> Self {
+        let mut read_later = Reads::default();
+        let mut outputs = Vec::new();
+        for expr in calc.projection.iter().rev() {
+            let moved_from = path(expr).filter(|path| !read_later.overlaps(path));
+            outputs.push(Output { evaluator: Evaluator::new(expr, zone), moved_from });
+            read_later.add(expr);
+        }
+        outputs.reverse();
+        Self {
+            filter: calc.filter.as_ref().map(|filter| Evaluator::new(filter, zone)),
+            outputs,
+            is_prefix: calc.projection.iter().enumerate().all(|(index, expr)| expr.as_column() == Some(index)),
+            spare: Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn accepts(&self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
+        let Some(filter) = &self.filter else { return Ok(true) };
+        Ok(matches!(filter.eval_at(&row.values, watermark)?, Value::Bool(true)))
+    }
+
+    fn project_copy(&self, row: &Row, watermark: i64) -> Result<Row, EvalError> {
+        let mut values = Vec::with_capacity(self.outputs.len());
+        for output in &self.outputs {
+            values.push(output.evaluator.eval_at(&row.values, watermark)?);
+        }
+        Ok(Row::new(row.kind, values))
+    }
+
+    #[inline]
+    fn project(&mut self, mut row: Row, watermark: i64) -> Result<Row, EvalError> {
+        if self.is_prefix {
+            row.values.truncate(self.outputs.len());
+            return Ok(row);
+        }
+        let width = self.outputs.len();
+        let mut values = if self.spare.capacity() >= width { take(&mut self.spare) } else { Vec::with_capacity(width) };
+        for output in &self.outputs {
+            values.push(match &output.moved_from {
+                Some(path) => take_at(&mut row.values, path),
+                None => output.evaluator.eval_at(&row.values, watermark)?,
+            });
+        }
+        row.values.clear();
+        self.spare = row.values;
+        Ok(Row::new(row.kind, values))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_sql_expr::{DataType, ExprKind, Field, functions};
+
+    use super::*;
+
+    #[test]
+    fn moving_values_gives_the_same_row_as_copying_them() {
+        let nested = Expr::column(1, DataType::Row(["a", "b"].map(|name| Field::new(name, DataType::Int)).into()));
+        let field = |index| Expr { kind: ExprKind::Field(Box::new(nested.clone()), index), ty: DataType::Int };
+        let plain = Expr::column(0, DataType::Int);
+        let sum = functions::call("+", vec![plain.clone(), field(0)]).unwrap();
+        let choices = [plain, field(0), field(1), sum, nested];
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..300 {
+            let projection = (0..rng.u8(..5)).map(|_| rng.choice(&choices).unwrap().clone()).collect();
+            let mut program = Program::new(&Calc { filter: None, projection }, &Zone::default());
+            for nested in [Value::Null, Value::List(vec![Value::Int(2), Value::Int(4)])] {
+                let row = Row::insert(vec![Value::Int(1), nested]);
+                assert_eq!(program.project_copy(&row, 0).unwrap(), program.project(row, 0).unwrap());
+            }
+        }
+    }
+}

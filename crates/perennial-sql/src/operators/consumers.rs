@@ -1,0 +1,86 @@
+//! Refuses a new stateful operator over a restored updating stream: it would get retractions of rows that it never had.
+//!
+//! A new operator has no state to compare, so the producer of the stream stores who consumes it. A keyed operator does that in its
+//! signature. A source has none, and is followed by a [`guard`].
+
+use std::collections::BTreeSet;
+
+use perennial::operator::{self, OperatorSetup};
+use perennial::{
+    Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, SuppressRestarts,
+    UserError,
+};
+use perennial_sql_expr::Row;
+use perennial_sql_planner::physical::Operator;
+use perennial_sql_planner::table::Changes;
+
+use super::Context;
+
+const STATE: &str = "consumers";
+
+/// The uids of the nearest stateful operators that get a step's retractions.
+pub(super) fn of(context: &Context) -> Vec<String> {
+    if context.step.changes == Changes::InsertOnly {
+        return Vec::new();
+    }
+    let mut reached = BTreeSet::from_iter(context.steps.iter().position(|step| step.uid == context.step.uid));
+    let mut uids = Vec::new();
+    for (index, step) in context.steps.iter().enumerate() {
+        if step.inputs.iter().any(|input| reached.contains(input)) {
+            match step.operator {
+                Operator::Calc(_)
+                | Operator::Union
+                | Operator::Unnest(_)
+                | Operator::AssignWindows(_)
+                | Operator::DropUpdateBefore => _ = reached.insert(index),
+                Operator::Sink(_) | Operator::Collect => {}
+                _ => uids.push(step.uid.clone()),
+            }
+        }
+    }
+    uids
+}
+
+/// Passes on the rows of a source with retractions. Fails before the first one if a restored job has a new consumer for them.
+pub(crate) fn guard(rows: &DataStream<Row>, table: &str, context: &Context) -> DataStream<Row> {
+    let guard = Guard { table: table.to_owned(), consumers: of(context) };
+    rows.transform(OperatorSetup::new("RestoreCheck"), guard).uid(&format!("{}/consumers", context.step.uid))
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "`{uid}` is new, and would get retractions of rows that `{table}` gave before the savepoint; start without the savepoint, \
+     or read the changelog from its beginning through a table with another name"
+)]
+struct NewConsumer {
+    uid: String,
+    table: String,
+}
+
+#[derive(Clone)]
+struct Guard {
+    table: String,
+    consumers: Vec<String>,
+}
+
+impl operator::Operator<Row> for Guard {}
+
+impl ProcessFunction<Row, Row> for Guard {
+    fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
+        let Some(known) = state.union_list_state::<Vec<String>>(STATE)?.pop() else { return Ok(()) };
+        match self.consumers.iter().find(|uid| !known.contains(uid)) {
+            Some(uid) => Err(SuppressRestarts::new(NewConsumer { uid: uid.clone(), table: self.table.clone() }).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn process_element(&mut self, row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        out.collect(row);
+        Ok(())
+    }
+
+    fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
+        state.union_list_state(STATE, [self.consumers.clone()]);
+        Ok(())
+    }
+}

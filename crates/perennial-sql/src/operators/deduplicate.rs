@@ -1,0 +1,212 @@
+//! Operators that keep one row for each key: deduplication, and the normalization of upserts.
+
+use perennial::{DataStream, KeyState, Record, TimeDomain, Timer, UserError};
+use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_planner::physical::{Deduplicate, Time};
+
+use super::keyed::{Call, Keyed, RowFunction};
+use super::rows::StoredRow;
+use super::{Context, event_time, key_by};
+
+pub(crate) fn build(rows: &DataStream<Row>, spec: &Deduplicate, context: &Context<'_>) -> DataStream<Row> {
+    let order = format!("of {} by {}", context.describe_rows(0), context.describe_time(0, spec.time));
+    let (operator, ttl, signature) = match spec.time {
+        time if spec.keep_last => (KeepLast::operator(time, context), context.ttl(), format!("last row {order}")),
+        Time::Processing => (Keyed::new(KeepFirstArrival), context.ttl(), "first row to arrive".to_owned()),
+        Time::Event(column) => {
+            (Keyed::new(KeepEarliest { column, ttl_ms: context.ttl_ms() }), None, format!("first row {order}"))
+        }
+    };
+    key_by(rows, &spec.keys, ttl)
+        .transform(context.keyed_setup(&spec.keys, &signature), operator)
+        .uid(&context.step.uid)
+}
+
+/// Turns upserts by `keys` into retractions.
+pub(crate) fn normalize(rows: &DataStream<Row>, keys: &[usize], context: &Context<'_>) -> DataStream<Row> {
+    let setup = context.keyed_setup(keys, &format!("last upsert of {}", context.describe_rows(0)));
+    key_by(rows, keys, context.ttl())
+        .transform(setup, KeepLast::operator(Time::Processing, context))
+        .uid(&context.step.uid)
+}
+
+#[derive(Clone, Default, Record)]
+enum Kept {
+    #[default]
+    Nothing,
+    Row(StoredRow),
+    /// The key's first row is final, so it is not needed any more.
+    Emitted,
+}
+
+struct KeepLast {
+    time: Time,
+    /// With a TTL, an unchanged row is emitted again to keep downstream state alive.
+    skips_unchanged: bool,
+}
+
+impl KeepLast {
+    fn operator(time: Time, context: &Context<'_>) -> Keyed<Kept> {
+        Keyed::new(Self { time, skips_unchanged: context.settings.state_ttl.is_none() })
+    }
+}
+
+impl RowFunction<Kept> for KeepLast {
+    fn on_row(&self, mut row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
+        let old = if let Kept::Row(old) = &**state { Some(old.row()?.values) } else { None };
+        if row.kind.is_retraction() {
+            call.out.extend(old.map(|old| Row::new(RowKind::Delete, old)));
+            state.clear();
+            return Ok(());
+        }
+        row.kind = RowKind::Insert;
+        if let Some(old) = old {
+            let is_ignored = match self.time {
+                Time::Event(column) => event_time(&row.values, column) < event_time(&old, column),
+                Time::Processing => self.skips_unchanged && old == row.values,
+            };
+            if is_ignored {
+                return Ok(());
+            }
+            call.out.push(Row::new(RowKind::UpdateBefore, old));
+            row.kind = RowKind::UpdateAfter;
+        }
+        **state = Kept::Row(StoredRow::new(&row));
+        call.out.push(row);
+        Ok(())
+    }
+}
+
+struct KeepFirstArrival;
+
+impl RowFunction<Kept> for KeepFirstArrival {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
+        if matches!(**state, Kept::Nothing) {
+            **state = Kept::Emitted;
+            call.out.push(row);
+        }
+        Ok(())
+    }
+}
+
+/// Emits the earliest row when the watermark reaches it. The TTL starts then, so that a waiting row cannot expire.
+struct KeepEarliest {
+    column: usize,
+    ttl_ms: Option<i64>,
+}
+
+impl RowFunction<Kept> for KeepEarliest {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
+        let time = event_time(&row.values, self.column);
+        if time < call.key.current_watermark() {
+            call.key.count_late_record();
+            return Ok(());
+        }
+        match &**state {
+            Kept::Nothing => {}
+            Kept::Emitted => return Ok(()),
+            Kept::Row(waiting) => {
+                let earliest = event_time(&waiting.row()?.values, self.column);
+                if earliest <= time {
+                    return Ok(());
+                }
+                call.key.delete_event_time_timer(earliest);
+            }
+        }
+        call.key.register_event_time_timer(time);
+        **state = Kept::Row(StoredRow::new(&row));
+        Ok(())
+    }
+
+    fn on_timer(&self, timer: Timer, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
+        match (timer.domain, &**state) {
+            (TimeDomain::EventTime, Kept::Row(row)) => {
+                call.out.push(row.row()?);
+                **state = Kept::Emitted;
+                if let Some(ttl) = self.ttl_ms {
+                    call.key.register_processing_time_timer(call.key.current_processing_time().saturating_add(ttl));
+                }
+            }
+            (TimeDomain::ProcessingTime, Kept::Emitted) if self.ttl_ms.is_some() => state.clear(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn uses_event_time(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use fastrand::Rng;
+    use perennial_sql_expr::Value;
+    use perennial_sql_planner::physical::Operator;
+    use perennial_sql_planner::table::Changes;
+
+    use super::*;
+    use crate::operators::test_driver::*;
+
+    fn setup(time: Time, keep_last: bool) -> Setup {
+        Setup::new(Operator::Deduplicate(Deduplicate { keys: vec![NUMBER], time, keep_last }), Changes::InsertOnly)
+    }
+
+    #[test]
+    fn the_first_or_last_row_of_each_key_remains() {
+        for seed in 0..16 {
+            let mut rng = Rng::with_seed(seed);
+            let keep_last = seed & 1 == 0;
+            let by_event_time = seed & 2 == 0;
+            let waits = by_event_time && !keep_last;
+            let mut driver = setup(if by_event_time { Time::Event(TIME) } else { Time::Processing }, keep_last).start();
+            let mut keys = BTreeMap::<Value, Table>::new();
+            for watermark in 0..40 {
+                driver.watermark(watermark);
+                let chosen = keys.values().filter_map(|rows| if keep_last { rows.last() } else { rows.first() });
+                let expected = chosen.filter(|row| !waits || time(row) <= watermark).cloned().collect();
+                assert_eq!(driver.table(), sorted(expected), "seed {seed}, watermark {watermark}");
+                if watermark == 6 {
+                    driver.restart();
+                }
+                let at = watermark + rng.i64(-4..12);
+                let row = random_row(&mut rng, at);
+                let rows = keys.entry(row.values[NUMBER].clone()).or_default();
+                rows.extend((!waits || at >= watermark).then(|| row.values.clone()));
+                rows.sort_by_key(|row| by_event_time.then(|| time(row)));
+                driver.send(0, row);
+            }
+        }
+    }
+
+    #[test]
+    fn the_ttl_of_an_earliest_row_starts_when_it_is_emitted() {
+        let mut driver = Setup { ttl_ms: Some(10), ..setup(Time::Event(TIME), false) }.start();
+        for (time, clock, emitted) in [(1, 100, 1), (2, 109, 0), (3, 110, 0), (4, 110, 1)] {
+            driver.send(0, row(0, 0, time));
+            driver.set_clock(clock);
+            driver.watermark(time);
+            assert_eq!(driver.changes().len(), emitted, "at {time}");
+        }
+    }
+
+    #[test]
+    fn upserts_become_retractions() {
+        let mut rng = Rng::with_seed(1);
+        let mut driver = Setup::new(Operator::Normalize(vec![KEY]), Changes::Upsert).start();
+        let mut table = Table::new();
+        for step in 0..200 {
+            let kind = [RowKind::Insert, RowKind::UpdateAfter, RowKind::UpdateBefore, RowKind::Delete][rng.usize(..4)];
+            let row = Row { kind, ..random_row(&mut rng, 0) };
+            table.retain(|old| old[KEY] != row.values[KEY]);
+            table.extend((!kind.is_retraction()).then(|| row.values.clone()));
+            driver.send(0, row);
+            if step % 70 == 69 {
+                driver.restart();
+            }
+            assert_eq!(driver.table(), sorted(table.clone()));
+        }
+    }
+}

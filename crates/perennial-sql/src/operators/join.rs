@@ -1,0 +1,245 @@
+//! Joins of two streams: the state and the matching rules that all strategies share.
+
+mod interval;
+mod regular;
+mod temporal;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use perennial::{DataStream, KeyState, MapState, Record};
+use perennial_sql_expr::{EvalError, Evaluator, Row, RowKind, Value};
+use perennial_sql_planner::calls::JoinKind;
+use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy};
+
+use self::interval::IntervalJoin;
+use self::regular::RegularJoin;
+use self::temporal::TemporalJoin;
+use self::window::WindowJoin;
+use super::keyed::{Keyed, Side};
+use super::rows::{RowMap, Slot, StoredRow};
+use super::window::upstream_windows;
+use super::{Context, describe_window, key_by};
+
+pub(crate) fn build(
+    left: &DataStream<Row>,
+    right: &DataStream<Row>,
+    join: &Join,
+    context: &Context<'_>,
+) -> DataStream<Row> {
+    let matcher = Matcher::new(join, context);
+    let ttl_ms = context.ttl_ms();
+    let operator = match join.strategy.clone() {
+        JoinStrategy::Regular => Keyed::new(RegularJoin { matcher, ttl_ms }),
+        JoinStrategy::Interval(left, right, bounds) => Keyed::new(IntervalJoin { matcher, left, right, bounds }),
+        JoinStrategy::Window(left, right) => {
+            Keyed::new(WindowJoin { matcher, left, right, zone: context.settings.zone.clone() })
+        }
+        JoinStrategy::Temporal(left, right) => Keyed::new(TemporalJoin { matcher, left, right, ttl_ms }),
+    };
+    // The other strategies hold rows that wait for a watermark, which must not expire.
+    let ttl = context.ttl().filter(|_| join.strategy == JoinStrategy::Regular);
+    let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.keys.iter().map(|key| (key.left, key.right)).unzip();
+    key_by(left, &left_keys, ttl)
+        .connect(&key_by(right, &right_keys, None))
+        .transform(context.keyed_setup(&left_keys, &signature(join, context)), operator)
+        .uid(&context.step.uid)
+}
+
+fn signature(join: &Join, context: &Context<'_>) -> String {
+    let kind = match join.kind {
+        JoinKind::Inner => "inner",
+        JoinKind::Left => "left",
+        JoinKind::Right => "right",
+        JoinKind::Full => "full",
+        JoinKind::Semi => "semi",
+        JoinKind::Anti => "anti",
+    };
+    let mut parts = vec![format!("{kind} join of {} and {}", context.describe_rows(0), context.describe_rows(1))];
+    for key in &join.keys {
+        parts.push(format!(
+            "{} {}",
+            if key.nulls_match { "null-safe key" } else { "key" },
+            context.describe(1, [key.right])
+        ));
+    }
+    parts.extend(match &join.strategy {
+        JoinStrategy::Regular => None,
+        JoinStrategy::Interval(left, right, bounds) => {
+            let difference = format!("{} - {}", context.describe_time(0, *left), context.describe_time(1, *right));
+            Some(format!("{difference} from {} to {} ms", bounds.start(), bounds.end()))
+        }
+        JoinStrategy::Window(end, _) => {
+            Some(describe_window(*end, &context.settings.zone) + ", " + &upstream_windows(context))
+        }
+        JoinStrategy::Temporal(left, right) => {
+            Some(format!("{} as of {}", context.describe(1, [*right]), context.describe(0, [*left])))
+        }
+    });
+    // The condition may change unless stored match counts or later retractions depend on it.
+    let depends_on_condition = matches!(join.strategy, JoinStrategy::Regular | JoinStrategy::Interval(..))
+        && (join.kind != JoinKind::Inner || context.is_updating(0) || context.is_updating(1));
+    if let Some(condition) = join.condition.as_ref().filter(|_| depends_on_condition) {
+        let mut columns = [context.input_columns(0), context.input_columns(1)].concat();
+        // Both sides may have a column of the same name.
+        columns.iter_mut().skip(context.input_columns(0).len()).for_each(|column| column.name.insert_str(0, "right."));
+        parts.push(format!("on {}", condition.display(&columns)));
+    }
+    parts.join(", ")
+}
+
+/// The rows of one join key.
+#[derive(Clone, Default, Record)]
+struct JoinState {
+    left: Entries,
+    right: Entries,
+    /// Probes that are unfinished or wait for an unfinished one, in order of arrival.
+    backlog: MapState<u64, Probe>,
+    sequence: u64,
+    /// The processing time at which the versions of a temporal join expire.
+    expires_at: i64,
+}
+
+/// By hash in a regular join, otherwise by time.
+type Entries = RowMap<Slot, Entry>;
+
+#[derive(Clone, Record)]
+struct Entry {
+    row: StoredRow,
+    /// How many equal rows it stands for. Above 1 only in a regular join.
+    copies: u64,
+    /// The rows of the other side that it is joined with, if its side [counts them](Matcher::counts_matches).
+    matches: u64,
+    /// The processing time at which a regular join received its last copy.
+    written_at: i64,
+}
+
+impl Entry {
+    fn new(row: &Row, matches: u64) -> Self {
+        Self { row: StoredRow::new(row), copies: 1, matches, written_at: 0 }
+    }
+}
+
+/// A row's scan of the other side, which can take several calls.
+#[derive(Clone, Record)]
+struct Probe {
+    side: Side,
+    row: Row,
+    /// The processing time of its arrival.
+    arrived_at: i64,
+    /// The entry to continue with, and how many of its copies are done.
+    next: Slot,
+    copies_done: u64,
+    matches: u64,
+}
+
+impl Probe {
+    fn new(side: Side, row: Row, arrived_at: i64) -> Self {
+        Self { side, row, arrived_at, next: (i64::MIN, 0), copies_done: 0, matches: 0 }
+    }
+}
+
+impl JoinState {
+    fn side(&mut self, side: Side) -> &mut Entries {
+        side.pick(&mut self.left, &mut self.right)
+    }
+
+    fn next_sequence(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
+    }
+
+    fn insert(&mut self, side: Side, time_or_hash: i64, entry: Entry) {
+        let slot = (time_or_hash, self.next_sequence());
+        self.side(side).insert(slot, entry);
+    }
+
+    fn pop_backlog(&mut self) -> Option<Probe> {
+        let first = *self.backlog.first()?.0;
+        self.backlog.remove(&first)
+    }
+
+    /// Puts an unfinished probe at the front of the backlog.
+    fn suspend(&mut self, probe: Probe) {
+        self.backlog.put(0, probe);
+    }
+}
+
+fn clear_if_empty(state: &mut KeyState<'_, JoinState>) {
+    if state.left.is_empty() && state.right.is_empty() && state.backlog.is_empty() {
+        state.clear();
+    }
+}
+
+/// Decides which rows match, and builds the results.
+struct Matcher {
+    kind: JoinKind,
+    keys: Vec<JoinKey>,
+    condition: Option<Evaluator>,
+    /// The number of output columns.
+    width: usize,
+}
+
+impl Matcher {
+    fn new(join: &Join, context: &Context<'_>) -> Self {
+        let condition = join.condition.as_ref().map(|condition| Evaluator::new(condition, &context.settings.zone));
+        Self { kind: join.kind, keys: join.keys.clone(), condition, width: context.step.columns.len() }
+    }
+
+    /// False if a null in its key rules out any match.
+    fn can_match(&self, side: Side, row: &Row) -> bool {
+        self.keys.iter().all(|key| key.nulls_match || !row.get(side.pick(key.left, key.right)).is_null())
+    }
+
+    /// Whether `row`, which is of `side`, matches a row of the other side with the same key.
+    fn matches(&self, side: Side, row: &[Value], other: &[Value]) -> Result<bool, EvalError> {
+        let Some(condition) = &self.condition else { return Ok(true) };
+        condition.test_pair(side.pick(row, other), side.pick(other, row))
+    }
+
+    fn emits_pairs(&self) -> bool {
+        !matches!(self.kind, JoinKind::Semi | JoinKind::Anti)
+    }
+
+    /// Whether the result depends on a row of this side having a match.
+    fn counts_matches(&self, side: Side) -> bool {
+        match self.kind {
+            JoinKind::Inner => false,
+            JoinKind::Left | JoinKind::Semi | JoinKind::Anti => side == Side::Left,
+            JoinKind::Right => side == Side::Right,
+            JoinKind::Full => true,
+        }
+    }
+
+    /// Whether the result has a row with so many matches [by itself](Self::alone).
+    fn appears_alone(&self, side: Side, matches: u64) -> bool {
+        self.counts_matches(side) && (matches > 0) == (self.kind == JoinKind::Semi)
+    }
+
+    /// A row without a partner: padded with nulls in an outer join, unchanged in a semi or anti join.
+    fn alone(&self, side: Side, kind: RowKind, mut values: Vec<Value>) -> Row {
+        let nulls = self.width.saturating_sub(values.len());
+        values.resize(self.width, Value::Null);
+        values.rotate_right(side.pick(0, nulls));
+        Row::new(kind, values)
+    }
+
+    /// Emits a row by itself if its number of matches calls for that.
+    fn emit_alone(&self, side: Side, row: Row, matches: u64, out: &mut Vec<Row>) {
+        if self.appears_alone(side, matches) {
+            out.push(self.alone(side, row.kind, row.values));
+        }
+    }
+
+    fn pair(&self, side: Side, row: &Row, other: Vec<Value>) -> Row {
+        let mut values = Vec::with_capacity(self.width);
+        if side == Side::Left {
+            values.extend_from_slice(&row.values);
+            values.extend(other);
+        } else {
+            values.extend(other);
+            values.extend_from_slice(&row.values);
+        }
+        Row::new(row.kind, values)
+    }
+}

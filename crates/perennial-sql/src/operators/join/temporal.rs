@@ -1,0 +1,128 @@
+//! The temporal join holds a left row until the watermark reaches it, then joins it with the right side's version at that time.
+//!
+//! As in Flink, a late left row is not dropped. It finds no version if its own has been superseded and removed.
+
+use std::convert::Infallible;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::ControlFlow::Break;
+
+use perennial::{KeyState, TimeDomain, Timer, UserError};
+use perennial_sql_expr::{Row, RowKind};
+
+use super::{Entries, Entry, JoinState, Matcher};
+use crate::operators::event_time;
+use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
+
+pub(super) struct TemporalJoin {
+    pub(super) matcher: Matcher,
+    /// The time columns.
+    pub(super) left: usize,
+    pub(super) right: usize,
+    pub(super) ttl_ms: Option<i64>,
+}
+
+impl RowFunction<JoinState> for TemporalJoin {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, JoinState>, mut call: Call<'_, '_>) -> Result<(), UserError> {
+        if !self.matcher.can_match(call.side, &row) {
+            self.matcher.emit_alone(call.side, row, 0, call.out);
+            return Ok(());
+        }
+        match call.side {
+            Side::Left => state.insert(Side::Left, event_time(&row.values, self.left), Entry::new(&row, 0)),
+            // The old version stays valid until the time of the new one.
+            Side::Right if row.kind == RowKind::UpdateBefore => return Ok(()),
+            Side::Right => {
+                // A deletion may carry only the key. It then replaces the latest version.
+                let latest = || state.right.last().map_or(i64::MIN, |((time, _), _)| *time);
+                let time = row.get(self.right).as_millis().unwrap_or_else(latest);
+                state.insert(Side::Right, time, Entry::new(&row, 0));
+            }
+        }
+        self.postpone_expiry(state, &mut call);
+        schedule(state, &mut call);
+        Ok(())
+    }
+
+    fn on_timer(
+        &self,
+        timer: Timer,
+        state: &mut KeyState<'_, JoinState>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
+        if timer.domain == TimeDomain::ProcessingTime {
+            if !state.left.is_empty() {
+                self.postpone_expiry(state, &mut call);
+            } else if self.ttl_ms.is_some() && timer.timestamp == state.expires_at {
+                state.clear();
+            }
+            return Ok(());
+        }
+        let watermark = call.key.current_watermark();
+        for _ in 0..ROWS_PER_CALL {
+            if let Some(((time, _), entry)) = state.left.pop_first_if(|(time, _)| *time <= watermark) {
+                self.join(entry.row.row()?, time, &state.right, call.out)?;
+            } else if superseded_at(&state.right).is_some_and(|time| time <= watermark) {
+                state.right.pop_first();
+            } else {
+                break;
+            }
+        }
+        // No version at all means the same as a deletion.
+        if let Some((_, oldest)) = state.right.first().filter(|((time, _), _)| *time <= watermark)
+            && oldest.row.row()?.kind.is_retraction()
+        {
+            state.right.pop_first();
+        }
+        schedule(state, &mut call);
+        if state.left.is_empty() && state.right.is_empty() {
+            call.key.delete_processing_time_timer(state.expires_at);
+            state.clear();
+        }
+        Ok(())
+    }
+
+    fn uses_event_time(&self) -> bool {
+        true
+    }
+}
+
+impl TemporalJoin {
+    fn join(&self, row: Row, time: i64, versions: &Entries, out: &mut Vec<Row>) -> Result<(), UserError> {
+        let entry = versions.floor(&(time, u64::MAX)).and_then(|slot| versions.get(&slot));
+        if let Some(version) = entry.map(|entry| entry.row.row()).transpose()?
+            && !version.kind.is_retraction()
+            && self.matcher.matches(Side::Left, &row.values, &version.values)?
+        {
+            out.push(self.matcher.pair(Side::Left, &row, version.values));
+        } else {
+            self.matcher.emit_alone(Side::Left, row, 0, out);
+        }
+        Ok(())
+    }
+
+    /// An idle key expires after 1 to 1.5 times the TTL, so that few rows move the timer.
+    fn postpone_expiry(&self, state: &mut JoinState, call: &mut Call<'_, '_>) {
+        let Some(ttl) = self.ttl_ms else { return };
+        let earliest = call.key.current_processing_time().saturating_add(ttl);
+        if state.expires_at < earliest {
+            call.key.delete_processing_time_timer(state.expires_at);
+            state.expires_at = earliest.saturating_add(ttl / 2);
+            call.key.register_processing_time_timer(state.expires_at);
+        }
+    }
+}
+
+/// The time from which the oldest version is no longer valid.
+fn superseded_at(versions: &Entries) -> Option<i64> {
+    let oldest = *versions.first()?.0;
+    let Ok(next) = versions.scan::<_, Infallible>((Excluded(oldest), Unbounded), |(time, _), _| Ok(Break(*time)));
+    next
+}
+
+/// Only the next event gets a timer, because a key's timers are not paged.
+fn schedule(state: &JoinState, call: &mut Call<'_, '_>) {
+    let waiting = state.left.first().map(|((time, _), _)| *time);
+    if let Some(time) = waiting.into_iter().chain(superseded_at(&state.right)).min() {
+        call.key.register_event_time_timer(time);
+    }
+}

@@ -1,0 +1,265 @@
+//! Random inputs against a nested-loop join.
+
+use fastrand::Rng;
+use perennial_sql_expr::{DataType, Expr, functions};
+use perennial_sql_planner::physical::{Operator, Time, WindowEnd};
+use perennial_sql_planner::table::Changes;
+
+use super::*;
+use crate::operators::test_driver::*;
+
+const KINDS: [JoinKind; 6] =
+    [JoinKind::Inner, JoinKind::Left, JoinKind::Right, JoinKind::Full, JoinKind::Semi, JoinKind::Anti];
+
+fn compare(operator: &str, columns: [usize; 2]) -> Option<Expr> {
+    Some(functions::call(operator, columns.map(|column| Expr::column(column, DataType::Int)).into()).unwrap())
+}
+
+/// The seed chooses whether there is a condition, and whether null keys match.
+fn join(kind: JoinKind, strategy: JoinStrategy, seed: u64) -> Join {
+    let keys = vec![JoinKey { left: KEY, right: KEY, nulls_match: seed & 2 != 0 }];
+    Join { kind, keys, condition: compare("<", [NUMBER, 3 + NUMBER]).filter(|_| seed & 1 != 0), strategy }
+}
+
+fn setup(join: &Join) -> Setup {
+    let changes = if join.strategy == JoinStrategy::Regular { Changes::Retract } else { Changes::InsertOnly };
+    let output_width = if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) { 3 } else { 6 };
+    Setup { output_width, ..Setup::new(Operator::Join(join.clone()), changes) }
+}
+
+fn model(join: &Join, [left, right]: &[Table; 2]) -> Table {
+    let matches = |l: &[Value], r: &[Value]| {
+        join.keys.iter().all(|key| l[key.left] == r[key.right] && (key.nulls_match || !l[key.left].is_null()))
+            && (join.condition.is_none() || (!l[NUMBER].is_null() && l[NUMBER] < r[NUMBER]))
+            && !matches!(&join.strategy, JoinStrategy::Interval(_, _, bounds) if !bounds.contains(&(time(l) - time(r))))
+    };
+    let nulls = vec![Value::Null; 3];
+    let mut result = Table::new();
+    for l in left {
+        let pairs: Table = right.iter().filter(|r| matches(l, r)).map(|r| [&l[..], r].concat()).collect();
+        match join.kind {
+            JoinKind::Semi => result.extend((!pairs.is_empty()).then(|| l.clone())),
+            JoinKind::Anti => result.extend(pairs.is_empty().then(|| l.clone())),
+            JoinKind::Left | JoinKind::Full if pairs.is_empty() => result.push([&l[..], &nulls].concat()),
+            _ => result.extend(pairs),
+        }
+    }
+    if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+        result.extend(right.iter().filter(|r| !left.iter().any(|l| matches(l, r))).map(|r| [&nulls[..], r].concat()));
+    }
+    sorted(result)
+}
+
+fn cases(kinds: &[JoinKind]) -> impl Iterator<Item = (u64, JoinKind)> {
+    (0..).zip(kinds.iter().flat_map(|kind| [*kind; 4]))
+}
+
+fn random_batch(rng: &mut Rng, tables: &mut [Table; 2], retraction_rate: f64) -> Vec<(usize, Row)> {
+    let sides: Vec<usize> = (0..rng.u8(1..6)).map(|_| rng.usize(..2)).collect();
+    sides.into_iter().map(|side| (side, random_change(rng, &mut tables[side], retraction_rate))).collect()
+}
+
+#[test]
+fn regular_joins_follow_their_inputs() {
+    for (seed, kind) in cases(&KINDS) {
+        let mut rng = Rng::with_seed(seed);
+        let join = join(kind, JoinStrategy::Regular, seed);
+        let mut driver = setup(&join).start();
+        let mut tables = Default::default();
+        for step in 0..70 {
+            driver.send_all(random_batch(&mut rng, &mut tables, if step < 30 { 0.2 } else { 0.8 }));
+            if step == 30 {
+                driver.restart();
+            }
+            assert_eq!(driver.table(), model(&join, &tables), "seed {seed}, step {step}");
+        }
+    }
+}
+
+#[test]
+fn a_backlog_survives_a_restore_and_is_drained_at_the_end_of_the_input() {
+    for (seed, kind) in cases(&KINDS[3..4]) {
+        let mut rng = Rng::with_seed(seed);
+        let join = join(kind, JoinStrategy::Regular, seed);
+        let mut driver = setup(&join).start();
+        let mut tables = Default::default();
+        // Before the timers of the backlog.
+        driver.set_clock(-1);
+        (0..30).for_each(|_| driver.send_all(random_batch(&mut rng, &mut tables, 0.2)));
+        assert_ne!(driver.table(), model(&join, &tables));
+        if seed < 2 {
+            driver.restart()
+        } else {
+            driver.watermark(i64::MAX)
+        }
+        assert_eq!(driver.table(), model(&join, &tables), "seed {seed}");
+    }
+}
+
+#[test]
+fn expiry_never_causes_the_retraction_of_an_absent_row() {
+    for (seed, kind) in cases(&KINDS) {
+        let mut rng = Rng::with_seed(seed);
+        let mut driver = Setup { ttl_ms: Some(6), ..setup(&join(kind, JoinStrategy::Regular, seed)) }.start();
+        let mut tables = Default::default();
+        for now in 0..80 {
+            driver.set_clock(now);
+            driver.send_all(random_batch(&mut rng, &mut tables, 0.45));
+        }
+        apply(&mut Table::new(), driver.changes());
+    }
+}
+
+#[test]
+fn rows_of_a_busy_key_expire() {
+    let mut driver = Setup { ttl_ms: Some(10), ..setup(&join(JoinKind::Inner, JoinStrategy::Regular, 0)) }.start();
+    driver.send(0, row(1, 1, 0));
+    driver.set_clock(6);
+    driver.send(0, row(1, 2, 0));
+    driver.set_clock(10);
+    driver.send(1, row(1, 3, 0));
+    driver.send(0, Row { kind: RowKind::Delete, ..row(1, 1, 0) });
+    assert_eq!(driver.table(), [[row(1, 2, 0).values, row(1, 3, 0).values].concat()]);
+}
+
+#[test]
+fn interval_joins_find_all_pairs_and_emit_no_late_rows() {
+    for (seed, kind) in cases(&KINDS[..4]) {
+        let mut rng = Rng::with_seed(seed);
+        let (lower, upper, delay) = [(-6, 3, 7), (0, 0, 1), (2, 9, 10), (-20, -1, 21), (1, 0, 1)][seed as usize % 5];
+        let join = join(kind, JoinStrategy::Interval(Time::Event(TIME), Time::Event(TIME), lower..=upper), seed);
+        let mut driver = setup(&join).start();
+        let mut tables: [Table; 2] = Default::default();
+        let mut result = Table::new();
+        for watermark in 0..80 {
+            let side = rng.usize(..2);
+            let time = watermark + rng.i64(0..5);
+            let row = random_row(&mut rng, time);
+            tables[side].push(row.values.clone());
+            driver.send(side, row);
+            driver.watermark(if watermark == 79 { i64::MAX } else { watermark + 1 });
+            for change in driver.changes() {
+                assert!(change.values.iter().filter_map(Value::as_millis).all(|time| time > watermark - delay));
+                result.push(change.values);
+            }
+            if watermark == 40 {
+                driver.restart();
+            }
+        }
+        assert_eq!(sorted(result), model(&join, &tables), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_interval_join_in_processing_time_pads_a_row_when_it_expires() {
+    let strategy = JoinStrategy::Interval(Time::Processing, Time::Processing, -5..=0);
+    let join = join(JoinKind::Left, strategy, 0);
+    let mut driver = setup(&join).start();
+    driver.send_all(vec![(0, row(1, 0, 0)), (0, row(2, 0, 0))]);
+    driver.set_clock(5);
+    driver.send(1, row(1, 0, 0));
+    assert_eq!(driver.table().len(), 1);
+    driver.set_clock(6);
+    driver.send(1, row(2, 0, 0));
+    assert_eq!(
+        driver.table(),
+        model(&join, &[vec![row(1, 0, 0).values, row(2, 0, 0).values], vec![row(1, 0, 0).values]])
+    );
+    driver.send_all(vec![(0, row(3, 0, 0)); 10]);
+    driver.watermark(i64::MAX);
+    assert_eq!(driver.changes().len(), 10);
+}
+
+#[test]
+fn window_joins_emit_complete_windows_and_drop_late_rows() {
+    for (seed, kind) in cases(&KINDS) {
+        let mut rng = Rng::with_seed(seed);
+        let end = WindowEnd { column: TIME, local: false };
+        let mut join = join(kind, JoinStrategy::Window(end, end), seed);
+        join.keys.push(JoinKey { left: TIME, right: TIME, nulls_match: false });
+        let mut driver = setup(&join).start();
+        let mut tables: [Table; 2] = Default::default();
+        for watermark in 0..80 {
+            driver.watermark(watermark);
+            if watermark == 40 {
+                driver.restart();
+            }
+            let side = rng.usize(..2);
+            let end = (watermark + rng.i64(10..30)) / 20 * 20;
+            let row = random_row(&mut rng, end);
+            tables[side].extend((end - 1 > watermark).then(|| row.values.clone()));
+            driver.send(side, row);
+            let mut complete = tables.clone();
+            complete.iter_mut().for_each(|table| table.retain(|row| time(row) - 1 <= watermark));
+            assert_eq!(driver.table(), model(&join, &complete), "seed {seed}, watermark {watermark}");
+        }
+    }
+}
+
+#[test]
+fn temporal_joins_find_the_version_at_the_time_of_each_row() {
+    for (seed, kind) in cases(&KINDS[..2]) {
+        let mut rng = Rng::with_seed(seed);
+        let join = join(kind, JoinStrategy::Temporal(TIME, TIME), seed);
+        let mut driver = setup(&join).start();
+        let mut inputs: [Vec<Row>; 2] = Default::default();
+        for step in 0..200 {
+            let watermark = step / 20 * 5;
+            driver.watermark(watermark);
+            let side = rng.usize(..2);
+            let time = watermark + rng.i64(1..10);
+            let kind =
+                [RowKind::Insert, RowKind::UpdateAfter, RowKind::UpdateBefore, RowKind::Delete][side * rng.usize(..4)];
+            let row = Row { kind, ..random_row(&mut rng, time) };
+            inputs[side].extend((kind != RowKind::UpdateBefore).then(|| row.clone()));
+            driver.send(side, row);
+            if step == 110 {
+                driver.restart();
+            }
+        }
+        driver.watermark(i64::MAX);
+        let expected = inputs[0].iter().flat_map(|Row { values: left, .. }| {
+            let versions =
+                inputs[1].iter().filter(|row| row.values[KEY] == left[KEY] && time(&row.values) <= time(left));
+            let version = versions.max_by_key(|row| time(&row.values)).filter(|row| row.kind != RowKind::Delete);
+            model(&join, &[vec![left.clone()], version.iter().map(|row| row.values.clone()).collect()])
+        });
+        assert_eq!(driver.table(), sorted(expected.collect()), "seed {seed}");
+    }
+}
+
+#[test]
+fn versions_expire_only_when_no_row_waits_for_them() {
+    let mut driver =
+        Setup { ttl_ms: Some(10), ..setup(&join(JoinKind::Inner, JoinStrategy::Temporal(TIME, TIME), 0)) }.start();
+    driver.send_all(vec![(1, row(1, 0, 0)), (1, row(2, 0, 0)), (0, row(1, 0, 5))]);
+    driver.set_clock(100);
+    driver.send(0, row(2, 0, 5));
+    driver.watermark(5);
+    assert_eq!(driver.table(), [[row(1, 0, 5).values, row(1, 0, 0).values].concat()]);
+}
+
+#[test]
+fn a_savepoint_of_a_different_join_is_refused() {
+    let original = join(JoinKind::Left, JoinStrategy::Regular, 1);
+    let mut driver = setup(&original).start();
+    driver.send(0, row(1, 1, 0));
+    let edits: [fn(&mut Join); 7] = [
+        |join| join.kind = JoinKind::Full,
+        |join| join.keys[0].left = NUMBER,
+        |join| join.keys[0].right = NUMBER,
+        |join| join.keys[0].nulls_match = true,
+        |join| join.condition = None,
+        |join| join.condition = compare("<", [3 + NUMBER, NUMBER]),
+        |join| join.strategy = JoinStrategy::Temporal(TIME, TIME),
+    ];
+    for edit in edits {
+        let mut changed = original.clone();
+        edit(&mut changed);
+        driver.assert_refuses(&setup(&changed));
+    }
+    let mut other_columns = setup(&original);
+    other_columns.columns[TIME].ty = DataType::String;
+    driver.assert_refuses(&other_columns);
+    driver.restart_as(&Setup { ttl_ms: Some(10), ..setup(&original) }).unwrap();
+}

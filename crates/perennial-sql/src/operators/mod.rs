@@ -1,0 +1,165 @@
+//! The operators that run the steps of a plan, and how they declare their state.
+
+pub(crate) mod aggregate;
+pub(crate) mod calc;
+pub(crate) mod consumers;
+pub(crate) mod deduplicate;
+pub(crate) mod join;
+mod keyed;
+mod lineage;
+pub(crate) mod over;
+mod paths;
+mod rows;
+pub(crate) mod sorted;
+#[cfg(test)]
+mod test_driver;
+pub(crate) mod unnest;
+pub(crate) mod values;
+pub(crate) mod window;
+
+use std::any::TypeId;
+
+use perennial::operator::{DynamicRecord, OperatorSetup, RecordLayout};
+use perennial::{DataStream, DecodeError, Key, KeySelector, KeyedStream, Record, Shape, StateTtlConfig, Types};
+use perennial_sql_expr::{Field, Row, RowKey, Value, Zone};
+use perennial_sql_planner::physical::{Settings, Step, Time, WindowEnd};
+use perennial_sql_planner::table::Changes;
+
+/// Stored with all keyed state. Raise it when the encoding of rows or keys, or the meaning of an operator's state, changes.
+const STATE_FORMAT: u32 = 1;
+
+/// The ID of the layout in which an operator declares what its state means.
+const SIGNATURE: u8 = u8::MAX;
+
+/// A step, with what its builder needs to know about the rest of the plan.
+pub(crate) struct Context<'a> {
+    pub(crate) step: &'a Step,
+    pub(crate) inputs: Vec<&'a Step>,
+    /// The whole plan.
+    pub(crate) steps: &'a [Step],
+    pub(crate) settings: &'a Settings,
+    /// The operator's name in the web UI and in errors.
+    pub(crate) name: String,
+}
+
+impl Context<'_> {
+    /// The columns of an input.
+    pub(crate) fn input_columns(&self, input: usize) -> &[Field] {
+        self.inputs.get(input).map_or(&[], |step| &step.columns)
+    }
+
+    /// Whether an input can retract rows.
+    pub(crate) fn is_updating(&self, input: usize) -> bool {
+        self.inputs.get(input).is_some_and(|step| step.changes != Changes::InsertOnly)
+    }
+
+    /// The names and types of some columns of an input, for a signature.
+    pub(crate) fn describe(&self, input: usize, columns: impl IntoIterator<Item = usize>) -> String {
+        let fields = columns.into_iter().filter_map(|column| self.input_columns(input).get(column));
+        let fields: Vec<String> = fields.map(|field| format!("{} {}", field.name, field.ty)).collect();
+        format!("({})", fields.join(", "))
+    }
+
+    /// All columns of an input and their [`lineage`], for the signature of an operator that stores its rows.
+    pub(crate) fn describe_rows(&self, input: usize) -> String {
+        let all = 0..self.input_columns(input).len();
+        self.describe(input, all.clone()) + &lineage::definitions(self, input, all) + &lineage::rows(self, input)
+    }
+
+    /// The clock of an input, for a signature.
+    fn describe_time(&self, input: usize, time: Time) -> String {
+        match time {
+            Time::Event(column) => self.describe(input, [column]),
+            Time::Processing => "processing time".to_owned(),
+        }
+    }
+
+    /// Declares an operator that is [keyed](key_by) by these columns of its first input.
+    ///
+    /// `signature` names everything else that the stored bytes depend on. It becomes part of the key's layout, which a restore
+    /// never converts, so a savepoint with another signature is refused. The text is stored: do not derive it from `Debug`.
+    pub(crate) fn keyed_setup(&self, keys: &[usize], signature: &str) -> OperatorSetup {
+        let keys = self.describe(0, keys.iter().copied()) + &lineage::definitions(self, 0, keys.iter().copied());
+        let tables = lineage::tables(self);
+        let consumers: String = consumers::of(self).into_iter().map(|uid| ", updating ".to_owned() + &uid).collect();
+        let name = format!("SQL state v{STATE_FORMAT} over {tables} by {keys}, {signature}{consumers}");
+        let layout = RecordLayout::new().with_field::<()>(&name);
+        OperatorSetup::new(&self.name).with_layout::<SIGNATURE>(layout)
+    }
+
+    /// `table.exec.state.ttl`.
+    pub(crate) fn ttl(&self) -> Option<StateTtlConfig> {
+        self.settings.state_ttl.map(StateTtlConfig::new)
+    }
+
+    /// `table.exec.state.ttl` in milliseconds.
+    fn ttl_ms(&self) -> Option<i64> {
+        self.settings.state_ttl.map(|ttl| i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX))
+    }
+}
+
+/// The key of all keyed SQL state. Its layout includes the signature given to [`Context::keyed_setup`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct StateKey(pub(crate) RowKey);
+
+impl Record for StateKey {
+    const FIXED_BYTES: Option<usize> = None;
+
+    #[inline]
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        RowKey::decode(input).map(Self)
+    }
+
+    fn shape(types: &mut Types) -> Shape {
+        let signature = types.find(TypeId::of::<DynamicRecord<SIGNATURE>>());
+        Shape::Tuple([RowKey::shape(types)].into_iter().chain(signature).collect())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+}
+
+impl Key for StateKey {
+    #[inline]
+    fn key_hash(&self) -> u32 {
+        self.0.key_hash()
+    }
+}
+
+/// Partitions rows by some columns. With a `ttl`, the next operator's state for a key expires after its last write.
+pub(crate) fn key_by(
+    rows: &DataStream<Row>,
+    columns: &[usize],
+    ttl: Option<StateTtlConfig>,
+) -> KeyedStream<Row, impl KeySelector<Row, Key = StateKey> + Clone + Sync + use<>> {
+    let columns = columns.to_vec();
+    let keyed = rows.key_by(move |row| StateKey(RowKey::new(&row.values, &columns)));
+    match ttl {
+        Some(ttl) => keyed.with_state_ttl(ttl),
+        None => keyed,
+    }
+}
+
+/// The event time in a column. Null is earlier than any watermark.
+fn event_time(values: &[Value], column: usize) -> i64 {
+    Value::at(values, column).as_millis().unwrap_or(i64::MIN)
+}
+
+/// The watermark that completes the window of a row.
+fn window_deadline(row: &Row, end: WindowEnd, zone: &Zone) -> i64 {
+    match row.get(end.column).as_millis() {
+        Some(millis) if end.local => zone.window_deadline(millis),
+        Some(millis) => millis.saturating_sub(1),
+        None => i64::MIN,
+    }
+}
+
+/// The clock of a window, for a signature: stored timers depend on it.
+fn describe_window(end: WindowEnd, zone: &Zone) -> String {
+    if end.local { format!("per window in {}", zone.name()) } else { "per window".to_owned() }
+}

@@ -1,0 +1,41 @@
+//! Which parts of a row expressions read, so that the others can be moved instead of copied.
+
+use perennial_sql_expr::{Expr, ExprKind, Value};
+
+/// A column, then fields of nested rows.
+pub(super) type Path = Vec<usize>;
+
+/// What an expression selects, if it does nothing else.
+pub(super) fn path(expr: &Expr) -> Option<Path> {
+    match &expr.kind {
+        ExprKind::Column(column) => Some(vec![*column]),
+        ExprKind::Field(row, field) => Some([path(row)?, vec![*field]].concat()),
+        ExprKind::Literal(_) | ExprKind::Call(..) => None,
+    }
+}
+
+/// Moves a value out of a row, and leaves null.
+pub(super) fn take_at(values: &mut [Value], path: &[usize]) -> Value {
+    match path.split_first().and_then(|(index, rest)| Some((values.get_mut(*index)?, rest))) {
+        Some((value, [])) => std::mem::take(value),
+        Some((Value::List(fields), rest)) => take_at(fields, rest),
+        _ => Value::Null,
+    }
+}
+
+/// The parts of a row that some expressions read.
+#[derive(Default)]
+pub(super) struct Reads(pub(super) Vec<Path>);
+
+impl Reads {
+    pub(super) fn add(&mut self, expr: &Expr) {
+        match path(expr) {
+            Some(path) => self.0.push(path),
+            None => expr.operands().iter().for_each(|operand| self.add(operand)),
+        }
+    }
+
+    pub(super) fn overlaps(&self, path: &[usize]) -> bool {
+        self.0.iter().any(|read| read.starts_with(path) || path.starts_with(read))
+    }
+}

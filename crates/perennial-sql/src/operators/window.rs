@@ -1,0 +1,206 @@
+//! Window table functions and window aggregates.
+
+mod geometry;
+mod panes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
+
+use perennial::operator::{Operator, OperatorSetup};
+use perennial::{
+    Collector, DataStream, KeyContext, KeyState, KeyedProcessFunction, ProcessFunction, RuntimeContext, TimeDomain,
+    Timer, UserError,
+};
+use perennial_sql_expr::{DataType, Row, Zone};
+use perennial_sql_planner::calls::{Window, WindowKind};
+use perennial_sql_planner::physical::{self, Aggregate, AssignWindows, Time, WindowAggregate, Windowing};
+
+use self::geometry::Bounds;
+pub(super) use self::geometry::event_time;
+use self::panes::{Panes, Windows};
+use super::aggregate::{Aggregator, Needs, setup};
+use super::{Context, StateKey, key_by, lineage};
+
+/// The last watermark.
+const END_OF_INPUT: i64 = i64::MAX;
+
+pub(crate) fn assign(rows: &DataStream<Row>, spec: &AssignWindows, context: &Context) -> DataStream<Row> {
+    let assigner = Assigner { spec: spec.clone(), zone: zone_of(spec.time, context) };
+    rows.transform(OperatorSetup::new(&context.name).stateless(), assigner).uid(&context.step.uid)
+}
+
+pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context: &Context) -> DataStream<Row> {
+    let Aggregate { keys, calls } = &spec.aggregate;
+    let calls = &lineage::calls(context, calls);
+    let (window, zone) = match &spec.windowing {
+        Windowing::Assign(window, time) => (Some(window.clone()), zone_of(*time, context)),
+        Windowing::Attached(_, end) if end.local => (None, context.settings.zone.clone()),
+        Windowing::Attached(..) => (None, Zone::default()),
+    };
+    let signature = match &spec.windowing {
+        Windowing::Assign(window, time) => format!("{} on {}", describe(window), context.describe_time(0, *time)),
+        Windowing::Attached(..) => format!("attached {}", upstream_windows(context)),
+    };
+    let merge = window.as_ref().is_some_and(|window| window.kind != WindowKind::Tumble);
+    let needs = Needs { retract: context.is_updating(0), merge };
+    let setup = setup(context, keys, calls, needs, &format!("{signature} in {}", zone.name()));
+    let windows = Windows::new(Aggregator::new(calls, context.input_columns(0), needs), window, zone);
+    let operator = WindowOperator { windows, windowing: spec.windowing.clone(), now: i64::MIN };
+    key_by(rows, keys, None).transform(setup, operator).uid(&context.step.uid)
+}
+
+/// Windows over instants follow the session's clock.
+fn zone_of(time: Time, context: &Context) -> Zone {
+    let column = if let Time::Event(column) = time { context.input_columns(0).get(column) } else { None };
+    let is_instant = column.is_none_or(|column| matches!(column.ty, DataType::TimestampLtz(_)));
+    if is_instant { context.settings.zone.clone() } else { Zone::default() }
+}
+
+/// For a signature.
+pub(super) fn describe(Window { kind, size, offset }: &Window) -> String {
+    match kind {
+        WindowKind::Tumble => format!("TUMBLE({size} ms, offset {offset} ms)"),
+        WindowKind::Hop(slide) => format!("HOP({slide} ms, {size} ms, offset {offset} ms)"),
+        WindowKind::Cumulate(step) => format!("CUMULATE({step} ms, {size} ms, offset {offset} ms)"),
+        WindowKind::Session => format!("SESSION({size} ms)"),
+    }
+}
+
+/// The window table functions before a step, for its signature. They have no state that could refuse a savepoint.
+pub(super) fn upstream_windows(context: &Context) -> String {
+    let mut upstream = BTreeSet::from_iter(&context.step.inputs);
+    let mut windows = BTreeSet::new();
+    while let Some(step) = upstream.pop_last().and_then(|index| context.steps.get(*index)) {
+        match &step.operator {
+            physical::Operator::AssignWindows(spec) => _ = windows.insert(describe(&spec.window)),
+            _ => upstream.extend(&step.inputs),
+        }
+    }
+    format!("windows ({})", Vec::from_iter(windows).join(", "))
+}
+
+#[derive(Clone)]
+struct Assigner {
+    spec: AssignWindows,
+    zone: Zone,
+}
+
+impl Operator<Row> for Assigner {}
+
+impl ProcessFunction<Row, Row> for Assigner {
+    fn open(&mut self, _: &RuntimeContext) -> Result<(), UserError> {
+        Ok(geometry::check(&self.spec.window)?)
+    }
+
+    fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        let time = match self.spec.time {
+            Time::Event(column) => event_time(row.get(column))?,
+            Time::Processing => i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?,
+        };
+        let mut windows = geometry::windows(&self.spec.window, self.zone.to_local(time)).peekable();
+        while let Some(bounds) = windows.next() {
+            let mut copy = if windows.peek().is_some() { row.clone() } else { std::mem::take(&mut row) };
+            bounds.append_columns(&self.zone, &mut copy.values);
+            out.collect(copy);
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+struct WindowOperator {
+    windows: Windows,
+    windowing: Windowing,
+    /// The latest processing time. A clock that is set back must not reopen a window.
+    now: i64,
+}
+
+impl WindowOperator {
+    fn uses_processing_time(&self) -> bool {
+        matches!(self.windowing, Windowing::Assign(_, Time::Processing))
+    }
+
+    fn register_timer(&self, end: i64, ctx: &mut KeyContext<'_, StateKey>) {
+        let deadline = self.windows.zone.window_deadline(end);
+        if self.uses_processing_time() {
+            // Rows can arrive throughout the window's last millisecond.
+            ctx.register_processing_time_timer(deadline + 1);
+            ctx.register_event_time_timer(END_OF_INPUT);
+        } else {
+            ctx.register_event_time_timer(deadline);
+        }
+    }
+}
+
+impl Operator<Row> for WindowOperator {
+    fn checkpoints_watermark(&self) -> bool {
+        !self.uses_processing_time()
+    }
+}
+
+impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
+    fn open(&mut self, _: &RuntimeContext) -> Result<(), UserError> {
+        if let Windowing::Assign(window, _) = &self.windowing {
+            geometry::check(window)?;
+        }
+        Ok(())
+    }
+
+    fn process_element(
+        &mut self,
+        ctx: &mut KeyContext<'_, StateKey>,
+        row: Row,
+        panes: &mut KeyState<'_, Panes>,
+        _: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError> {
+        let scheduled = panes.next_end;
+        let added = match self.windowing {
+            Windowing::Assign(_, Time::Event(column)) => {
+                self.windows.add_at(panes, &row, event_time(row.get(column))?, ctx.current_watermark())
+            }
+            Windowing::Assign(_, Time::Processing) => {
+                self.now = self.now.max(ctx.current_processing_time());
+                self.windows.add_at(panes, &row, self.now, self.now - 1)
+            }
+            Windowing::Attached(start, end) => {
+                let window = Bounds { start: event_time(row.get(start))?, end: event_time(row.get(end.column))? };
+                self.windows.add_to(panes, &row, window, ctx.current_watermark())
+            }
+        };
+        if added.is_err() {
+            ctx.count_late_record();
+        }
+        match panes.next_end {
+            None => panes.clear(),
+            Some(end) if scheduled != Some(end) => self.register_timer(end, ctx),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    fn on_timer(
+        &mut self,
+        timer: Timer,
+        ctx: &mut KeyContext<'_, StateKey>,
+        panes: &mut KeyState<'_, Panes>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError> {
+        let progress = match timer.domain {
+            TimeDomain::EventTime => timer.timestamp,
+            TimeDomain::ProcessingTime => {
+                self.now = self.now.max(timer.timestamp);
+                timer.timestamp - 1
+            }
+        };
+        self.windows.fire(panes, &ctx.key().0.values()?, progress, out.records());
+        if let Some(end) = panes.next_end {
+            self.register_timer(end, ctx);
+        } else {
+            panes.clear();
+            ctx.delete_event_time_timer(END_OF_INPUT);
+        }
+        Ok(())
+    }
+}

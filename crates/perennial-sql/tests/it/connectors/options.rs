@@ -1,0 +1,66 @@
+//! Tables that are refused when they are planned. `EXPLAIN` connects to nothing.
+
+use super::assert_fails;
+
+const READ: &str = "SELECT * FROM t";
+const WRITE: &str = "INSERT INTO t (n) VALUES (1)";
+
+const KAFKA: &str =
+    "'connector' = 'kafka', 'topic' = 't', 'properties.bootstrap.servers' = '127.0.0.1:1', 'format' = 'json'";
+const FILES: &str = "'connector' = 'filesystem', 'path' = 'unused', 'format' = 'json'";
+const JDBC: &str = "'connector' = 'jdbc', 'table-name' = 't'";
+const DATAGEN: &str = "'connector' = 'datagen'";
+
+#[test]
+fn a_wrong_option_is_reported_at_its_line() {
+    for (valid, wrong, statement, expected) in [
+        ("'topic' = 't'", "'connector' = 'kafak'", READ, "did you mean `kafka`?"),
+        ("'connector.topic' = 't'", "'connector.type' = 'kafka'", READ, "before 1.11"),
+        ("'hostname' = 'h'", "'connector' = 'mysql-cdc'", READ, "debezium-json"),
+        ("'print-identifier' = 'p'", "'connector' = 'print'", READ, "cannot be read"),
+        ("'number-of-rows' = '1'", DATAGEN, WRITE, "cannot be written"),
+        (KAFKA, "'scan.startup.mod' = 'x'", READ, "`scan.startup.mode`"),
+        (KAFKA, "'scan.startup.mode' = 'earliest'", READ, "earliest-offset"),
+        (KAFKA, "'scan.startup.mode' = 'group-offsets'", READ, "`properties.group.id`"),
+        (KAFKA, "'json.ignore-parse-error' = 'true'", READ, "`json.ignore-parse-errors`"),
+        (KAFKA, "'properties.groupid' = 'g'", READ, "`properties.group.id`"),
+        (KAFKA, "'properties.linger.ms' = 'long'", WRITE, "milliseconds"),
+        (KAFKA, "'topic-pattern' = '.*'", READ, "is not supported"),
+        (KAFKA, "'key.fields' = 'm'", WRITE, "did you mean `n`?"),
+        (KAFKA, "'sink.partitioner' = 'fixed'", WRITE, "round-robin"),
+        (FILES, "'auto-compaction' = 'true'", WRITE, "is not supported"),
+        (FILES, "'sink.parallelism' = '0'", WRITE, "must be"),
+        (JDBC, "'url' = 'jdbc:mysql://127.0.0.1/shop?password=hunter2'", WRITE, "MySQL, which is not supported"),
+        (JDBC, "'url' = 'jdbc:postgresql://127.0.0.1/shop?password=hunter2&sslmod=require'", WRITE, "`sslmode`"),
+        (DATAGEN, "'fields.m.max' = '1'", READ, "`fields.n.max`"),
+        (DATAGEN, "'fields.n.max' = '3000000000'", READ, "fits INT"),
+        (DATAGEN, "'fields.n.min' = '2', 'fields.n.max' = '1'", READ, "less than `min`"),
+        (DATAGEN, "'fields.n.null-rate' = 'NaN'", READ, "from 0 to 1"),
+        (DATAGEN, "'rows-per-second' = '0'", READ, "above 0"),
+    ] {
+        let error =
+            assert_fails(&format!("CREATE TABLE t (n INT) WITH ({valid},\n{wrong});\nEXPLAIN {statement}"), expected);
+        assert!(error.contains(":2:") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn the_address_of_zookeeper_is_ignored() {
+    let table = format!("CREATE TABLE t (n INT) WITH ({KAFKA}, 'properties.zookeeper.connect' = '127.0.0.1:1')");
+    perennial_sql::run_script(&format!("{table}; EXPLAIN {WRITE}")).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn columns_have_to_fit_the_connector() {
+    for (options, column, statement, expected) in [
+        (KAFKA, "PRIMARY KEY (n) NOT ENFORCED", WRITE, "upsert-kafka"),
+        (KAFKA, "ofset BIGINT METADATA", READ, "did you mean `offset`?"),
+        (KAFKA, "`offset` BIGINT METADATA", WRITE, "VIRTUAL"),
+        (KAFKA, "headers INT METADATA", READ, "wrong type"),
+        ("'connector' = 'upsert-kafka'", "m INT", READ, "PRIMARY KEY"),
+        (DATAGEN, "m INT METADATA", READ, "no metadata"),
+        (JDBC, "r ROW<a INT>", WRITE, "in a jdbc table is not supported"),
+    ] {
+        assert_fails(&format!("CREATE TABLE t (n INT, {column}) WITH ({options}); EXPLAIN {statement}"), expected);
+    }
+}

@@ -1,0 +1,73 @@
+#[path = "../../../../perennial-connectors/src/postgres/tests/server.rs"]
+#[allow(dead_code, reason = "the tests of the connector call more of it")]
+mod server;
+
+use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
+use server::Server;
+
+fn with(server: &Server, table: &str) -> String {
+    let address = server.address();
+    let (_, location) = address.split_once('@').unwrap();
+    format!(
+        "'connector' = 'jdbc', 'url' = 'jdbc:postgresql://{location}?currentSchema=shop&stringtype=unspecified',
+        'username' = 'postgres', 'password' = 'p@ss&w?rd', 'table-name' = '{table}'"
+    )
+}
+
+/// One test, because a server takes seconds to start.
+#[test]
+fn tables_are_written_read_and_looked_up() {
+    let server = Server::start();
+    server.sql("CREATE SCHEMA shop; ALTER DATABASE postgres SET timezone = 'America/St_Johns'");
+    all_types_round_trip(&server);
+    upserts_leave_the_final_rows(&server);
+    lookups_use_all_keys(&server);
+}
+
+fn all_types_round_trip(server: &Server) {
+    server.sql(
+        "CREATE TABLE shop.everything (id int, ok boolean, t smallint, sm smallint, b bigint, f real, d float8, p numeric(38, 10),
+            s text, bin bytea, dt date, tm time, ts timestamp, ltz timestamptz, a text[])",
+    );
+    assert_round_trip(&with(server, "everything"));
+    let stored = server.sql("SELECT bin, ts, ltz AT TIME ZONE 'UTC' FROM shop.everything WHERE id = 1");
+    assert_eq!(stored, r"\x00ff|2025-03-30 01:59:59.125|2025-10-26 01:30:00.001");
+    let ddl = format!("CREATE TABLE t (f INT) WITH ({});", with(server, "everything"));
+    assert_eq!(table(&format!("{ddl} SELECT COUNT(*) FROM t")), ["3"]);
+    assert_fails(&format!("{ddl} SELECT * FROM t"), "the column `f` of `everything` is not a valid INT");
+}
+
+fn upserts_leave_the_final_rows(server: &Server) {
+    for (name, more) in [("a", "'sink.parallelism' = '2'"), ("b", "'sink.delivery-guarantee' = 'exactly-once'")] {
+        server.sql(&format!(r#"CREATE TABLE shop.{name} (groupid int PRIMARY KEY, "Count" bigint NOT NULL)"#));
+        table(&format!(
+            r#"{NUMBERS} CREATE TABLE t (groupId INT PRIMARY KEY NOT ENFORCED, `"Count"` BIGINT)
+            WITH ({}, {more}, 'sink.buffer-flush.max-rows' = '7');
+            INSERT INTO t {COUNTS}"#,
+            with(server, name)
+        ));
+        assert_eq!(server.sql(&format!("SELECT * FROM shop.{name} ORDER BY 1")), COUNTED.join("\n"));
+    }
+}
+
+fn lookups_use_all_keys(server: &Server) {
+    server.sql(
+        "CREATE TABLE shop.prices (id smallint, region text, price numeric);
+        INSERT INTO shop.prices VALUES (1, 'n', 1.5), (1, 'n', 2), (1, 's', 3), (2, 'n', 0), (NULL, 'n', 5)",
+    );
+    let ddl = format!(
+        "CREATE TABLE prices (id INT, twice AS price * 2, region STRING, price DECIMAL(5, 1))
+        WITH ({}, 'lookup.cache' = 'PARTIAL', 'lookup.partial-cache.max-rows' = '2');
+        CREATE VIEW orders AS SELECT NULLIF(id, 0) AS id, region, PROCTIME() AS pt
+        FROM (VALUES (1, 'n'), (1, 's'), (1, 's'), (2, 'n'), (0, 'n'), (99999, '''')) AS v (id, region);",
+        with(server, "prices")
+    );
+    let join = |kind, equals| {
+        table(&format!(
+            "{ddl} SELECT o.id, twice FROM orders o {kind} JOIN prices FOR SYSTEM_TIME AS OF o.pt AS p
+            ON (o.id {equals} p.id) AND o.region = p.region AND p.price > 0"
+        ))
+    };
+    assert_eq!(join("LEFT", "="), ["1|3.0", "1|4.0", "1|6.0", "1|6.0", "2|NULL", "99999|NULL", "NULL|NULL"]);
+    assert_eq!(join("INNER", "IS NOT DISTINCT FROM"), ["1|3.0", "1|4.0", "1|6.0", "1|6.0", "NULL|10.0"]);
+}

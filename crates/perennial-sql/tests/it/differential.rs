@@ -1,0 +1,131 @@
+//! Random queries over random changelogs, compared with PostgreSQL's results for the final tables.
+//!
+//! `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
+
+mod queries;
+#[path = "../../../perennial-connectors/src/postgres/tests/server.rs"]
+#[allow(dead_code, clippy::duplicate_mod, reason = "shared with the tests of the connector")]
+mod server;
+mod tables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use fastrand::Rng;
+use perennial_sql::run_script;
+use perennial_sql_expr::{Row, Value};
+
+use self::queries::Generator;
+use self::server::Server;
+
+/// A run ends after this many seeds have failed.
+const FAILURES_MAX: usize = 5;
+
+/// Rows as `psql` prints them, each with its count.
+type Table = BTreeMap<String, usize>;
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Script(#[from] perennial_sql::Error),
+    #[error("the absent row {0} was retracted")]
+    AbsentRow(String),
+    #[error("expected {expected:?}\n but got {actual:?}")]
+    Mismatch { expected: Table, actual: Table },
+}
+
+#[test]
+fn random_queries_end_with_the_same_table_as_in_postgres() {
+    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse::<u64>().unwrap());
+    let first = setting("PERENNIAL_SQL_FIRST_SEED", 0);
+    let count = setting("PERENNIAL_SQL_SEEDS", 100);
+    let server = Server::start();
+    let url = format!("jdbc:postgresql://{}", server.address().split_once('@').unwrap().1);
+    server.sql("CREATE TABLE results (a INT PRIMARY KEY, b INT, s TEXT)");
+
+    let mut failures = Vec::new();
+    let mut with_rows = 0;
+    for seed in first..first + count {
+        let dir = tempfile::tempdir().unwrap();
+        let case = Case::new(seed, dir.path(), &url);
+        match case.check(&server) {
+            Ok(table) => with_rows += u64::from(!table.is_empty()),
+            Err(failure) => {
+                failures.push(format!("seed {seed} in {}: {failure}\n{}", dir.keep().display(), case.script))
+            }
+        }
+        if failures.len() == FAILURES_MAX {
+            break;
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    println!("{count} seeds passed, {with_rows} of them with rows in the result");
+    assert!(count < 100 || with_rows > count / 2, "too many results are empty to prove anything");
+}
+
+struct Case {
+    script: String,
+    /// The same for PostgreSQL.
+    reference: String,
+}
+
+impl Case {
+    /// One case in five writes to a table with a primary key. The others are a `SELECT`.
+    fn new(seed: u64, dir: &Path, url: &str) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let tables = tables::write(&mut rng, dir);
+        let mut script = format!("SET 'parallelism.default' = '{}';\n{}", rng.u32(1..=3), tables.perennial);
+        if rng.u32(..4) == 0 {
+            script += "SET 'taskmanager.memory.managed.size' = '1';\n";
+        }
+        let mut generator = Generator::new(rng.fork());
+        let depth = rng.u32(1..=4);
+        let query = if rng.u32(..5) == 0 {
+            script += &format!(
+                "CREATE TABLE results (a INT PRIMARY KEY NOT ENFORCED, b INT, s STRING) \
+                 WITH ('connector' = 'jdbc', 'url' = '{url}', 'table-name' = 'results', 'username' = 'postgres', 'password' = 'secret');\n\
+                 INSERT INTO results "
+            );
+            generator.keyed_query(depth.min(3))
+        } else {
+            generator.query(depth)
+        };
+        let reference =
+            format!("SET jit = off; DELETE FROM results; {}{}", tables.postgres, queries::for_postgres(&query));
+        Self { script: format!("{script}{query};"), reference }
+    }
+
+    fn check(&self, server: &Server) -> Result<Table, Failure> {
+        let expected = parse(&server.sql(&self.reference));
+        let actual = match run_script(&self.script)?.first() {
+            Some(result) => apply(&result.rows)?,
+            None => parse(&server.sql("SELECT * FROM results")),
+        };
+        if actual == expected { Ok(actual) } else { Err(Failure::Mismatch { expected, actual }) }
+    }
+}
+
+fn parse(output: &str) -> Table {
+    let mut table = Table::new();
+    output.lines().for_each(|line| *table.entry(line.to_owned()).or_default() += 1);
+    table
+}
+
+fn apply(changes: &[Row]) -> Result<Table, Failure> {
+    let text = |value: &Value| match value {
+        Value::Null => String::new(),
+        Value::Int(number) => number.to_string(),
+        Value::String(text) => text.to_string(),
+        other => format!("{other:?}"),
+    };
+    let mut table = Table::new();
+    for change in changes {
+        let line = change.values.iter().map(text).collect::<Vec<_>>().join("|");
+        let count = table.entry(line.clone()).or_default();
+        *count = count
+            .checked_add_signed(if change.kind.is_retraction() { -1 } else { 1 })
+            .ok_or(Failure::AbsentRow(line))?;
+    }
+    table.retain(|_, count| *count > 0);
+    Ok(table)
+}

@@ -1,0 +1,236 @@
+//! Random queries that both engines accept, and whose results do not depend on the order of arrival.
+//!
+//! Every relation has the columns `a INT, b INT, s STRING`, so any can be the input of any other.
+
+use fastrand::Rng;
+
+use super::tables::NAMES;
+
+/// PostgreSQL's average of integers has a fraction. To Perennial this is a comment.
+const TRUNCATE: &str = "/* TRUNC */";
+
+/// Bounds the size of results: joins multiply them.
+const TABLES_MAX: usize = 5;
+
+pub(super) fn for_postgres(query: &str) -> String {
+    query.replace(TRUNCATE, "TRUNC")
+}
+
+pub(super) struct Generator {
+    rng: Rng,
+    tables: usize,
+}
+
+impl Generator {
+    pub(super) fn new(rng: Rng) -> Self {
+        Self { rng, tables: 1 }
+    }
+
+    pub(super) fn query(&mut self, depth: u32) -> String {
+        let Some(depth) = depth.checked_sub(1) else { return format!("SELECT a, b, s FROM {}", self.pick(&NAMES)) };
+        let choice = self.rng.u32(..if self.tables < TABLES_MAX { 13 } else { 6 });
+        self.tables += usize::from(choice >= 6);
+        let x = self.input(depth, "x");
+        match choice {
+            0 => format!(
+                "SELECT {}{} FROM {x}{}",
+                self.pick(&["", "DISTINCT "]),
+                self.items(&["x"]),
+                self.filter(&["x"])
+            ),
+            1 | 2 => self.aggregate(&x),
+            3 | 4 => self.top_n(&x),
+            5 => format!(
+                "SELECT a, b, s FROM {x} ORDER BY {} LIMIT {} OFFSET {}",
+                self.order(),
+                self.rng.u32(1..6),
+                self.rng.u32(..2)
+            ),
+            6..=9 => self.join(&x, depth),
+            10 | 11 => self.subquery(&x, depth),
+            _ => {
+                let operator = self.pick(&["UNION", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"]);
+                let items = self.pick(&["a, b, s", "a, 0 AS b, s", "b AS a, b, CAST(NULL AS VARCHAR) AS s"]);
+                format!("SELECT {items} FROM {x} {operator} SELECT {items} FROM {}", self.input(depth, "y"))
+            }
+        }
+    }
+
+    /// A query in whose result `a` is unique and not null.
+    pub(super) fn keyed_query(&mut self, depth: u32) -> String {
+        let Some(depth) = depth.checked_sub(1) else { return "SELECT id AS a, b, s FROM keyed".to_owned() };
+        match self.rng.u32(..7) {
+            0 | 1 => {
+                let key = format!("COALESCE({}, -1)", self.column(&["x"]));
+                let x = self.input(depth, "x");
+                format!("SELECT {key} AS a, {} AS b, MAX(s) AS s FROM {x} GROUP BY {key}", self.call("x"))
+            }
+            2 => {
+                let items = self.pick(&["CAST(n AS INT) AS a, b", "a, CAST(n AS INT) AS b", "a, b"]);
+                let rank = format!("ROW_NUMBER() OVER (ORDER BY {})", self.order());
+                format!(
+                    "SELECT {items}, s FROM (SELECT *, {rank} AS n FROM ({}) x) x WHERE n <= 3",
+                    self.keyed_query(depth)
+                )
+            }
+            3 => {
+                let key = self.pick(&["a", "a + 1"]);
+                format!("SELECT {key} AS a, b, s FROM ({}) x{}", self.keyed_query(depth), self.filter(&["x"]))
+            }
+            4 => format!("SELECT MAX(a) AS a, b, MIN(s) AS s FROM ({}) x GROUP BY b", self.keyed_query(depth)),
+            _ => {
+                let left = format!("({}) x {}", self.keyed_query(depth), self.pick(&["JOIN", "LEFT JOIN"]));
+                format!(
+                    "SELECT x.a, y.b, x.s FROM {left} ({}) y ON {} = y.a",
+                    self.keyed_query(depth),
+                    self.column(&["x"])
+                )
+            }
+        }
+    }
+
+    fn input(&mut self, depth: u32, alias: &str) -> String {
+        let depth = if self.one_in(4) { 0 } else { depth };
+        format!("({}) {alias}", self.query(depth))
+    }
+
+    fn aggregate(&mut self, x: &str) -> String {
+        let key = self.pick(&["x.a", "x.b", "MOD(x.a, 2)"]);
+        let extreme = self.pick(&["MIN(x.s)", "MAX(x.s)"]);
+        let (a, s, groups) = match self.rng.u32(..6) {
+            0 => (self.call("x"), extreme, String::new()),
+            1 => (self.call("x"), "x.s", " GROUP BY x.s".to_owned()),
+            2 => (key.to_owned(), "x.s", format!(" GROUP BY {key}, x.s")),
+            3 => (key.to_owned(), "x.s", format!(" GROUP BY ROLLUP (x.s, {key})")),
+            _ => (key.to_owned(), extreme, format!(" GROUP BY {key}")),
+        };
+        // A stream has no result for an empty group.
+        let having = self.pick(&["> 0", "> 0", "> 1", "BETWEEN 1 AND 3"]);
+        let items = format!("{a} AS a, {} AS b, {s} AS s", self.call("x"));
+        format!("SELECT {items} FROM {x}{}{groups} HAVING COUNT(*) {having}", self.filter(&["x"]))
+    }
+
+    fn call(&mut self, alias: &str) -> String {
+        let function = self.pick(&["COUNT", "SUM", "MIN", "MAX", "AVG"]);
+        let argument = format!("{}{}", self.pick(&["", "", "DISTINCT "]), self.column(&[alias]));
+        let call = if self.one_in(6) { "COUNT(*)".to_owned() } else { format!("{function}({argument})") };
+        let filter =
+            if self.one_in(5) { format!(" FILTER (WHERE {})", self.condition(&[alias])) } else { String::new() };
+        format!("CAST({TRUNCATE}({call}{filter}) AS INT)")
+    }
+
+    fn top_n(&mut self, x: &str) -> String {
+        let partition = self.pick(&["", "PARTITION BY a ", "PARTITION BY s ", "PARTITION BY b, s "]);
+        let ranked = format!("SELECT a, b, s, ROW_NUMBER() OVER ({partition}ORDER BY {}) AS n FROM {x}", self.order());
+        let ranks = self.pick(&["n = 1", "n = 2", "n <= 2", "n < 5", "3 >= n", "n BETWEEN 2 AND 4", "n IN (1, 3)"]);
+        let items = self.pick(&["a, b, s", "a, CAST(n AS INT) AS b, s"]);
+        format!("SELECT {items} FROM ({ranked}) x WHERE {ranks}{}", self.maybe("AND", &["x"]))
+    }
+
+    /// By all columns, so that only equal rows tie.
+    fn order(&mut self) -> String {
+        let mut columns = ["a", "b", "s"];
+        self.rng.shuffle(&mut columns);
+        columns
+            .map(|column| format!("{column} {} NULLS {}", self.pick(&["ASC", "DESC"]), self.pick(&["FIRST", "LAST"])))
+            .join(", ")
+    }
+
+    fn join(&mut self, x: &str, depth: u32) -> String {
+        let both = &["x", "y"];
+        let y = self.input(depth, "y");
+        let kind = self.pick(&[",", "JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]);
+        // PostgreSQL's full join needs an equality.
+        let on = if kind == "FULL JOIN" { self.equality() } else { self.correlation() } + &self.maybe("AND", both);
+        let rest = if kind == "," { format!("WHERE {on}") } else { format!("ON {on}{}", self.filter(both)) };
+        format!("SELECT {} FROM {x} {kind} {y} {rest}", self.items(both))
+    }
+
+    fn subquery(&mut self, x: &str, depth: u32) -> String {
+        let y = self.input(depth, "y");
+        let not = self.pick(&["", "NOT "]);
+        let correlated = format!(" WHERE {}{}", self.correlation(), self.maybe("AND", &["x", "y"]));
+        let any = if self.one_in(3) { correlated.clone() } else { self.filter(&["y"]) };
+        let by_key = if self.one_in(3) { self.filter(&["y"]) } else { format!(" WHERE {}", self.equality()) };
+        let value = self.number(&["x"]);
+        let column = self.column(&["y"]);
+        let test = match self.rng.u32(..8) {
+            0 | 1 => format!("{not}EXISTS (SELECT 1 FROM {y}{correlated})"),
+            2 => format!("{value} <= (SELECT {} FROM {y}{by_key})", self.call("y")),
+            3 => format!("({value} {not}IN (SELECT {column} FROM {y}{by_key}) OR {})", self.condition(&["x"])),
+            4 => format!("({not}EXISTS (SELECT 1 FROM {y}{by_key}) OR {})", self.condition(&["x"])),
+            _ => format!("{value} {not}IN (SELECT {column} FROM {y}{any})"),
+        };
+        format!("SELECT {} FROM {x} WHERE {test}{}", self.items(&["x"]), self.maybe("AND", &["x"]))
+    }
+
+    fn equality(&mut self) -> String {
+        let x = self.column(&["x"]);
+        let y = self.column(&["y"]);
+        match self.rng.u32(..6) {
+            0 => "y.s = x.s".to_owned(),
+            1 => format!("{x} = {y} AND x.s = y.s"),
+            2 => format!("{x} + 1 = CAST({y} AS BIGINT)"),
+            _ => format!("{x} = {y}"),
+        }
+    }
+
+    fn correlation(&mut self) -> String {
+        if !self.one_in(4) {
+            return self.equality();
+        }
+        format!("({} {} {})", self.column(&["x"]), self.pick(&["<", "IS NOT DISTINCT FROM"]), self.column(&["y"]))
+    }
+
+    fn items(&mut self, aliases: &[&str]) -> String {
+        format!("{} AS a, {} AS b, {}.s AS s", self.number(aliases), self.number(aliases), self.pick(aliases))
+    }
+
+    fn filter(&mut self, aliases: &[&str]) -> String {
+        self.maybe("WHERE", aliases)
+    }
+
+    fn maybe(&mut self, keyword: &str, aliases: &[&str]) -> String {
+        if self.one_in(3) { format!(" {keyword} {}", self.condition(aliases)) } else { String::new() }
+    }
+
+    fn condition(&mut self, aliases: &[&str]) -> String {
+        let column = self.column(aliases);
+        match self.rng.u32(..12) {
+            0 | 1 => {
+                format!("({} {} {})", self.condition(aliases), self.pick(&["AND", "OR", "OR"]), self.condition(aliases))
+            }
+            2 => format!("(NOT {})", self.condition(aliases)),
+            3 => format!("({} IS {})", self.condition(aliases), self.pick(&["TRUE", "NOT TRUE", "FALSE", "NOT FALSE"])),
+            4 => {
+                format!("({column} {})", self.pick(&["IS NULL", "IS NOT NULL", "IN (0, 1, 3)", "NOT BETWEEN 1 AND 2"]))
+            }
+            6 => format!("({}.s <> 'p')", self.pick(aliases)),
+            _ => format!("({column} {} {})", self.pick(&["=", "<>", "<", "<=", ">="]), self.number(aliases)),
+        }
+    }
+
+    fn number(&mut self, aliases: &[&str]) -> String {
+        let column = self.column(aliases);
+        match self.rng.u32(..12) {
+            0 => self.rng.u32(..4).to_string(),
+            1 => format!("({column} {} {})", self.pick(&["+", "-"]), self.column(aliases)),
+            2 => format!("COALESCE({column}, 1)"),
+            3 => format!("(3 / NULLIF({column}, 0))"),
+            4 => format!("CASE WHEN {} THEN {column} ELSE 2 END", self.condition(aliases)),
+            _ => column,
+        }
+    }
+
+    fn column(&mut self, aliases: &[&str]) -> String {
+        format!("{}.{}", self.pick(aliases), self.pick(&["a", "b"]))
+    }
+
+    fn pick<'a>(&mut self, choices: &[&'a str]) -> &'a str {
+        choices.get(self.rng.usize(..choices.len())).unwrap()
+    }
+
+    fn one_in(&mut self, count: u32) -> bool {
+        self.rng.u32(..count) == 0
+    }
+}

@@ -1,0 +1,13 @@
+//! Scripts that run in this process.
+
+#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
+
+mod cases;
+mod connectors;
+mod differential;
+mod formats;
+mod functions;
+mod queries;
+mod reference;
+mod restore;
+mod stateless;

@@ -1,0 +1,45 @@
+//! Queries that the binder rewrites to other operations keep their meaning, above all with nulls.
+
+use perennial_sql::run_script;
+
+const VIEWS: &str = "CREATE VIEW l (k, v) AS VALUES (1, 1), (1, 2), (2, 2), (2, NULL), (3, 3), (3, NULL);
+    CREATE VIEW r (k, w) AS VALUES (1, 1), (1, 1), (2, 5), (2, NULL), (4, 3);";
+
+/// The sorted rows that remain, with `-` for null.
+const CASES: &str = "
+SELECT * FROM l WHERE v IN (SELECT w FROM r) ==> 1,1 3,3
+SELECT * FROM l WHERE v NOT IN (SELECT w FROM r WHERE r.k = l.k) ==> 1,2 3,- 3,3
+SELECT * FROM l WHERE (k, v) NOT IN (SELECT k, w FROM r) ==> 1,2 3,- 3,3
+SELECT * FROM l WHERE (k, v) NOT IN ((1, 1), (2, 9)) ==> 1,2 2,2 3,- 3,3
+SELECT k, CAST(v IN (SELECT w FROM r WHERE r.k = l.k) AS INT) FROM l ==> 1,0 1,1 2,- 2,- 3,0 3,0
+SELECT * FROM l WHERE v = 3 OR EXISTS (SELECT * FROM r WHERE w = v AND l.k < 3) ==> 1,1 3,3
+SELECT k FROM l WHERE EXISTS (SELECT 1 FROM r WHERE r.k = l.k GROUP BY w HAVING COUNT(*) = 2) ==> 1 1
+SELECT DISTINCT k, (SELECT COUNT(w) + 1 FROM r WHERE r.k = l.k) FROM l ==> 1,3 2,2 3,1
+SELECT DISTINCT k * 10 / (SELECT COUNT(*) FROM r), (SELECT 7 FROM r WHERE k > 9 LIMIT 1) FROM l ==> 2,- 4,- 6,-
+SELECT k FROM l GROUP BY k HAVING SUM(v) IN (SELECT w FROM r WHERE r.k = l.k + 1) ==> 3
+SELECT k FROM l EXCEPT ALL SELECT v FROM l ==> 1 3
+SELECT k FROM l INTERSECT ALL SELECT v FROM l ==> 1 2 2 3
+SELECT v FROM l INTERSECT SELECT w FROM r ==> - 1 3
+SELECT DISTINCT k, l.k, r.k FROM l FULL JOIN r USING (k) ==> 1,1,1 2,2,2 3,3,- 4,-,4
+SELECT w, GROUPING(w), SUM(w) FROM r GROUP BY GROUPING SETS (w, (), ()) ==> -,0,- -,1,10 -,1,10 1,0,2 3,0,3 5,0,5
+SELECT -k AS k FROM r ORDER BY k, w DESC LIMIT 2 OFFSET 2 ==> -1 -2";
+
+#[test]
+fn rewritten_queries_give_the_rows_that_the_standard_defines() {
+    for (query, expected) in CASES.trim().lines().map(|line| line.split_once(" ==> ").unwrap()) {
+        let results = run_script(&format!("{VIEWS} {query};")).unwrap_or_else(|error| panic!("{error}"));
+        let mut rows = Vec::new();
+        for row in &results[0].rows {
+            let values =
+                row.values.iter().map(|value| value.as_int().map_or("-".to_owned(), |number| number.to_string()));
+            let text = values.collect::<Vec<_>>().join(",");
+            if row.kind.is_retraction() {
+                rows.remove(rows.iter().position(|other| *other == text).unwrap());
+            } else {
+                rows.push(text);
+            }
+        }
+        rows.sort();
+        assert_eq!(rows.join(" "), expected, "{query}");
+    }
+}
