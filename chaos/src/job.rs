@@ -3,15 +3,19 @@
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::net::Ipv4Addr;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use perennial::testing::wire::REFERENCE;
 use perennial_commands::args::ChaosRun;
 use perennial_examples::verified_sums::Sums;
+use perennial_types::attach_files;
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::console;
 use crate::evidence::PREPARED;
@@ -30,16 +34,48 @@ pub(crate) struct Job {
     name: String,
     /// The user's arguments. `None` for the built-in job, whose arguments follow from the scenario.
     args: Option<Vec<String>>,
+    /// For a SQL job: holds its artifact and a copy of its script.
+    sql_directory: Option<Arc<TempDir>>,
 }
 
 impl Job {
     /// Compiles the user's crate if `--job` names a directory.
     pub(crate) fn of(options: &ChaosRun) -> Result<Self> {
         let Some(path) = &options.workload.job else {
-            return Ok(Self { artifact: std::env::current_exe()?, name: "verified_sums".to_owned(), args: None });
+            return Ok(Self {
+                artifact: std::env::current_exe()?,
+                name: "verified_sums".to_owned(),
+                args: None,
+                sql_directory: None,
+            });
         };
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
+            return Self::of_script(path);
+        }
         let artifact = if path.is_dir() { compile(path)? } else { path.clone() };
-        Ok(Self { artifact, name: options.workload.name.clone(), args: Some(options.workload.args.clone()) })
+        Ok(Self {
+            artifact,
+            name: options.workload.name.clone(),
+            args: Some(options.workload.args.clone()),
+            sql_directory: None,
+        })
+    }
+
+    /// This executable with the script attached, so that the script reaches every machine.
+    fn of_script(path: &Path) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let script = directory.path().join(&name);
+        fs::copy(path, &script).with_context(|| format!("cannot read {}", path.display()))?;
+        let artifact = directory.path().join("perennial");
+        let mut file = File::options().write(true).create_new(true).mode(0o700).open(&artifact)?;
+        attach_files(File::open(std::env::current_exe()?)?, [(name.clone(), File::open(script)?)], &mut file)?;
+        Ok(Self {
+            artifact,
+            name: perennial_commands::sql::JOB.to_owned(),
+            args: Some(vec![format!("--file={name}")]),
+            sql_directory: Some(Arc::new(directory)),
+        })
     }
 
     pub(crate) fn name(&self, load: &Load) -> &str {
@@ -71,7 +107,9 @@ impl Job {
             let store = Store::start(Ipv4Addr::LOCALHOST.into(), load.rate, &journal)?;
             store.end(records, 1);
             let mut command = Command::new(&self.artifact);
-            command.current_dir(directory.path()).args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
+            // Without a cluster, a job finds its attached files in the working directory.
+            command.current_dir(self.sql_directory.as_deref().unwrap_or(&directory));
+            command.args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
             command.arg(format!("--{REFERENCE}=true"));
             let mut program = Program::start(command.args(self.arguments(load, &store)))?;
             program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job does not run without faults")?;

@@ -43,6 +43,8 @@ mod rest;
 mod s3;
 mod savepoints;
 mod security;
+#[cfg(feature = "sql")]
+mod sql;
 mod stop;
 mod storage;
 mod taskmanagers;

@@ -1,4 +1,4 @@
-//! The jobs that this binary is an artifact of: the samples, and those of the demonstration.
+//! The jobs that this binary is an artifact of: the samples, those of the demonstration, and SQL.
 
 mod steps;
 mod wordcount;
@@ -8,5 +8,8 @@ use perennial_commands::demo;
 
 /// All of them.
 pub(crate) fn registry() -> JobRegistry {
-    perennial_examples::registry().job(demo::WORDCOUNT, wordcount::build).job(demo::STEPS, steps::build)
+    let registry = perennial_examples::registry();
+    #[cfg(feature = "sql")]
+    let registry = registry.job(perennial_commands::sql::JOB, perennial_sql::job::build);
+    registry.job(demo::WORDCOUNT, wordcount::build).job(demo::STEPS, steps::build)
 }

@@ -10,6 +10,7 @@ mod demo;
 mod deploy;
 mod jobs;
 mod snapshots;
+mod sql;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ pub use demo::{Demo, DemoCommand};
 pub use deploy::{Deploy, DeploymentCommand};
 pub use jobs::{Cancel, Info, JobChoice, JobCommand, List, Rescale, Restore, Run, StandaloneJob};
 pub use snapshots::{SavepointCommand, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
+pub use sql::Sql;
 
 /// What every `--help` ends with.
 const EXIT_CODES: &str = "Exit codes:
@@ -61,15 +63,40 @@ impl Cli {
 
     /// The same, with an error for words that are wrong or ask for help.
     pub fn read(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
-        let arguments = with_ours(arguments, Self::command());
-        let words = std::iter::once(OsString::from("perennial")).chain(arguments);
-        Self::from_arg_matches(&definition().try_get_matches_from(words)?)
+        Self::from_arg_matches(&CommandLine::read(arguments)?.0)
     }
+}
+
+/// A valid command line: `sql`, or one of the commands of the exhaustive enum [`Command`].
+#[derive(Debug)]
+pub struct CommandLine(clap::ArgMatches);
+
+impl CommandLine {
+    /// Reads the words after the program's name. A request for help is an error too.
+    pub fn read(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
+        let arguments = with_ours(arguments, commands());
+        let words = std::iter::once(OsString::from("perennial")).chain(arguments);
+        definition().try_get_matches_from(words).map(Self)
+    }
+
+    /// The options of `sql`, if that is the command.
+    pub fn sql(&self) -> Option<(Sql, Global)> {
+        Sql::from_arg_matches(self.0.subcommand_matches("sql")?).ok().zip(Global::from_arg_matches(&self.0).ok())
+    }
+
+    /// Any other command.
+    pub fn into_cli(self) -> Result<Cli, clap::Error> {
+        Cli::from_arg_matches(&self.0)
+    }
+}
+
+pub(crate) fn commands() -> clap::Command {
+    Cli::command().subcommand(Sql::command().display_order(6))
 }
 
 /// The commands, each with the exit codes in its help.
 pub fn definition() -> clap::Command {
-    Cli::command().version(perennial_base::version::full()).mut_subcommands(|command| command.after_help(EXIT_CODES))
+    commands().version(perennial_base::version::full()).mut_subcommands(|command| command.after_help(EXIT_CODES))
 }
 
 /// Options of every command.

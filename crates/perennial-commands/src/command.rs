@@ -26,6 +26,7 @@ mod rescale;
 mod run;
 mod savepoint;
 mod signals;
+pub mod sql;
 mod status;
 mod survey;
 mod take;

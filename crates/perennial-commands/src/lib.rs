@@ -12,5 +12,5 @@ pub mod output;
 pub mod settings;
 mod words;
 
-pub use command::{Jars, StopSignals, client, restore_settings, run};
+pub use command::{Jars, StopSignals, client, restore_settings, run, sql};
 pub use failure::{Exit, Failure};

@@ -145,7 +145,7 @@ pub struct ChaosExplore {
 /// The job under test, and how its results are compared.
 #[derive(Debug, Clone, Args)]
 pub struct ChaosWorkload {
-    /// Test a job of yours: its executable, or the directory of its crate, which is then compiled
+    /// Test a job of yours: its executable, a .sql script, or the directory of its crate, which is then compiled
     #[arg(long, value_name = "ARTIFACT")]
     pub job: Option<PathBuf>,
     /// Name of that job in its artifact

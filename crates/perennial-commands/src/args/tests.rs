@@ -6,7 +6,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 
 #[test]
 fn the_definition_is_sound() {
-    Cli::command().debug_assert();
+    commands().debug_assert();
 }
 
 #[test]

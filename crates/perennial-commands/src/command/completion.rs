@@ -1,9 +1,8 @@
 //! `perennial completion`.
 
-use clap::CommandFactory;
 use clap_complete::generate;
 
-use crate::args::{Cli, Shell};
+use crate::args::{Shell, commands};
 use crate::failure::Failure;
 use crate::output;
 
@@ -13,7 +12,7 @@ pub(crate) fn print(shell: Shell) -> Result<(), Failure> {
 
 /// The script for a shell.
 fn script(shell: Shell) -> String {
-    let (mut command, mut script) = (Cli::command(), Vec::new());
+    let (mut command, mut script) = (commands(), Vec::new());
     let shell = match shell {
         Shell::Bash => clap_complete::Shell::Bash,
         Shell::Zsh => clap_complete::Shell::Zsh,

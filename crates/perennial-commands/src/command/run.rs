@@ -1,5 +1,6 @@
 //! `perennial run`: plan, submit, follow.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -30,19 +31,29 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
     let client = settings::client(global, config)?;
     let restore = restore_settings(&run.restore, config)?;
     let (prepared, made) = connect_during(&client, Box::pin(prepare(&run.choice, global, config))).await?;
-    let job = match submit(&client, &prepared, restore.clone()).await {
-        Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
-            let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
-            submit(&client, &prepared, Some(restore)).await?
-        }
-        submitted => submitted?,
-    };
+    let job = submit_with_savepoint(&client, &prepared, restore, config).await?;
     drop(made);
     output::line(format_args!("Job has been submitted with JobID {job}"))?;
     if run.detached {
         return say_what_it_waits_for(&client, job).await;
     }
     follow(&client, job, run.cancel_on_exit).await
+}
+
+/// Submits the job, and uploads its savepoint if only this machine has it.
+pub(super) async fn submit_with_savepoint(
+    client: &Client,
+    prepared: &Prepared,
+    restore: Option<RestoreSettings>,
+    config: &Configuration,
+) -> Result<JobId, Failure> {
+    match submit(client, prepared, restore.clone()).await {
+        Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
+            let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
+            Ok(submit(client, prepared, Some(restore)).await?)
+        }
+        submitted => Ok(submitted?),
+    }
 }
 
 /// Connects while the artifact plans. An error of the artifact is reported first.
@@ -166,21 +177,26 @@ pub(crate) async fn prepare(
 
 /// What the graph is planned from: `-p`, every `-D` and what the configuration here says of jobs travel with the job.
 fn request(choice: &JobChoice, flags: &[String], config: &Configuration) -> PlanRequest {
-    let flags = flags.iter().filter_map(|flag| flag.split_once('='));
-    let flags = flags.filter_map(|(key, value)| perennial_config::translated(key.trim(), value.trim()));
-    let mut config = config.of_jobs();
-    config.extend(flags.map(|(key, value)| (key.to_owned(), value.into_owned())));
+    let mut config = job_options(flags, config);
     if let Some(parallelism) = choice.parallelism {
         config.insert(options::PARALLELISM_DEFAULT.key.to_owned(), parallelism.to_string());
     }
     PlanRequest { job: choice.job.clone(), args: choice.args.clone(), config }
 }
 
+pub(super) fn job_options(flags: &[String], config: &Configuration) -> BTreeMap<String, String> {
+    let flags = flags.iter().filter_map(|flag| flag.split_once('='));
+    let flags = flags.filter_map(|(key, value)| perennial_config::translated(key.trim(), value.trim()));
+    let mut config = config.of_jobs();
+    config.extend(flags.map(|(key, value)| (key.to_owned(), value.into_owned())));
+    config
+}
+
 /// Time an accepted job has to be deployed or to say why it is not, before `run -d` returns without either.
 const FIRST_WORD: Duration = Duration::from_millis(500);
 
 /// Tells at once when there are too few slots. The job is accepted: what goes wrong here is no failure.
-async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result<Exit, Failure> {
+pub(super) async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result<Exit, Failure> {
     let first_word = async {
         let Ok(Some(mut summaries)) = client.watch_job(job).await else { return None };
         while let Some(Ok(summary)) = summaries.next().await {
@@ -201,6 +217,20 @@ async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result<Exit, Fail
 
 /// Follows a job to its end and tells how it goes.
 async fn follow(client: &Client, job: JobId, cancel_on_exit: bool) -> Result<Exit, Failure> {
+    let Some(summary) = wait_until_finished(client, job, cancel_on_exit).await? else { return Ok(Exit::Interrupted) };
+    let runtime_ms = summary.end_ms.unwrap_or(summary.start_ms).saturating_sub(summary.start_ms);
+    output::line("Program execution finished")?;
+    output::line(format_args!("Job with JobID {job} has finished."))?;
+    output::line(format_args!("Job Runtime: {runtime_ms} ms"))?;
+    Ok(Exit::Done)
+}
+
+/// `None` if the wait is interrupted. Any end but FINISHED is an error.
+pub(super) async fn wait_until_finished(
+    client: &Client,
+    job: JobId,
+    cancel_on_exit: bool,
+) -> Result<Option<JobSummary>, Failure> {
     let mut signals = StopSignals::listen()?;
     let goes_on = format!("the job keeps running; perennial list shows it, perennial cancel {job} ends it");
     let end = async {
@@ -228,20 +258,14 @@ async fn follow(client: &Client, job: JobId, cancel_on_exit: bool) -> Result<Exi
             if cancel_on_exit {
                 eprintln!("interrupted; cancelling job {job}");
                 client.cancel_job(job, RequestId::random()).await?;
-                return Ok(Exit::Interrupted);
+                return Ok(None);
             }
             eprintln!("interrupted; {goes_on}");
-            return Ok(Exit::Interrupted);
+            return Ok(None);
         }
     };
     match summary.status {
-        JobStatus::Finished => {
-            let runtime_ms = summary.end_ms.unwrap_or(summary.start_ms).saturating_sub(summary.start_ms);
-            output::line("Program execution finished")?;
-            output::line(format_args!("Job with JobID {job} has finished."))?;
-            output::line(format_args!("Job Runtime: {runtime_ms} ms"))?;
-            Ok(Exit::Done)
-        }
+        JobStatus::Finished => Ok(Some(summary)),
         JobStatus::Failed => {
             Err(Failure::new(Exit::JobFailed, anyhow::anyhow!("job {job} FAILED: {}", summary.failure))
                 .hint(format!("perennial exceptions {job} shows all its failures")))

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use perennial_commands::args::Cli;
+use perennial_commands::args::CommandLine;
 use perennial_config::Loader;
 use perennial_config::job_file::JobFile;
 
@@ -59,7 +59,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
 /// What the command line has against a command.
 fn refusal(command: &str) -> Option<String> {
     let Some(words) = words(command) else { return Some("a quote is not closed".to_owned()) };
-    let error = Cli::read(words).err()?;
+    let error = CommandLine::read(words).err()?;
     let is_answer = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     let text = error.to_string();
     let problem = text.lines().take_while(|line| !line.is_empty()).map(str::trim);

@@ -11,6 +11,7 @@ const SUBJECTS: [(&str, &[&str]); 6] = [
         &[
             "new",
             "run",
+            "sql",
             "deploy",
             "deployment",
             "list",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use perennial_client::query::JobOverview;
+use perennial_types::config::options::PIPELINE_SQL_SCRIPT;
 use perennial_types::config::shown;
 
 use crate::Section;
@@ -24,8 +25,12 @@ pub(super) fn sections(context: &Context<'_>, job: &JobOverview) -> Vec<Section>
         }
     } };
     let given = options(context, context.text("Options given at submission", "提交時指定的選項"), &job.plan.config);
-    let own = options(context, context.text("Options set by the program", "程式自行設定的選項"), &graph.config);
-    vec![Section::new("program", facts), Section::new("given", given), Section::new("own", own)]
+    let mut own = graph.config.clone();
+    let sql = own.remove(PIPELINE_SQL_SCRIPT.key);
+    let sql = sql.map(|script| Section::new("sql", html! { div.card { h2 { "SQL" } pre { (script) } } }));
+    let own = options(context, context.text("Options set by the program", "程式自行設定的選項"), &own);
+    let common = [Section::new("program", facts), Section::new("given", given), Section::new("own", own)];
+    sql.into_iter().chain(common).collect()
 }
 
 /// Arguments as a shell takes them.

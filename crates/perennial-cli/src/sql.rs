@@ -1,0 +1,99 @@
+//! `perennial sql`: reads statements from files, arguments or a terminal.
+
+mod cluster;
+mod runner;
+mod shell;
+
+use std::fs::File;
+use std::io::{IsTerminal, stdin};
+use std::path::Path;
+
+use anyhow::Context;
+use perennial_commands::args::{Global, Sql};
+use perennial_commands::{Exit, Failure, restore_settings, settings};
+use perennial_sql::{Error, read_script};
+use perennial_sql_planner::Session;
+use perennial_sql_planner::session::options::{Options, TIME_ZONE};
+use perennial_types::Configuration;
+use perennial_types::config::{Origin, options};
+use runner::{Flow, Runner};
+
+pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
+    let session = session(&mut global)?;
+    let mut config = settings::load(&global)?;
+    apply_restore_flags(arguments, &mut config)?;
+
+    let mut scripts =
+        arguments.init.iter().chain(&arguments.file).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
+    scripts.extend(arguments.execute.clone().map(|text| ("--execute".to_owned(), text)));
+    let reads_stdin = arguments.file.is_none() && arguments.execute.is_none();
+    let is_interactive = reads_stdin && stdin().is_terminal();
+    if reads_stdin && !is_interactive {
+        scripts.push(read(Path::new("-"))?);
+    }
+    let run = async {
+        let mut runner = Runner::new(session, arguments, &global, &config)?;
+        for (name, text) in &scripts {
+            match runner.script(name, text).await? {
+                Flow::Continue => {}
+                Flow::Interrupted => return Ok(Exit::Interrupted),
+                Flow::Exit(exit) => return Ok(exit),
+            }
+        }
+        if is_interactive { shell::run(&mut runner).await } else { Ok(Exit::Done) }
+    };
+    perennial_commands::client(&config, Box::pin(run))
+}
+
+/// A script's name and text.
+fn read(path: &Path) -> Result<(String, String), Failure> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "<stdin>".to_owned() } else { path.display().to_string() };
+    let text = if is_stdin { read_script(&name, Ok(stdin())) } else { read_script(&name, File::open(path)) };
+    Ok((name, text.map_err(|error| Failure::new(Exit::Failed, error))?))
+}
+
+/// Takes the options of SQL out of the `-D` flags, because the configuration would ignore them.
+fn session(global: &mut Global) -> Result<Session, Failure> {
+    let mut session = Session::new();
+    if let Some(zone) = system_zone()
+        && session.configure(TIME_ZONE, &zone).is_err()
+    {
+        eprintln!("warning: this machine's time zone `{zone}` is unknown; the default of {TIME_ZONE} is UTC");
+    }
+    for flag in std::mem::take(&mut global.options) {
+        match flag.split_once('=').filter(|(key, _)| Options::is_sql_key(key.trim())) {
+            Some((key, value)) => match session.configure(key, value) {
+                Ok(warning) => warning.iter().for_each(|warning| eprintln!("warning: {warning}")),
+                Err(error) => return Err(Failure::new(Exit::Usage, Error::rendered(&session, &error))),
+            },
+            None => global.options.push(flag),
+        }
+    }
+    Ok(session)
+}
+
+/// As in Flink, a session starts in the time zone of its machine.
+fn system_zone() -> Option<String> {
+    let variable = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
+    let name = variable.trim_start_matches(':');
+    if !name.starts_with('/') {
+        return (!name.is_empty()).then(|| name.to_owned());
+    }
+    let file = std::fs::canonicalize(name).ok()?;
+    Some(file.to_str()?.rsplit_once("zoneinfo/")?.1.to_owned())
+}
+
+/// Turns `-s` and its companions into options, which `SET` can override and local jobs read.
+fn apply_restore_flags(arguments: &Sql, config: &mut Configuration) -> Result<(), Failure> {
+    let Some(restore) = restore_settings(&arguments.restore, config)? else { return Ok(()) };
+    let values = [
+        (options::STATE_RECOVERY_PATH.key, restore.path),
+        (options::STATE_RECOVERY_IGNORE_UNCLAIMED.key, restore.allow_non_restored.to_string()),
+        (options::STATE_RECOVERY_CLAIM_MODE.key, restore.claim.to_string()),
+    ];
+    for (key, value) in values {
+        config.set(key, &value, Origin::Flag("--fromSavepoint".to_owned())).context("cannot restore")?;
+    }
+    Ok(())
+}

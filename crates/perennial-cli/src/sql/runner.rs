@@ -1,0 +1,213 @@
+//! Carries out the actions of a session.
+
+use std::io::{self, IsTerminal, stdout};
+use std::pin::Pin;
+
+use anyhow::Context;
+use perennial_commands::args::{Format, Global, Sql};
+use perennial_commands::{Exit, Failure, StopSignals, output};
+use perennial_sql::print::{Printer, Style};
+use perennial_sql::{Error, describe_connector, execute, run_local};
+use perennial_sql_planner::physical::Operator;
+use perennial_sql_planner::session::Rows;
+use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
+use perennial_sql_planner::{Action, Job, Session, SqlError};
+use perennial_types::Configuration;
+use tokio_util::sync::CancellationToken;
+
+use super::cluster::Cluster;
+
+/// What follows a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flow {
+    Continue,
+    /// Ctrl-C ends a script, but not the shell.
+    Interrupted,
+    Exit(Exit),
+}
+
+pub(super) struct Runner<'a> {
+    session: Session,
+    arguments: &'a Sql,
+    global: &'a Global,
+    config: &'a Configuration,
+    pub(super) signals: StopSignals,
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn new(
+        session: Session,
+        arguments: &'a Sql,
+        global: &'a Global,
+        config: &'a Configuration,
+    ) -> anyhow::Result<Self> {
+        Ok(Self { session, arguments, global, config, signals: StopSignals::listen()? })
+    }
+
+    fn failure(&self, error: &SqlError) -> Failure {
+        Failure::new(Exit::Failed, Error::rendered(&self.session, error))
+    }
+
+    /// Runs statements up to the first that fails.
+    pub(super) async fn script(&mut self, name: &str, text: &str) -> Result<Flow, Failure> {
+        for statement in self.session.load(name, text).map_err(|error| self.failure(&error))? {
+            let action = execute(&mut self.session, &statement).map_err(|error| self.failure(&error))?;
+            let flow = self.perform(action).await.map_err(with_restore_hint)?;
+            if flow != Flow::Continue {
+                return Ok(flow);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    async fn perform(&mut self, action: Action) -> Result<Flow, Failure> {
+        let format = self.arguments.output;
+        let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
+        let signals = &mut self.signals;
+        if let Action::Insert(job) = &action {
+            job.plan.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
+            if has_aggregates(job) && cluster.restore()?.is_some() {
+                eprintln!("note: any aggregate that was added or changed since the savepoint counts from now on");
+            }
+        }
+        match action {
+            Action::Done => Ok(Flow::Continue),
+            Action::Quit => Ok(Flow::Exit(Exit::Done)),
+            Action::Warn(warning) => {
+                eprintln!("warning: {warning}");
+                Ok(Flow::Continue)
+            }
+            Action::Text(text) => print_text(text, format),
+            Action::Rows(rows) => print_rows(rows, format),
+            Action::DescribeConnector(name, at) => {
+                print_rows(describe_connector(&name, at).map_err(|error| self.failure(&error))?, format)
+            }
+            Action::Query(job) => self.run_here(job).await,
+            Action::Insert(job) if self.arguments.local => self.run_here(job).await,
+            Action::Insert(job) => {
+                let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
+                interruptible(signals, Box::pin(cluster.insert(&job, waits))).await
+            }
+            Action::Explain(job) => {
+                print_text(job.plan.explain(), format)?;
+                interruptible(signals, Box::pin(cluster.check_savepoint(&job))).await
+            }
+            Action::ShowJobs => interruptible(signals, Box::pin(cluster.show_jobs())).await,
+            Action::StopJob { job, savepoint, drain } => {
+                interruptible(signals, Box::pin(cluster.stop(job, savepoint, drain))).await
+            }
+        }
+    }
+
+    /// Prints on another thread, so that signals are noticed while standard output blocks.
+    async fn run_here(&mut self, job: Job) -> Result<Flow, Failure> {
+        let style = match self.arguments.output {
+            Format::Json => Style::Json,
+            _ if self.session.options().is(RESULT_MODE, "table") => {
+                Style::Materialized { live: stdout().is_terminal() }
+            }
+            _ => Style::Changelog,
+        };
+        let options = self.config.overrides();
+        let cancel = CancellationToken::new();
+        let cancelled = cancel.clone();
+        let mut running = perennial_base::spawn_blocking(move || {
+            let mut out = stdout();
+            let columns = job.result_columns();
+            let mut printer = Printer::new(&mut out, style, columns.unwrap_or_default(), Some(&job.plan.settings.zone));
+            let mut printed = Ok(());
+            let ended = run_local(&job, options, &mut |rows| {
+                printed = printer.push(rows);
+                printed.is_ok() && !cancelled.is_cancelled()
+            });
+            if !printer.is_empty() || columns.is_some() && ended.is_ok() {
+                printed = printed.and_then(|()| printer.finish());
+            }
+            ended.map(|()| printed)
+        });
+        tokio::select! {
+            ended = &mut running => after_printing(ended.context("the query crashed")?.map_err(|error| self.failure(&error))?),
+            flow = next_signal(&mut self.signals) => {
+                cancel.cancel();
+                let mut error = None;
+                self.signals.unless_again(async { error = running.await.ok().and_then(Result::err) }).await;
+                error.inspect(|error| _ = self.failure(error).report());
+                Ok(flow)
+            }
+        }
+    }
+}
+
+fn has_aggregates(job: &Job) -> bool {
+    let mut operators = job.plan.steps.iter().map(|step| &step.operator);
+    operators.any(|it| matches!(it, Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Over(_)))
+}
+
+/// The engine's advice is for jobs written in Rust. Its error arrives as text, also from a cluster.
+fn with_restore_hint(failure: Failure) -> Failure {
+    if !["another uid", "their uids"].iter().any(|advice| failure.reason().contains(advice)) {
+        return failure;
+    }
+    failure.hint(
+        "SQL sets uids itself, and this query no longer fits the savepoint: undo the change, start without the \
+         savepoint, or rename the sink table and pass -n, which keeps the sources' positions and starts the rest empty",
+    )
+}
+
+pub(super) async fn next_signal(signals: &mut StopSignals) -> Flow {
+    match signals.next().await {
+        ("SIGINT", _) => Flow::Interrupted,
+        _ => Flow::Exit(Exit::Interrupted),
+    }
+}
+
+async fn interruptible(
+    signals: &mut StopSignals,
+    request: Pin<Box<dyn Future<Output = Result<Exit, Failure>> + '_>>,
+) -> Result<Flow, Failure> {
+    tokio::select! {
+        // Some requests listen for signals too. One that is not consumed here would interrupt the next statement.
+        biased;
+        flow = next_signal(signals) => {
+            eprintln!("interrupted; the cluster continues with what it has accepted, and SHOW JOBS lists its jobs");
+            Ok(flow)
+        }
+        exit = request => exit.map(|exit| if exit == Exit::Done { Flow::Continue } else { Flow::Exit(exit) }),
+    }
+}
+
+/// A reader that went away (`| head`) ends only its query: later statements must not be skipped silently.
+fn after_printing(printed: io::Result<()>) -> Result<Flow, Failure> {
+    match printed {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(anyhow::Error::from(error).context("cannot print the result").into())
+        }
+        _ => Ok(Flow::Continue),
+    }
+}
+
+pub(super) fn print_rows(Rows { columns, rows }: Rows, format: Format) -> Result<Flow, Failure> {
+    let mut out = stdout();
+    let style = if format == Format::Json { Style::Json } else { Style::Listing };
+    let mut printer = Printer::new(&mut out, style, &columns, None);
+    after_printing(printer.push(rows).and_then(|()| printer.finish()))
+}
+
+fn print_text(text: String, format: Format) -> Result<Flow, Failure> {
+    match format {
+        Format::Json => print_rows(Rows::new(["result"], [[text]]), format),
+        _ => output::line(text.trim_end()).map(|()| Flow::Continue),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_advice_about_uids_gets_the_restore_hint() {
+        let shown = |reason: &'static str| with_restore_hint(anyhow::anyhow!(reason).into()).to_string();
+        assert!(shown("give the operator another uid").contains("hint: SQL sets uids itself"));
+        assert_eq!(shown("no such file"), "error: no such file");
+    }
+}

@@ -1,0 +1,101 @@
+//! What `perennial sql` asks of a cluster. The command itself is in `perennial-cli`, so that this crate compiles no SQL.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use perennial_client::{DispatcherGateway, Prepared};
+use perennial_types::config::options;
+use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
+
+use super::{run, savepoint, take};
+use crate::args::{Format, Global, JobChoice, Output, SavepointCommand, SavepointType, SnapshotWait, Stop};
+use crate::failure::{Exit, Failure};
+use crate::job_name::JobName;
+use crate::settings;
+
+/// The job of the `perennial` binary that runs a script.
+pub const JOB: &str = "sql";
+
+/// The options that `perennial run` would submit a job with.
+pub fn job_options(global: &Global, config: &Configuration) -> BTreeMap<String, String> {
+    run::job_options(&global.options, config)
+}
+
+fn executable() -> anyhow::Result<PathBuf> {
+    std::env::current_exe().context("cannot find this executable")
+}
+
+async fn prepare(request: PlanRequest, config: &Configuration) -> Result<Prepared, Failure> {
+    Ok(Prepared::new(&executable()?, request, config.get(&options::JOBMANAGER_PLAN_TIMEOUT)).await?)
+}
+
+/// Submits a job of this executable.
+pub async fn submit(
+    request: PlanRequest,
+    restore: Option<RestoreSettings>,
+    global: &Global,
+    config: &Configuration,
+) -> Result<JobId, Failure> {
+    let client = settings::client(global, config)?;
+    let prepared = run::connect_during(&client, Box::pin(prepare(request, config))).await.map_err(|failure| {
+        let hint = "name a running cluster with -m HOST:PORT, or run the statement in this process with --local";
+        if failure.is_unavailable() { failure.hint(hint) } else { failure }
+    })?;
+    run::submit_with_savepoint(&client, &prepared, restore, config).await
+}
+
+/// Prints what each operator of a job of this executable would restore from a savepoint.
+pub async fn check_savepoint(
+    request: PlanRequest,
+    restore: RestoreSettings,
+    format: Format,
+    global: &Global,
+    config: &Configuration,
+) -> Result<Exit, Failure> {
+    let options = request.config.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let choice = JobChoice {
+        job: request.job,
+        parallelism: None,
+        files: Vec::new(),
+        artifact: executable()?,
+        args: request.args,
+    };
+    let RestoreSettings { path, allow_non_restored, .. } = restore;
+    let check = SavepointCommand::Check { path, allow_non_restored, choice, output: Output { format } };
+    savepoint::run(check, &Global { options, ..global.clone() }, config).await
+}
+
+/// Warns if a job that was just submitted lacks slots.
+pub async fn detach(job: JobId, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    run::say_what_it_waits_for(&settings::client(global, config)?, job).await
+}
+
+/// Waits until a job has finished.
+pub async fn wait(job: JobId, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    let finished = run::wait_until_finished(&settings::client(global, config)?, job, false).await?;
+    Ok(finished.map_or(Exit::Interrupted, |_| Exit::Done))
+}
+
+/// Cancels the job with this name, id or id prefix.
+pub async fn cancel(job: String, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    let client = settings::client(global, config)?;
+    let job = JobName::from(job).find(&client).await?;
+    client.cancel_job(job, RequestId::random()).await?;
+    eprintln!("Cancelled job {job}.");
+    Ok(Exit::Done)
+}
+
+/// Stops a job with a savepoint, and prints its path.
+pub async fn stop(
+    job: String,
+    drain: bool,
+    format: Format,
+    global: &Global,
+    config: &Configuration,
+) -> Result<Exit, Failure> {
+    let wait =
+        SnapshotWait { detached: false, form: SavepointType::Canonical, trigger_id: None, output: Output { format } };
+    let directory = config.get(&options::SAVEPOINT_DIR);
+    take::stop(Stop { job: job.into(), directory, drain, wait }, global, config).await
+}

@@ -1,0 +1,92 @@
+//! `perennial sql`, and the job that it submits.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use perennial_tests::wait_for;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::{LIMIT, cluster};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
+
+const ENDLESS: &str = "CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '100');";
+
+fn sql(directory: &Path) -> Command {
+    let mut command = Command::new(BINARY);
+    command.env_clear().env("TMPDIR", directory).current_dir(directory).args(["sql", "--local", "-o", "json"]);
+    command
+}
+
+#[test]
+fn a_script_runs_without_a_cluster_up_to_its_first_error() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let path = |name| directory.path().join(name);
+    let table = "CREATE TABLE t (n INT) WITH ('connector' = 'filesystem', 'path' = 'out', 'format' = 'csv')";
+    fs::write(path("init.sql"), table)?;
+    let script =
+        "\u{feff}INSERT INTO t VALUES (7);\r\nSELECT FROM_UNIXTIME(n) AS s FROM t;\r\nSELECT m FROM t;\r\nSELECT 1;";
+    fs::write(path("query.sql"), script)?;
+    let mut command = sql(directory.path());
+    let output =
+        command.env("TZ", "Asia/Taipei").args(["-i", "init.sql"]).stdin(File::open(path("query.sql"))?).output()?;
+    ensure!(output.stdout == b"{\"op\":\"+I\",\"s\":\"1970-01-01 08:00:07\"}\n", "{output:?}");
+    ensure!(output.status.code() == Some(1) && str::from_utf8(&output.stderr)?.contains("<stdin>:3:8"), "{output:?}");
+    Ok(())
+}
+
+#[test]
+fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for (signal, code) in [(Some(Signal::INT), 130), (None, 0)] {
+        let script = format!("{ENDLESS} SELECT * FROM numbers");
+        let mut child = sql(directory.path()).args(["--execute", &script]).stdout(Stdio::piped()).spawn()?;
+        let mut rows = BufReader::new(child.stdout.take().context("no pipe")?).lines();
+        rows.next().context("no row")??;
+        match signal {
+            Some(signal) => kill_process(Pid::from_child(&child), signal)?,
+            None => drop(rows),
+        }
+        let ended = wait_for("the end of the query", LIMIT, || child.try_wait()?.context("it runs"));
+        child.kill()?;
+        ensure!(ended?.code() == Some(code));
+    }
+    Ok(())
+}
+
+#[test]
+fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_file() -> Result<()> {
+    let cluster = cluster().jobmanagers(1).taskmanagers(1, 1).start()?;
+    let script = cluster.dir().join("count.sql");
+    // Any address with credentials counts as a password, so the test needs no database.
+    let sink = "CREATE TABLE counts (n BIGINT) WITH ('connector' = 'blackhole');";
+    let insert = "INSERT INTO counts SELECT COUNT(*) FROM numbers WHERE NOT CAST(n AS STRING) = 'a://u:hunter2@h';";
+    fs::write(&script, [ENDLESS, sink, insert].join("\n"))?;
+    let script = script.to_str().context("no UTF-8")?;
+    let json = |args: &[&str]| -> Result<Value> {
+        Ok(serde_json::from_str(&cluster.run_cli(&[&["sql", "-o", "json"], args].concat())?)?)
+    };
+    let field = |value: Value, name: &str| value.get(name).and_then(Value::as_str).map(str::to_owned).context(value);
+    let check = |job: &str| {
+        wait_for("the job", LIMIT, || cluster.run_cli(&["checkpoint", job]))?;
+        for path in [format!("/jobs/{job}/config"), format!("/ui/jobs/{job}?tab=configuration")] {
+            let (_, body) = cluster.rest_of(0, &path)?;
+            ensure!(body.contains("a://u:******@h") && !body.contains("hunter2"), "{path}: {body}");
+        }
+        Ok(())
+    };
+
+    let job = field(json(&["-f", script, "-D", "execution.checkpointing.interval=1h"])?, "job")?;
+    check(&job)?;
+    ensure!(field(json(&["--execute", "SHOW JOBS"])?, "job name")? == "insert-into_counts");
+    let savepoint = field(json(&["--execute", &format!("STOP JOB '{job}' WITH SAVEPOINT")])?, "location")?;
+
+    let run =
+        ["run", "-d", "-c", "sql", "-s", &savepoint, "-D", "execution.checkpointing.interval=1h", "--files", script];
+    let submitted = cluster.run_cli(&[&run[..], &[BINARY, "--file", "count.sql"]].concat())?;
+    check(submitted.split_whitespace().last().context("no job id")?)
+}
