@@ -12,6 +12,7 @@ mod probes;
 mod reporter;
 mod service;
 mod standalone_job;
+mod startup_pages;
 mod taskmanager;
 
 use std::pin::{Pin, pin};
