@@ -1,4 +1,4 @@
-<!-- What `kafka engines`, `nexmark`, `large_state` and `back_pressure` fetch: Flink with its connector for Kafka, its format for JSON, and RocksDB. -->
+<!-- What `kafka engines`, `nexmark`, `large_state` and `back_pressure` fetch: Flink with its connector for Kafka, its format for JSON, RocksDB and SQL. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>perennial</groupId>
@@ -29,6 +29,21 @@
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-statebackend-rocksdb</artifactId>
+      <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-table-api-java-bridge</artifactId>
+      <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-table-planner-loader</artifactId>
+      <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-table-runtime</artifactId>
       <version>2.2.1</version>
     </dependency>
   </dependencies>

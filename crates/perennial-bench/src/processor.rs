@@ -13,6 +13,15 @@ pub fn own_seconds() -> f64 {
     usage_of(std::process::id()).map_or(f64::NAN, |usage| usage.cpu_seconds)
 }
 
+/// CPU seconds of the child processes that have been waited for.
+pub fn children_seconds() -> Result<f64> {
+    let stat = std::fs::read_to_string("/proc/self/stat").context("/proc/self/stat")?;
+    let (_, fields) = stat.rsplit_once(')').context("/proc/self/stat has no process name")?;
+    // cutime and cstime.
+    let ticks: u64 = fields.split_whitespace().skip(13).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+}
+
 /// Runs a program to its end. It prints its processor time last.
 pub fn seconds_of(command: &mut Command) -> Result<f64> {
     let done = command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {command:?}"))?;

@@ -27,11 +27,11 @@ const TIMES_MIN: f64 = 5.0;
 const BROKER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The topic of the events that are measured.
-const MEASURED_TOPIC: &str = "measured";
+pub(crate) const MEASURED_TOPIC: &str = "measured";
 
 /// The topic of the events whose results are compared. They and their results lie in one partition, so that their order is known. `Kafka.java` has
 /// the name too.
-const CHECKED_TOPIC: &str = "checked";
+pub(crate) const CHECKED_TOPIC: &str = "checked";
 
 /// A query from one topic to another.
 #[derive(clap::Args)]
@@ -81,15 +81,7 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
     let (flink, dir) = (options.flink()?, tempfile::tempdir()?);
     let broker = KafkaBroker::start(&dir.path().join("kafka"))?;
     let brokers = broker.address();
-    for (name, (count, per_second)) in [(CHECKED_TOPIC, CHECKED), (MEASURED_TOPIC, (options.events, EVENTS_PER_SECOND))]
-    {
-        make_topic(brokers, name)?;
-        let env = StreamExecutionEnvironment::local();
-        env.set_parallelism(1).enable_checkpointing(Duration::from_secs(1));
-        Topic { brokers, name, is_ordered: name == CHECKED_TOPIC }
-            .write(&Generator::new(per_second).stream(&env, count));
-        env.execute(name)?;
-    }
+    fill_topics(brokers, options.events)?;
     let (mut report, mut all_times) = (Report::default(), Vec::new());
     for query in options.queries()? {
         let (ours, flink) = measure(options, &query, flink.as_ref(), brokers, dir.path()).context(query.name)?;
@@ -107,6 +99,19 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
         report.information("geometric mean", format!("{mean:.1} times"));
     }
     Ok(report)
+}
+
+/// Writes the events that are checked, and so many that are measured.
+pub(crate) fn fill_topics(brokers: &str, events: u64) -> Result<()> {
+    for (name, (count, per_second)) in [(CHECKED_TOPIC, CHECKED), (MEASURED_TOPIC, (events, EVENTS_PER_SECOND))] {
+        make_topic(brokers, name)?;
+        let env = StreamExecutionEnvironment::local();
+        env.set_parallelism(1).enable_checkpointing(Duration::from_secs(1));
+        Topic { brokers, name, is_ordered: name == CHECKED_TOPIC }
+            .write(&Generator::new(per_second).stream(&env, count));
+        env.execute(name)?;
+    }
+    Ok(())
 }
 
 /// The rates of the job and of Flink, if both give the results of the loop. Flink's checkpoints go to `dir`.

@@ -15,6 +15,7 @@ mod peer;
 mod queries;
 mod query;
 mod slots;
+mod sql;
 
 use std::process::ExitCode;
 
@@ -39,6 +40,8 @@ enum What {
     Generated(Options),
     /// Processor time for events as JSON from Kafka, with results to Kafka exactly once.
     Kafka(Options),
+    /// CPU time of `perennial sql`, which must be next to this binary, for events as JSON from Kafka.
+    Sql(Options),
     /// Time from a bid to its result, through an exchange.
     Latency,
     /// How much sooner two slots are through than one.
@@ -60,6 +63,7 @@ fn main() -> Result<ExitCode> {
     let report = match Cli::parse().what {
         What::Generated(options) => generated::run(&options)?,
         What::Kafka(options) => kafka::run(&options)?,
+        What::Sql(options) => sql::run(&options)?,
         What::Latency => latency::run()?,
         What::Slots(options) => slots::run(&options)?,
         What::Length => length::run(),

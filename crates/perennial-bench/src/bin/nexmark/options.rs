@@ -33,6 +33,11 @@ impl Options {
         self.only.iter().map(|name| Query::named(name)).collect()
     }
 
+    /// Whether the query of this name is asked for.
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == name)
+    }
+
     /// Flink's jobs, unless Flink is left out.
     pub(crate) fn flink(&self) -> Result<Option<Jobs>> {
         (!self.no_flink).then(peer::compile).transpose()

@@ -6,13 +6,14 @@ use perennial_bench::flink::{Jobs, Machine};
 /// The queries as a Flink user writes them.
 pub(crate) const QUERIES: &str = include_str!("Queries.java");
 
-const FILES: [(&str, &str); 6] = [
+const FILES: [(&str, &str); 7] = [
     ("Digest.java", include_str!("Digest.java")),
     ("Events.java", include_str!("Events.java")),
     ("Kafka.java", include_str!("Kafka.java")),
     ("Latency.java", include_str!("Latency.java")),
     ("Peer.java", include_str!("Peer.java")),
     ("Queries.java", QUERIES),
+    ("Sql.java", include_str!("Sql.java")),
 ];
 
 /// Some queries keep a gigabyte.

@@ -1,0 +1,130 @@
+//! The same SQL scripts in `perennial sql` and in Flink, over JSON from Kafka: CPU time of the engine's process.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use perennial_bench::processor::children_seconds;
+use perennial_bench::stats::{geometric_mean, median};
+use perennial_tests::{KafkaBroker, Report};
+
+use crate::kafka::{CHECKED_TOPIC, MEASURED_TOPIC, fill_topics};
+use crate::options::Options;
+use crate::peer::Peer;
+
+const QUERIES: &str = include_str!("queries.sql");
+
+/// The geometric mean of events per CPU-second, as a multiple of Flink's.
+const MEAN_MIN: f64 = 3.0;
+
+struct Query {
+    name: &'static str,
+    types: &'static str,
+    select: &'static str,
+}
+
+impl Query {
+    fn all() -> impl Iterator<Item = Self> {
+        QUERIES.split("\n\n-- ").skip(1).filter_map(|text| {
+            let (head, select) = text.split_once('\n')?;
+            let (name, types) = head.split_once(": ")?;
+            Some(Self { name, types, select })
+        })
+    }
+
+    fn script(&self, brokers: &str, topic: &str, connector: &str) -> String {
+        let tables =
+            QUERIES.split("\n\n").next().unwrap_or_default().replace("{brokers}", brokers).replace("{topic}", topic);
+        let columns: Vec<String> = self.types.split(' ').enumerate().map(|(at, ty)| format!("c{at} {ty}")).collect();
+        let sink = format!("CREATE TABLE results ({}) WITH ('connector' = '{connector}');", columns.join(", "));
+        format!("{tables}\n{sink}\nINSERT INTO results {}\n", self.select)
+    }
+}
+
+pub(crate) fn run(options: &Options) -> Result<Report> {
+    let jobs = options.flink()?;
+    let dir = tempfile::tempdir()?;
+    let broker = KafkaBroker::start(&dir.path().join("kafka"))?;
+    fill_topics(broker.address(), options.events)?;
+    // One JVM for all: Flink generates the classes of each query, and the rest stays warm.
+    let mut flink = jobs.as_ref().map(Peer::start).transpose()?;
+    let script = dir.path().join("query.sql");
+    let printed = dir.path().join("printed");
+    let mut report = Report::default();
+    let mut ratios = Vec::new();
+    for query in Query::all().filter(|query| options.includes(query.name)) {
+        if let Some(flink) = &mut flink {
+            fs::write(&script, query.script(broker.address(), CHECKED_TOPIC, "print"))?;
+            let ours = run_ours(&script, &printed).and_then(|_| final_table(&printed)).context(query.name)?;
+            let theirs = run_flink(flink, &script, &printed).and_then(|_| final_table(&printed)).context(query.name)?;
+            let seen = format!("{} distinct rows, Flink {}", ours.len(), theirs.len());
+            report.row(
+                format!("{}: results", query.name),
+                "equal to Flink's",
+                seen,
+                !ours.is_empty() && ours == theirs,
+            );
+        }
+        fs::write(&script, query.script(broker.address(), MEASURED_TOPIC, "blackhole"))?;
+        let mut our_rates = Vec::new();
+        let mut their_rates = Vec::new();
+        for _ in 0..options.rounds {
+            our_rates.push(options.rate(run_ours(&script, &printed).context(query.name)?));
+            if let Some(flink) = &mut flink {
+                their_rates.push(options.rate(run_flink(flink, &script, &printed).context(query.name)?));
+            }
+        }
+        let ours = median(our_rates);
+        let what = format!("{}: events per CPU-second", query.name);
+        if let Some(theirs) = their_rates.into_iter().reduce(f64::max) {
+            let ratio = ours / theirs;
+            report.row(what, "≥ Flink's", format!("{ratio:.1} times ({ours:.2} M, Flink {theirs:.2} M)"), ratio >= 1.0);
+            ratios.push(ratio);
+        } else {
+            report.information(what, format!("{ours:.2} M"));
+        }
+    }
+    if let Some(mean) = geometric_mean(&ratios) {
+        report.row("geometric mean", format!("≥ {MEAN_MIN} times"), format!("{mean:.1} times"), mean >= MEAN_MIN);
+    }
+    Ok(report)
+}
+
+/// Returns CPU seconds. `Sql.java` sets the same options.
+fn run_ours(script: &Path, printed: &Path) -> Result<f64> {
+    let mut command = Command::new(std::env::current_exe()?.with_file_name("perennial"));
+    command.args(["sql", "--local", "-f"]).arg(script).stdout(File::create(printed)?);
+    for option in [
+        "parallelism.default=2",
+        "table.local-time-zone=UTC",
+        "execution.checkpointing.interval=60s",
+        "taskmanager.memory.managed.size=4gb",
+    ] {
+        command.args(["-D", option]);
+    }
+    let before = children_seconds()?;
+    let done = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    Ok(children_seconds()? - before)
+}
+
+fn run_flink(flink: &mut Peer, script: &Path, printed: &Path) -> Result<f64> {
+    Ok(flink.run(&format!("sql {} {}", script.display(), printed.display()))?.parse()?)
+}
+
+/// The rows that remain after the printed changes, with their counts.
+fn final_table(printed: &Path) -> Result<HashMap<String, i64>> {
+    let mut table = HashMap::new();
+    for (prefix, row) in fs::read_to_string(printed)?.lines().filter_map(|line| line.split_once('[')) {
+        let change = match prefix.rsplit(' ').next() {
+            Some("+I" | "+U") => 1,
+            Some("-U" | "-D") => -1,
+            _ => continue,
+        };
+        *table.entry(row.to_owned()).or_default() += change;
+    }
+    table.retain(|_, count| *count != 0);
+    Ok(table)
+}
