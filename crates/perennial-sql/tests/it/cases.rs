@@ -6,6 +6,8 @@
 //! - `query NAME`: a script, `----`, whether it only `inserts` with its columns, then the final rows. It runs at parallelism 1, and at 3
 //!   with a tiny state budget unless it is `serial`.
 
+#![expect(clippy::indexing_slicing, reason = "a result with too few columns fails the test")]
+
 use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine};

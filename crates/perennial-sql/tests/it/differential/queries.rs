@@ -9,11 +9,14 @@ use super::tables::NAMES;
 /// PostgreSQL's average of integers has a fraction. To Perennial this is a comment.
 const TRUNCATE: &str = "/* TRUNC */";
 
+/// An aggregate of no rows has no result in a stream, so an uncorrelated `(SELECT COUNT(*) …)` is null and not 0.
+const UNLESS_EMPTY: &str = " /* unless empty */";
+
 /// Bounds the size of results: joins multiply them.
 const TABLES_MAX: usize = 5;
 
 pub(super) fn for_postgres(query: &str) -> String {
-    query.replace(TRUNCATE, "TRUNC")
+    query.replace(TRUNCATE, "TRUNC").replace(UNLESS_EMPTY, " HAVING COUNT(*) > 0")
 }
 
 pub(super) struct Generator {
@@ -151,12 +154,14 @@ impl Generator {
         let not = self.pick(&["", "NOT "]);
         let correlated = format!(" WHERE {}{}", self.correlation(), self.maybe("AND", &["x", "y"]));
         let any = if self.one_in(3) { correlated.clone() } else { self.filter(&["y"]) };
-        let by_key = if self.one_in(3) { self.filter(&["y"]) } else { format!(" WHERE {}", self.equality()) };
+        let is_independent = self.one_in(3);
+        let unless_empty = if is_independent { UNLESS_EMPTY } else { "" };
+        let by_key = if is_independent { self.filter(&["y"]) } else { format!(" WHERE {}", self.equality()) };
         let value = self.number(&["x"]);
         let column = self.column(&["y"]);
         let test = match self.rng.u32(..8) {
             0 | 1 => format!("{not}EXISTS (SELECT 1 FROM {y}{correlated})"),
-            2 => format!("{value} <= (SELECT {} FROM {y}{by_key})", self.call("y")),
+            2 => format!("{value} <= (SELECT {} FROM {y}{by_key}{unless_empty})", self.call("y")),
             3 => format!("({value} {not}IN (SELECT {column} FROM {y}{by_key}) OR {})", self.condition(&["x"])),
             4 => format!("({not}EXISTS (SELECT 1 FROM {y}{by_key}) OR {})", self.condition(&["x"])),
             _ => format!("{value} {not}IN (SELECT {column} FROM {y}{any})"),
