@@ -57,7 +57,7 @@ ON id = seller AND p.window_start = a.window_start AND p.window_end = a.window_e
 -- q9: BIGINT STRING STRING BIGINT BIGINT BIGINT STRING
 SELECT id, item_name, description, seller, bidder, price, extra FROM (
   SELECT id, item_name, description, seller, bidder, price, b.extra,
-    ROW_NUMBER() OVER (PARTITION BY id ORDER BY price DESC, b.date_time) AS place
+    ROW_NUMBER() OVER (PARTITION BY id ORDER BY price DESC) AS place -- with a second sort key, Flink 2.2 retracts nothing
   FROM auctions a JOIN bids b ON id = auction AND b.date_time BETWEEN a.date_time AND expires)
 WHERE place = 1;
 
