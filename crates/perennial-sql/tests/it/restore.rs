@@ -93,3 +93,19 @@ fn compatible_edits_are_restored() {
         restore(query).expect(query);
     }
 }
+
+/// Fails if a change to the planner alters uids or signatures, which users' savepoints depend on.
+#[test]
+fn a_savepoint_of_version_1_is_restored() {
+    let stored = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1"));
+    let savepoint = tempfile::tempdir().unwrap();
+    for file in stored.join("savepoint").read_dir().unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), savepoint.path().join(file.file_name())).unwrap();
+    }
+    let script = std::fs::read_to_string(stored.join("job.sql")).unwrap();
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
+    env.set_option("execution.state-recovery.path", savepoint.path().to_str().unwrap());
+    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    TestJob::start(&env).unwrap().stop().unwrap();
+}
