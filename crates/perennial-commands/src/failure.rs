@@ -193,6 +193,14 @@ impl From<PrepareError> for Failure {
     fn from(error: PrepareError) -> Self {
         let hint = match &error {
             PrepareError::File(ArtifactFileError::Missing { .. }) => "build it first, or correct the path".to_owned(),
+            PrepareError::File(ArtifactFileError::NotExecutable { path })
+                if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) =>
+            {
+                format!(
+                    "run a script with perennial sql -f {}; docs/sql-queries.md says how to deploy one",
+                    path.display()
+                )
+            }
             PrepareError::File(ArtifactFileError::NotExecutable { path }) => {
                 format!("if it is a job artifact: chmod +x {}", path.display())
             }
@@ -314,6 +322,12 @@ mod tests {
              hint: build it with --release and strip = true, or raise rest.server.max-content-length"
         );
         assert_eq!(failure.exit, Exit::Refused);
+    }
+
+    #[test]
+    fn a_sql_script_as_artifact_points_to_the_sql_command() {
+        let error = PrepareError::File(ArtifactFileError::NotExecutable { path: "job.SQL".into() });
+        assert!(Failure::from(error).to_string().contains("hint: run a script with perennial sql -f job.SQL"));
     }
 
     #[test]
