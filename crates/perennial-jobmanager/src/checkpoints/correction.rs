@@ -9,7 +9,7 @@ use std::io;
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::StoredCheckpoint;
 use perennial_meta::{Command, CompletedCheckpoint};
-use perennial_state::{EncodedMetadata, MetadataError, Places, check_files, read_metadata};
+use perennial_state::{EncodedMetadata, MetadataError, Places, StateFileError, check_files, read_metadata};
 use perennial_types::{CheckpointId, Home, JobId};
 
 /// A job is given fewer numbers than one in this time.
@@ -79,6 +79,19 @@ impl Look {
             Ok(read) => read,
             // Whoever does not reach the storage knows nothing of the newest one, and must not take an older one for it.
             Err(MetadataError::Read { source, .. }) if source.kind() != io::ErrorKind::NotFound => return Err(source),
+            Err(MetadataError::Partial { source: StateFileError::Read(source), .. })
+                if !matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) =>
+            {
+                return Err(source);
+            }
+            // A newer release can read it, so it must not be replaced by an older checkpoint.
+            Err(
+                error @ (MetadataError::Version { .. }
+                | MetadataError::Partial {
+                    source: StateFileError::Version { .. } | StateFileError::Newer { .. },
+                    ..
+                }),
+            ) => return Err(io::Error::other(error)),
             Err(_) => return Ok(None),
         };
         if metadata.job != self.job || metadata.at_ms < self.submitted_ms || metadata.kind.is_savepoint() {
@@ -105,7 +118,9 @@ fn counter(first: CheckpointId, age_ms: u64) -> CheckpointId {
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{CheckpointMetadata, SnapshotKind};
+    use perennial_types::{
+        CheckpointMetadata, OperatorId, OperatorSnapshot, SnapshotKind, TaskSnapshot, VertexId, VertexSnapshot,
+    };
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -149,6 +164,52 @@ mod tests {
         assert_eq!(look(6, 0, 1), Some(vec![6]));
         assert_eq!(look(2, 0, 9), Some(vec![4, 5, 6]));
         assert_eq!(look(7, 9, 1), Some(vec![6]), "tasks have seen more than the directory");
+    }
+
+    #[test]
+    fn a_read_error_is_not_taken_for_an_incomplete_checkpoint() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().display().to_string();
+        let file = serde_json::from_str(r#"{"name": "state", "bytes": 4096, "crc": 0}"#).unwrap();
+        let operator = OperatorSnapshot {
+            operator: OperatorId::of_uid("sum"),
+            keyed: vec![file],
+            list: Vec::new(),
+            union_list: Vec::new(),
+            broadcast: None,
+        };
+        let vertex = VertexSnapshot {
+            vertex: VertexId::from_bytes([1; 16]),
+            name: String::new(),
+            operators: Vec::new(),
+            max_parallelism: 1,
+            subtasks: vec![TaskSnapshot { operators: vec![operator], ..TaskSnapshot::default() }],
+        };
+        write(&path, 1, 100);
+        let places = Places::default();
+        let older = read_metadata(&places, &format!("{path}/chk-1")).unwrap().metadata;
+        let newest = CheckpointMetadata { checkpoint: CheckpointId(2), vertices: vec![vertex], ..older };
+        store(&places, format!("{path}/chk-2"), newest, 5).unwrap();
+        let none = CheckpointId(0);
+        let look = Look {
+            job: JOB,
+            path,
+            submitted_ms: 0,
+            retained: 1,
+            first: none,
+            logged: none,
+            told: none,
+            is_inherited: true,
+        };
+        let state = directory.path().join("chk-2/state");
+        let is_skipped = || look.complete(&places, CheckpointId(2), true).unwrap().is_none();
+        assert!(is_skipped(), "a file is missing");
+        std::fs::write(&state, "short").unwrap();
+        assert!(is_skipped(), "a file is truncated");
+        std::fs::remove_file(&state).unwrap();
+        // Unlike permissions, a loop also fails for root.
+        std::os::unix::fs::symlink(&state, &state).unwrap();
+        assert!(look.correction(&places).is_err());
     }
 
     /// What happens to a job and its cluster.
