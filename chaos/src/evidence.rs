@@ -122,6 +122,8 @@ pub(crate) enum What {
     Stalled(String),
     /// The input has ended after so many records.
     Input(u64),
+    /// The job with the file sink has stopped after so many records.
+    FilesInput(u64),
     /// The script of `--check` has accepted the results, or rejected them with this output.
     Checked {
         rejection: Option<String>,

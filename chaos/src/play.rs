@@ -378,7 +378,7 @@ impl<'a> Play<'a> {
             bytes = more;
         }
         if let Some(job) = self.files {
-            self.stop_with_savepoint(job)?;
+            self.stop_files(job)?;
             parts::collect(&self.scratch.join("files"), &self.plan.directory.join(PARTS))?;
         }
         self.collect_sink()?;

@@ -48,6 +48,22 @@ fn a_stored_run_is_judged_again_and_changed_evidence_fails_it() -> Result<()> {
 }
 
 #[test]
+fn a_run_uses_neither_the_directories_nor_the_savepoint_of_an_installation() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let production = directory.path().join("production");
+    let option = |key: &str| format!("{key}: {}/{key}\n", production.display());
+    let config = ["jobmanager.data-dir", "execution.state-recovery.path"].map(option).concat();
+    fs::write(directory.path().join("config.yaml"), config)?;
+    let defaults = directory.path().join("defaults.yaml");
+    fs::write(&defaults, option("env.log.dir"))?;
+    let mut command = chaos(directory.path(), &["run", "--fault", "kill follower", "--rate", "500", "--untimed"]);
+    command.env("FLINK_CONF_DIR", directory.path()).env("PERENNIAL_DEFAULTS", defaults);
+    ends_with(0, command)?;
+    ensure!(!production.exists());
+    Ok(())
+}
+
+#[test]
 fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let chaos = |args: &[&str]| chaos(directory.path(), args);

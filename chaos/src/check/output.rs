@@ -31,6 +31,7 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
         diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job));
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
+    findings.extend(length_of_parts(evidence));
     // A job with its own check may not be deterministic, so its sink must have the results of this very run.
     let output = checked.map(|(_, output)| output);
     let expected = evidence.sink_expected.as_ref().or(output.as_ref()).or(evidence.expected.as_ref());
@@ -96,6 +97,16 @@ fn results(rule: &str, difference: &Difference<'_, &Transaction<'_>>, timeline: 
         })
     };
     finding(rule, difference, place, fate)
+}
+
+fn length_of_parts(evidence: &Evidence) -> Option<Finding> {
+    let lines: usize = evidence.parts.as_ref()?.iter().map(|part| part.lines.lines().count()).sum();
+    let records = evidence
+        .events
+        .iter()
+        .find_map(|event| if let What::FilesInput(records) = event.what { Some(records) } else { None })?;
+    let witness = (lines as u64 != records).then(|| format!("the files have {lines} lines for {records} records"));
+    Some(Finding::new("the files have a line for each record", lines, "lines", witness))
 }
 
 /// The job with the file sink is stopped somewhere. So each subtask of its source is expected up to the highest number that a line shows.

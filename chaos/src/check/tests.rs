@@ -192,6 +192,17 @@ fn lines_of_files_are_expected_up_to_the_highest_number_of_their_subtask() {
 }
 
 #[test]
+fn files_that_lack_their_end_fail() {
+    let lines = format!("0,1,{}\n1,1,{}\n", number_of(0), number_of(1));
+    for (records, reason) in [(2, ""), (3, "the files have 2 lines for 3 records")] {
+        let mut evidence =
+            Evidence { parts: Some(vec![Part { name: "part-0".into(), lines: lines.clone() }]), ..passing() };
+        add(&mut evidence, 1800, What::FilesInput(records));
+        assert_eq!(judged(&evidence).reason, reason);
+    }
+}
+
+#[test]
 fn a_fault_explains_restarts_until_the_cluster_is_whole() {
     let mut evidence = passing();
     evidence.scenario.file.expect.restarts = None;

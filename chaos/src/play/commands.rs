@@ -8,12 +8,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use perennial_types::JobId;
+use perennial_types::{Home, JobId};
 use serde_json::Value;
 
 use super::Play;
 use crate::backend::Backend;
-use crate::evidence::{SINK, SINK_EXPECTED, Stop};
+use crate::evidence::{SINK, SINK_EXPECTED, Stop, What};
 use crate::parts;
 use crate::scenario::Fault;
 use crate::shell::Program;
@@ -36,6 +36,8 @@ impl Play<'_> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::join_paths([self.scratch.join("bin")].into_iter().chain(std::env::split_paths(&path)));
         command.env("PATH", path.unwrap_or_default()).env("PERENNIAL_ENDPOINTS", self.backend.endpoints().join(","));
+        // A test job that claims a savepoint from the user's configuration would delete it.
+        command.env("PERENNIAL__EXECUTION__STATE_RECOVERY__PATH", "");
         command
     }
 
@@ -190,6 +192,23 @@ impl Play<'_> {
             _ => std::env::current_exe().context("cannot find this binary")?,
         };
         self.files = Some(self.run_detached(&artifact, name, None, args)?);
+        Ok(())
+    }
+
+    /// Records the length of the input, without which files that lack their end would look complete.
+    pub(super) fn stop_files(&mut self, job: JobId) -> Result<(), Stop> {
+        let mut savepoint = self.stop_with_savepoint(job)?;
+        if !matches!(self.backend, Backend::Processes(_)) {
+            // The savepoint directory of a user's compose file is inside its containers.
+            if Home::of(&savepoint) != Home::Cluster {
+                return Ok(());
+            }
+            let copy = self.scratch.join("files-savepoint").display().to_string();
+            self.run(self.perennial().args(["savepoint", "get", &savepoint, &copy]))?
+                .context("cannot copy the savepoint")?;
+            savepoint = copy;
+        }
+        self.journal.record(What::FilesInput(parts::records_at(&savepoint)?));
         Ok(())
     }
 

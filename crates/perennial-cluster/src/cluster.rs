@@ -29,7 +29,7 @@ const CONFIGURING: [&str; 5] = [
     "FLINK_PROPERTIES",
     "JOB_MANAGER_RPC_ADDRESS",
     "TASK_MANAGER_NUMBER_OF_TASK_SLOTS",
-    "PERENNIAL_CONFIG",
+    "PERENNIAL_DEFAULTS",
     "PERENNIAL_CONF_DIR",
 ];
 
@@ -292,6 +292,8 @@ impl Cluster {
             for name in names.filter(|name| name.starts_with("PERENNIAL__") || CONFIGURING.contains(&name.as_str())) {
                 command.env_remove(name);
             }
+            // Without a named file, a process finds that of an installation, with its data directory, backups and provider.
+            command.env("PERENNIAL_CONFIG", "/dev/null");
             command.env(PARENT_VARIABLE, std::process::id().to_string()).process_group(0);
         }
         if let Some(clocks) = &self.clocks {

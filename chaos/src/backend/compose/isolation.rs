@@ -108,6 +108,12 @@ impl Service {
         if let Some(Value::Object(deploy)) = self.other.get_mut("deploy") {
             deploy.remove("restart_policy");
         }
+        if self.role() == Some(Role::JobManager) {
+            // The copy must neither prune the original's backups nor resize its pool of TaskManagers.
+            for (name, value) in [("JOBMANAGER__BACKUP__INTERVAL", "0 s"), ("RESOURCEMANAGER__PROVIDER__COMMAND", "")] {
+                self.environment.insert(format!("PERENNIAL__{name}"), value.into());
+            }
+        }
         if self.networks.is_empty() && self.get("network_mode").is_null() {
             self.networks.insert("default".to_owned(), Value::Null);
         }
@@ -204,6 +210,15 @@ services:
         assert_eq!(copy.pointer("/services/two/volumes/0"), Some(&data));
         assert_eq!(copy.pointer("/services/one/networks/default/aliases/0").unwrap(), "first");
         assert_eq!(copy.pointer("/networks/default/internal").unwrap(), true);
+    }
+
+    #[test]
+    fn a_copy_takes_no_scheduled_backup_and_runs_no_provider() {
+        let environment = "{PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND: resize}";
+        let copy =
+            copy(&format!("services:\n  one:\n    command: jobmanager\n    environment: {environment}")).unwrap();
+        let expected = json!({"PERENNIAL__JOBMANAGER__BACKUP__INTERVAL": "0 s", "PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND": ""});
+        assert_eq!(json!(copy.services.get("one").unwrap().environment), expected);
     }
 
     #[test]
