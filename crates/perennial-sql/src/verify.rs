@@ -1,7 +1,9 @@
 //! Connects the tables of a job to `perennial chaos`.
 
-use perennial::DataStream;
+use std::fmt;
+
 use perennial::testing::Verifier;
+use perennial::{DataStream, Record};
 use perennial_sql_expr::{Row, Value, text};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::Step;
@@ -18,6 +20,25 @@ pub(crate) fn source(verifier: Option<&Verifier>, rows: DataStream<Row>, step: &
     verifier.wrap_source(&rows).set_parallelism(parallelism).uid(&format!("{}/verifier", step.uid))
 }
 
+/// The verifier prints results with `Debug`, which would quote a `String` into a single field.
+#[derive(Clone, Record)]
+struct Line(String);
+
+impl fmt::Debug for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Quotes a field as CSV does, so that `--upsert-key` counts columns. A result must also stay on one line.
+fn quoted(field: String) -> String {
+    if field.contains([',', '"', '\n']) {
+        format!("\"{}\"", field.replace('"', "\"\"").replace('\n', "\\n"))
+    } else {
+        field
+    }
+}
+
 /// Reports each row as its comma-separated physical columns. A retraction has the further field `deleted`.
 pub(crate) fn sink(
     verifier: &Verifier,
@@ -31,9 +52,9 @@ pub(crate) fn sink(
         let physical = row.values.iter().zip(&columns).filter(|(_, column)| column.kind == ColumnKind::Physical);
         let fields = physical.map(|(value, column)| match value {
             Value::Null => String::new(),
-            _ => text::format(value, &column.ty, &zone),
+            _ => quoted(text::format(value, &column.ty, &zone)),
         });
-        fields.chain(row.kind.is_retraction().then(|| "deleted".to_owned())).collect::<Vec<_>>().join(",")
+        Line(fields.chain(row.kind.is_retraction().then(|| "deleted".to_owned())).collect::<Vec<_>>().join(","))
     });
     let stores_nothing =
         table.option("connector").is_some_and(|it| ["blackhole", "print"].contains(&it.value.as_str()));
@@ -41,7 +62,7 @@ pub(crate) fn sink(
     let sink = if stores_nothing {
         verifier.sink(&lines)
     } else {
-        verifier.wrap_sink(&lines, String::clone, |_| attached = connect::sink(rows, table, context))
+        verifier.wrap_sink(&lines, |line| line.0.clone(), |_| attached = connect::sink(rows, table, context))
     };
     sink.uid(&format!("{}/verifier", context.step.uid));
     attached
