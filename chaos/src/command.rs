@@ -128,7 +128,7 @@ fn explore(options: &ChaosExplore, global: &Global) -> Result<Exit, Failure> {
     let defaults = parse_flags(&[]).context("`chaos run` has no defaults")?;
     let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
     resolve_paths(&mut each)?;
-    let runner = Runner::new(Job::of(&each).map_err(usage)?, &each, global)?;
+    let runner = Runner::new(Job::of(&each).map_err(usage)?.without_own_sinks(), &each, global)?;
     let reports = explore::explore(&runner, options);
     runner.shut_down();
     let reports = write_junit(reports, &options.out)?;

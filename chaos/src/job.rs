@@ -78,6 +78,15 @@ impl Job {
         })
     }
 
+    /// The job without the sinks that it wraps, which would get the same results from each run.
+    pub(crate) fn without_own_sinks(mut self) -> Self {
+        let argument = format!("--{REFERENCE}=true");
+        if let Some(args) = self.args.as_mut().filter(|args| !args.contains(&argument)) {
+            args.insert(0, argument);
+        }
+        self
+    }
+
     pub(crate) fn name(&self, load: &Load) -> &str {
         if self.args.is_none() && load.graph.is_some() { "verified_graph" } else { &self.name }
     }
@@ -110,8 +119,7 @@ impl Job {
             // Without a cluster, a job finds its attached files in the working directory.
             command.current_dir(self.sql_directory.as_deref().unwrap_or(&directory));
             command.args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
-            command.arg(format!("--{REFERENCE}=true"));
-            let mut program = Program::start(command.args(self.arguments(load, &store)))?;
+            let mut program = Program::start(command.args(self.clone().without_own_sinks().arguments(load, &store)))?;
             program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job does not run without faults")?;
             let now = journal.now();
             ensure!(now.broken.is_none(), "{}", now.broken.clone().unwrap_or_default());

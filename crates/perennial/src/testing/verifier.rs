@@ -38,7 +38,7 @@ use crate::{Args, DataStream, DataStreamSink, JobError, StreamExecutionEnvironme
 #[derive(Debug, Clone)]
 pub struct Verifier {
     address: String,
-    /// The job runs without faults, to give the expected results.
+    /// The job gives results without writing to a sink of its own.
     is_reference: bool,
 }
 
@@ -105,7 +105,7 @@ impl Verifier {
     /// Writes the results to a sink of yours, and commits them as [`sink`](Self::sink) does.
     ///
     /// `line` gives a result as the script of `perennial chaos run --committed` prints it from your sink. `attach` adds that sink. It is not
-    /// called in the runs without faults, so the sink gets each result once.
+    /// called in the runs without faults, so the sink gets each result once, nor under `perennial chaos explore`.
     ///
     /// ```
     /// # use perennial::prelude::*;
@@ -124,7 +124,7 @@ impl Verifier {
         if !self.is_reference {
             attach(results);
         }
-        self.sink_as(results, line, true)
+        self.sink_as(results, line, !self.is_reference)
     }
 
     fn sink_as<T: Record>(&self, results: &DataStream<T>, line: fn(&T) -> String, wraps_sink: bool) -> DataStreamSink {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The argument of the job that has the address.
 pub const ARGUMENT: &str = "verifier";
 
-/// The argument that a job has when it runs without faults, to give the expected results.
+/// The argument that a job has when it must not write to a sink of its own, as in the runs that give the expected results.
 pub const REFERENCE: &str = "verifier-reference";
 
 /// Partitions of the input. Number `n` is in partition `n % PARTITIONS`, unless the source is partitioned by key.
