@@ -171,16 +171,20 @@ impl<T, F: FnMut(u64) -> T + Send> Source<T> for Generator<F> {
     }
 
     fn poll(&mut self, out: &mut SourceOutput<T>) -> Result<SourceStatus, UserError> {
-        let max = out.room();
-        let Some(batch) = self.numbers.take(max as u64) else { return Ok(SourceStatus::Finished) };
-        let Batch { index, step, count, .. } = batch;
-        let function = &mut self.function;
-        if step == 1 {
-            out.records().extend((index..index + count).map(function));
-        } else {
-            out.records().extend((0..count).map(|n| function(index + n * step)));
+        loop {
+            let max = out.room();
+            let Some(batch) = self.numbers.take(max as u64) else { return Ok(SourceStatus::Finished) };
+            let Batch { index, step, count, .. } = batch;
+            let function = &mut self.function;
+            if step == 1 {
+                out.records().extend((index..index + count).map(function));
+            } else {
+                out.records().extend((0..count).map(|n| function(index + n * step)));
+            }
+            if !batch.yields_to_other_split {
+                return Ok(self.numbers.after(&batch));
+            }
         }
-        Ok(self.numbers.after(&batch))
     }
 
     fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<StoredSplit>, UserError> {
@@ -204,6 +208,8 @@ struct Batch {
     /// Whether more could have been made.
     is_full: bool,
     split_is_over: bool,
+    /// More records are due, and the next index is in another split.
+    yields_to_other_split: bool,
 }
 
 /// Which records a subtask makes, and when.
@@ -235,8 +241,11 @@ impl Numbers {
             Some(pace) => pace.due(Instant::now()).min(max),
         };
         let next = self.next()?;
+        let other = (0..).zip(&self.splits).filter(|(at, _)| *at != next).map(|(_, split)| split.index).min();
         let split = self.splits.get_mut(next)?;
-        let (index, step, count) = (split.index, split.step, due.min(split.left));
+        // Indices must rise: if event time follows them, the records of an overtaken split would be late.
+        let in_order = other.map_or(u64::MAX, |other| (other - split.index).div_ceil(split.step).max(1));
+        let (index, step, count) = (split.index, split.step, due.min(split.left).min(in_order));
         split.index = index.wrapping_add(count * step);
         split.left -= count;
         let split_is_over = split.left == 0;
@@ -246,7 +255,14 @@ impl Numbers {
         if let Some(pace) = &mut self.pace {
             pace.made += count;
         }
-        Some(Batch { index, step, count, is_full: count == max, split_is_over })
+        Some(Batch {
+            index,
+            step,
+            count,
+            is_full: count == max,
+            split_is_over,
+            yields_to_other_split: other.is_some() && count < due,
+        })
     }
 
     /// When there are more, once these were made.
@@ -397,6 +413,22 @@ mod tests {
             seen.dedup();
             assert_eq!(seen.len(), made);
         }
+    }
+
+    #[test]
+    fn indices_rise_when_a_subtask_takes_over_several_splits() {
+        let (mut before, mut after, mut snapshot) = (Vec::new(), Vec::new(), Vec::new());
+        for (subtask, records) in [(0, 5), (1, 9), (2, 60)] {
+            let mut reader = generator(300, subtask, 3);
+            poll(&mut reader, &mut before, records);
+            snapshot.extend(reader.snapshot(CheckpointId(1)).unwrap());
+        }
+        let mut reader = generator(300, 0, 1);
+        reader.open(&RuntimeContext::for_tests(), Some(snapshot)).unwrap();
+        poll(&mut reader, &mut after, 20);
+        assert_eq!(after.len(), 20);
+        while poll(&mut reader, &mut after, 20) == SourceStatus::More {}
+        assert_eq!(after, Vec::from_iter((0..300).filter(|index| !before.contains(index))));
     }
 
     #[test]
