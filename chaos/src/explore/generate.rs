@@ -111,7 +111,8 @@ fn options(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
     maybe(20, LoadOptions, "execution.checkpointing.max-concurrent-checkpoints", &["3"]);
     maybe(20, LoadOptions, "execution.checkpointing.num-retained", &["3"]);
     maybe(20, LoadOptions, "execution.checkpointing.tolerable-failed-checkpoints", &["3"]);
-    maybe(15, LoadOptions, "pipeline.operator-chaining.enabled", &["false"]);
+    // A wrapped source is throttled only within its chain.
+    maybe(if space.has_user_job { 0 } else { 15 }, LoadOptions, "pipeline.operator-chaining.enabled", &["false"]);
     if cluster.has_external_storage {
         parts.push(setting(ClusterOptions, "execution.checkpointing.dir", "$DIR/external"));
     }
