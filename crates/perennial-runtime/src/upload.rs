@@ -289,7 +289,8 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         }
         let stored = link.as_ref().filter(|_| order == EntryOrder::AsSwept).map(Link::runs).unwrap_or_default();
         let mut runs = BTreeMap::new();
-        let mut store = |run: &Run| {
+        let mut new_runs = Vec::new();
+        let mut store = |run: &Arc<Run>| {
             while order == EntryOrder::AsSwept && run.is_under_way() {
                 if started.elapsed() > ARRIVAL_PATIENCE {
                     return Err(Declined::BaseGone("the state of the restore is still being copied here".to_owned()));
@@ -300,7 +301,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
                 Some(file) => file.clone(),
                 None => {
                     let file = run.as_file(&owner, checkpoint, shared);
-                    run.store(&file, &*storage)?;
+                    new_runs.push((Arc::clone(run), file.clone()));
                     bytes += file.bytes;
                     file
                 }
@@ -308,6 +309,8 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
             Ok(runs.entry(run.number()).or_insert(file).name.clone())
         };
         keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store))?;
+        Run::store_all(&new_runs, &*storage)?;
+        drop(new_runs);
         let written = write_state_file(&*storage, name, header, keyed, order)?;
         (file.bytes, file.crc) = (written.bytes, written.crc);
         bytes += written.bytes;

@@ -53,6 +53,11 @@ pub trait Storage: Send + Sync {
         Ok(false)
     }
 
+    /// False for a staging directory, whose files are verified and made durable elsewhere.
+    fn is_durable(&self) -> bool {
+        true
+    }
+
     /// Names of the files and directories right below a path, in no order; the empty path is everything. None where nothing is.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
 
@@ -232,6 +237,10 @@ impl Storage for LocalDirectory {
         let directory = path.parent().unwrap_or(&self.root);
         fs::create_dir_all(directory).map_err(failed("make", directory))?;
         Ok(fs::hard_link(there, path).is_ok())
+    }
+
+    fn is_durable(&self) -> bool {
+        self.is_durable
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {

@@ -14,6 +14,7 @@
 //! the next snapshot holds everything. This is rare, and each time as many entries were inserted before as are written then, about.
 
 use std::io;
+use std::sync::Arc;
 
 use hashbrown::HashTable;
 use perennial_types::{Key, Record};
@@ -82,7 +83,7 @@ impl Frozen {
     /// Has `store` make each run a part of the checkpoint and say its name there. Waits for runs that are still being written.
     pub fn store_runs<E: From<io::Error>>(
         &mut self,
-        store: &mut dyn FnMut(&Run) -> Result<String, E>,
+        store: &mut dyn FnMut(&Arc<Run>) -> Result<String, E>,
     ) -> Result<(), E> {
         for (part, runs) in std::mem::take(&mut self.runs) {
             for run in runs.wait()? {

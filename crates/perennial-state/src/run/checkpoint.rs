@@ -1,7 +1,7 @@
 //! Runs on their way into a checkpoint and back. Within one file system no byte is copied: the file gets a second name.
 
-use std::io;
 use std::sync::Arc;
+use std::{io, thread};
 
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
@@ -9,6 +9,9 @@ use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
 use crate::copy::copy_file;
 use crate::{Places, SpillDirectory, StateFileError, Storage};
+
+/// Concurrent syncs share a flush of the disk. In sequence, a checkpoint would wait for a slow disk once for each run.
+const CONCURRENT_SYNCS: usize = 16;
 
 impl Run {
     /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
@@ -20,9 +23,23 @@ impl Run {
 
     /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
     pub fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
-        self.file.sync()?;
+        if to.is_durable() { self.file.sync() } else { self.file.wait_until_usable() }?;
         let address = std::path::absolute(&self.file.place.path)?;
         copy_file(&Places::default(), file, &address.to_string_lossy(), to, &|| true)
+    }
+
+    /// Does what [`store`](Self::store) does for several runs, which it syncs concurrently. Blocks.
+    pub fn store_all(runs: &[(Arc<Self>, StateFile)], to: &dyn Storage) -> io::Result<()> {
+        for group in runs.chunks(CONCURRENT_SYNCS) {
+            thread::scope(|scope| {
+                for (run, _) in group.iter().skip(1).filter(|_| to.is_durable()) {
+                    // `store` gets the result of this sync, or does it itself.
+                    _ = thread::Builder::new().spawn_scoped(scope, || run.file.sync());
+                }
+                group.iter().try_for_each(|(run, file)| run.store(file, to))
+            })?;
+        }
+        Ok(())
     }
 
     /// Opens the run at an address, and brings it here. A large run is read where it is until it has arrived. Only the entries of these key

@@ -18,13 +18,13 @@ pub(super) struct RunFile {
     arrival: Option<Arrival>,
     /// Open from the first look-up on.
     file: OnceLock<File>,
-    /// Why a sync failed. Linux reports lost writes only once and then drops them, so the file is never used again.
-    sync_failure: OnceLock<String>,
+    /// The result of its only sync. Linux reports lost writes once and then drops them, so after a failure the file is never used again.
+    synced: OnceLock<io::Result<()>>,
 }
 
 impl RunFile {
     pub(super) fn new(place: Arc<SpillFile>, arrival: Option<Arrival>) -> Self {
-        Self { place, arrival, file: OnceLock::new(), sync_failure: OnceLock::new() }
+        Self { place, arrival, file: OnceLock::new(), synced: OnceLock::new() }
     }
 
     pub(super) fn is_under_way(&self) -> bool {
@@ -50,13 +50,21 @@ impl RunFile {
     /// Waits until the file is here, and on the disk.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.wait_until_here()?;
-        self.check_usable()?;
-        let synced = self.local()?.sync_data().map_err(|error| self.place.cannot_write(error));
-        synced.inspect_err(|error| _ = self.sync_failure.set(error.to_string()))
+        let file = self.local()?;
+        self.synced.get_or_init(|| file.sync_data().map_err(|error| self.place.cannot_write(error)));
+        self.check_usable()
+    }
+
+    pub(super) fn wait_until_usable(&self) -> io::Result<()> {
+        self.wait_until_here()?;
+        self.check_usable()
     }
 
     fn check_usable(&self) -> io::Result<()> {
-        self.sync_failure.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
+        match self.synced.get() {
+            Some(Err(failure)) => Err(io::Error::new(failure.kind(), failure.to_string())),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn wait_until_here(&self) -> io::Result<()> {
@@ -90,6 +98,18 @@ impl RunFile {
 mod tests {
     use super::*;
     use crate::SpillDirectory;
+
+    #[test]
+    fn a_run_is_synced_only_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = SpillDirectory::below(directory.path()).new_file().unwrap();
+        std::fs::write(&place.path, b"state").unwrap();
+        let mut run = RunFile::new(Arc::new(place), None);
+        run.sync().unwrap();
+        // A pipe cannot be synced.
+        run.file = OnceLock::from(File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0)));
+        assert!(run.sync().is_ok());
+    }
 
     #[test]
     fn a_run_whose_sync_failed_is_neither_synced_nor_read_again() {
