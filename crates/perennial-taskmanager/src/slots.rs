@@ -40,7 +40,7 @@ struct Holder {
 
 /// The slots of a TaskManager.
 ///
-/// A job holds a slot from its first deployment there until all its executions there have ended or its executor is
+/// A job holds a slot from its first deployment there until all its executions there have ended or are cancelled, or its executor is
 /// gone. The leader's ledger says who *should* hold a slot; this one keeps two jobs from sharing one by mistake.
 #[derive(Debug)]
 pub(crate) struct SlotTable {
@@ -80,7 +80,7 @@ impl SlotTable {
         Ok(())
     }
 
-    /// An execution of a job has ended.
+    /// An execution of a job has ended or is cancelled.
     pub(crate) fn ended(&mut self, job: JobId, attempt: ExecutionAttemptId) {
         for slot in &mut self.slots {
             if let Some(holder) = slot.as_mut().filter(|holder| holder.job == job) {

@@ -164,6 +164,8 @@ impl Owner {
     ) -> Option<Result<CommandDone, CommandError>> {
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {
+                // The leader reuses these slots early only if it has given the tasks up. One that hangs must then not block another job.
+                attempts.iter().for_each(|attempt| self.slots.ended(job, *attempt));
                 let running = attempts.into_iter().filter(|attempt| !self.ledger.has_ended(job, *attempt)).collect();
                 let answer = self.forward(job, fence, ExecutorAction::Cancel { attempts: running }, reply, Vec::new());
                 for (standby, _) in

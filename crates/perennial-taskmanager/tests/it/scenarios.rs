@@ -539,6 +539,21 @@ async fn an_adopted_executor_that_is_killed_is_lost() {
     taskmanager.shutdown().await;
 }
 
+#[tokio::test]
+async fn a_cancelled_task_that_hangs_does_not_block_its_slot() {
+    let leader = JobManager::start(1).await;
+    let setup = Setup::new(&[&leader]);
+    let taskmanager = setup.start().await;
+    leader.lead(5);
+    leader.registration().await;
+    assert_eq!(start_executor(&leader, 5, JOB, "stubborn").await, ready());
+    assert_eq!(start_executor(&leader, 5, OTHER, "good").await, ready());
+    assert_eq!(leader.command(5, JOB, deploy(&[0])).await, Ok(CommandDone::Done));
+    assert_eq!(leader.command(5, JOB, Action::Cancel { attempts: vec![attempt(0)] }).await, Ok(CommandDone::Done));
+    assert_eq!(leader.command(5, OTHER, deploy(&[0])).await, Ok(CommandDone::Done));
+    taskmanager.shutdown().await;
+}
+
 /// An executor that ignores what it is told is killed, with all of its group, when its time is over.
 #[tokio::test]
 async fn an_executor_that_does_not_end_in_time_is_killed() {
