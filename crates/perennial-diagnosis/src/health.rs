@@ -55,7 +55,7 @@ pub struct LeaderFacts<'a> {
     pub round_trips: &'a BTreeMap<JobManagerId, Duration>,
     /// A round trip of at least this is close to the longest that the group tolerates.
     pub round_trip_warning: Duration,
-    /// For how long each member that lacks log entries has acknowledged none.
+    /// For how long each member that lacks log entries has acknowledged none, and the leader has committed none of its own.
     pub stalls: &'a BTreeMap<JobManagerId, Duration>,
     /// Registered TaskManagers.
     pub taskmanagers: &'a [TaskManagerSummary],
@@ -78,6 +78,7 @@ pub fn health(facts: &Facts<'_>) -> ClusterHealth {
     reasons.extend(no_leader);
     reasons.extend(of_members);
     if let Some(known) = facts.leader.as_ref().filter(|_| leader.is_some()) {
+        reasons.extend(members::stalled_log(facts));
         reasons.extend(files(known.stored, facts));
         reasons.extend(taskmanagers(known));
         reasons.extend(known.running.iter().filter_map(jobs::stalled));

@@ -45,7 +45,8 @@ struct State {
     /// By RPC address.
     clients: HashMap<String, DispatcherClient>,
     polled: Replies,
-    /// Of each other member that lacks log entries: the last index that it has acknowledged, and since when.
+    /// Of each other member that lacks log entries: the last index that it has acknowledged, and since when. Of the leader, while
+    /// it has uncommitted entries: the commit index.
     lagging: BTreeMap<JobManagerId, (u64, Instant)>,
 }
 
@@ -87,13 +88,14 @@ impl Peers {
     }
 
     fn track_lag(&self) {
-        let last = self.meta.standing().last_log;
+        let standing = self.meta.standing();
         let others = self.meta.members().into_iter().filter(|member| member.id != self.meta.this());
+        let acknowledged = others.filter_map(|member| Some((member.id, standing.last_log.saturating_sub(member.lag?))));
+        let indexes = acknowledged.chain([(self.meta.this(), standing.committed)]);
         let mut state = self.lock();
-        let lagging = others.filter_map(|member| {
-            let index = last.saturating_sub(member.lag.filter(|lag| *lag > 0)?);
-            let unchanged = state.lagging.get(&member.id).copied().filter(|(before, _)| index <= *before);
-            Some((member.id, unchanged.unwrap_or((index, Instant::now()))))
+        let lagging = indexes.filter(|(_, index)| *index < standing.last_log).map(|(id, index)| {
+            let unchanged = state.lagging.get(&id).copied().filter(|(before, _)| index <= *before);
+            (id, unchanged.unwrap_or((index, Instant::now())))
         });
         state.lagging = lagging.collect();
     }

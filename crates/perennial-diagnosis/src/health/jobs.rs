@@ -51,7 +51,14 @@ pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
 fn down_since(job: &Symptoms<'_>) -> Option<u64> {
     use ExecutionState::{Finished, Reconciling, Running};
     let since = |task: &ExecutionSummary| task.times.at(task.state).unwrap_or(job.summary.modified_ms);
-    job.executions.iter().filter(|task| !matches!(task.state, Running | Finished | Reconciling)).map(since).min()
+    let since_ms = job
+        .executions
+        .iter()
+        .filter(|task| !matches!(task.state, Running | Finished | Reconciling))
+        .map(since)
+        .min()?;
+    // Each refused deployment resets the times of the tasks.
+    Some(if job.summary.status == JobStatus::Restarting { since_ms.min(job.summary.modified_ms) } else { since_ms })
 }
 
 fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {

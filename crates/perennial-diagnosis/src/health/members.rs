@@ -14,6 +14,9 @@ const LAG_MAX: u64 = 1000;
 /// Time in which a member must store one of the entries that it lacks. With a hanging disk it still answers heartbeats.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
+/// Time in which the leader must commit one of its pending entries.
+const COMMIT_MAX: Duration = Duration::from_secs(10);
+
 /// Time without a message from a leader after which a member is unhealthy: many heartbeat intervals.
 const LAST_CONTACT_MAX_MS: u64 = 2000;
 
@@ -46,6 +49,14 @@ pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
             .detail(format!("{reached} of {all} JobManagers are reachable"))
             .next_step("Wait for the election. If it lasts, check the network: `perennial endpoint status --cluster`."),
     })
+}
+
+/// A leader stays in office while the disks of a majority hang, which for a single JobManager is its own.
+pub(super) fn stalled_log(facts: &Facts<'_>) -> Option<Reason> {
+    let stall = facts.leader?.stalls.get(&facts.cluster.leader?).filter(|stall| **stall >= COMMIT_MAX)?;
+    let reason = Reason::new(ReasonKind::LogStalled, "", "the leader cannot commit")
+        .detail(format!("no log entry was committed for {} s, so checkpoints and restarts wait", stall.as_secs()));
+    Some(reason.next_step("Check the disks of the JobManagers."))
 }
 
 /// The health of each member, and the reasons and warnings about them.

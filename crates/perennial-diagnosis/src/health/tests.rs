@@ -18,6 +18,7 @@ struct Cluster {
     leader_answers: bool,
     round_trip_ms: u64,
     stall_s: u64,
+    commit_stall_s: u64,
     taskmanagers: Vec<TaskManagerSummary>,
     job: Job,
     stored: Option<StoredFiles>,
@@ -63,6 +64,7 @@ impl Cluster {
             leader_answers: true,
             round_trip_ms: 150,
             stall_s: 0,
+            commit_stall_s: 0,
             taskmanagers: vec![taskmanager],
             job: Job::new(),
             stored: Some(StoredFiles { needed: 4, short: BTreeMap::new(), members }),
@@ -73,7 +75,9 @@ impl Cluster {
         let leader = LeaderFacts {
             round_trips: &[(JobManagerId(3), Duration::from_millis(self.round_trip_ms))].into(),
             round_trip_warning: Duration::from_millis(200),
-            stalls: &[(JobManagerId(3), Duration::from_secs(self.stall_s))].into(),
+            stalls: &[(1, self.commit_stall_s), (3, self.stall_s)]
+                .map(|(id, s)| (JobManagerId(id), Duration::from_secs(s)))
+                .into(),
             taskmanagers: &self.taskmanagers,
             heartbeat_timeout: Duration::from_secs(5),
             jobs: std::slice::from_ref(&self.job.summary),
@@ -231,6 +235,14 @@ fn files_count_until_all_their_replicas_are_known() {
 }
 
 #[test]
+fn a_leader_that_commits_nothing_is_unavailable() {
+    check(&[
+        (|it| it.commit_stall_s = 9, "healthy"),
+        (|it| it.commit_stall_s = 10, "unavailable; the leader cannot commit"),
+    ]);
+}
+
+#[test]
 fn a_job_degrades_the_cluster_when_it_stays_down() {
     use ExecutionState::{Failed, Finished, Initializing, Reconciling, Scheduled};
     const SLOTS: &str = "needs 2 slots, 0 are free";
@@ -238,6 +250,13 @@ fn a_job_degrades_the_cluster_when_it_stays_down() {
         (|it| it.task(Scheduled, 9, SLOTS), "healthy"),
         (|it| it.task(Scheduled, 10, SLOTS), "degraded; job orders has been down for 10 s"),
         (|it| it.task(Failed, 30, "its restart, 1 h after: boom"), "degraded; job orders has been down for 30 s"),
+        (
+            |it| {
+                it.task(Scheduled, 1, SLOTS);
+                it.job.summary.status = JobStatus::Restarting;
+            },
+            "degraded; job orders has been down for 50 s",
+        ),
         (|it| it.task(Initializing, 299, ""), "healthy"),
         (|it| it.task(Initializing, 300, ""), "degraded; job orders has been down for 5 min"),
         (|it| it.task(Finished, 900, ""), "healthy"),

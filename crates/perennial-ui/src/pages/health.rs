@@ -73,6 +73,7 @@ fn page(reason: &Reason) -> String {
 /// The problem and the next step; `None` for a rule of a later release.
 fn chinese(kind: ReasonKind) -> Option<(&'static str, &'static str)> {
     Some(match kind {
+        ReasonKind::LogStalled => ("leader 無法提交日誌", "請檢查各 JobManager 的磁碟。"),
         ReasonKind::NoLeader => ("沒有 leader", "必須有過半數的 JobManager 正在執行且彼此連通。"),
         ReasonKind::NoTaskmanager => ("沒有已註冊的 TaskManager", "請啟動一個：`perennial taskmanager`。"),
         ReasonKind::MemberUnreachable => ("無法連上", "請啟動它或檢查網路；若磁碟已遺失：`perennial member replace`。"),

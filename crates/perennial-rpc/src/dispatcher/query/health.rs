@@ -118,6 +118,8 @@ pub enum ReasonKind {
     JobFailed,
     /// The leader cannot start or release TaskManagers.
     Provisioning,
+    /// The leader commits no log entries.
+    LogStalled,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -125,9 +127,10 @@ pub enum ReasonKind {
 
 impl ReasonKind {
     /// Every rule of this release, with its name and the verdict that it gives.
-    pub const ALL: [(Self, &'static str, Verdict); 18] = [
+    pub const ALL: [(Self, &'static str, Verdict); 19] = [
         (Self::NoLeader, "no-leader", Verdict::Unavailable),
         (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
+        (Self::LogStalled, "log-stalled", Verdict::Unavailable),
         (Self::MemberUnreachable, "member-unreachable", Verdict::Degraded),
         (Self::MemberBehind, "member-behind", Verdict::Degraded),
         (Self::FilesLost, "files-lost", Verdict::Degraded),
