@@ -219,6 +219,10 @@ impl Leader {
     fn summary(&self, head: JobHead) -> JobSummary {
         let live = self.masters.get(head.job).map(|handle| handle.view.borrow().summary.clone());
         match live.or_else(|| Some(self.ended.get(head.job)?.summary.clone())) {
+            // The restart is not committed yet, so the log has the time when the job began to run.
+            Some(summary) if (summary.status, head.status) == (JobStatus::Restarting, JobStatus::Running) => {
+                JobSummary { modified_ms: perennial_base::unix_ms(), ..summary }
+            }
             Some(summary) => JobSummary { modified_ms: modified_ms(&head), ..up_to_date(summary, Some(&head)) },
             None => recorded_summary(head),
         }
