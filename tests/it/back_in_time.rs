@@ -185,6 +185,31 @@ fn the_only_jobmanager_is_put_back_to_a_snapshot() -> Result<()> {
     judge(&mut cluster, &job, &out)
 }
 
+#[test]
+fn an_outdated_log_waits_for_a_newer_checkpoint_that_cannot_be_read() -> Result<()> {
+    let shared = tempfile::tempdir()?;
+    let (checkpoints, out) = (shared.path().join("checkpoints"), shared.path().join("out"));
+    let mut cluster = with_checkpoints_at(&checkpoints).start()?;
+    let job = submit(&cluster, &out, &["-D", INTERVAL])?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    more(&mut cluster, 2)?;
+    cluster.jobmanager(0)?.kill()?;
+    let newer = checkpoints.join(&job.job).join("chk-99999");
+    fs::create_dir(&newer)?;
+    // Unlike permissions, a loop also fails for root.
+    std::os::unix::fs::symlink("_metadata", newer.join("_metadata"))?;
+    cluster.start_jobmanager(0)?;
+    cluster.wait_ready()?;
+    wait_for("the job to say why it does not run", LIMIT, || {
+        let listed = cluster.run_cli(&["list"])?;
+        ensure!(listed.contains("chk-99999 cannot be read"), "{listed}");
+        Ok(())
+    })?;
+    fs::remove_file(newer.join("_metadata"))?;
+    more(&mut cluster, 3)?;
+    judge(&mut cluster, &job, &out)
+}
+
 /// One of three is put back: it does not vote a second time, and the others go on with all they have.
 #[test]
 fn one_of_three_jobmanagers_is_put_back_to_a_snapshot() -> Result<()> {

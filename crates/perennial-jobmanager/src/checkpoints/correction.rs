@@ -10,7 +10,9 @@ use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::StoredCheckpoint;
 use perennial_meta::{Command, CompletedCheckpoint};
 use perennial_state::{EncodedMetadata, MetadataError, Places, StateFileError, check_files, read_metadata};
-use perennial_types::{CheckpointId, Home, JobId};
+use perennial_types::{CheckpointId, Home, JobId, error_chain};
+
+use super::CannotClaim;
 
 /// A job is given fewer numbers than one in this time.
 const NUMBER_MS: u64 = 10;
@@ -37,7 +39,7 @@ pub(crate) struct Look {
 
 impl Look {
     /// The entry that corrects the log, if it went back in time. Blocks.
-    pub(crate) fn correction(&self, places: &Places) -> io::Result<Option<Command>> {
+    pub(crate) fn correction(&self, places: &Places) -> Result<Option<Command>, CannotClaim> {
         let names = match Home::of(&self.path) {
             // Of those that the cluster keeps itself nobody knows more than the log, but tasks know their numbers.
             Home::Cluster => Vec::new(),
@@ -54,7 +56,11 @@ impl Look {
         let mut found = Vec::new();
         for number in numbers {
             if found.len() < self.retained.max(1) as usize {
-                found.extend(self.complete(places, number, found.is_empty())?);
+                let unreadable = |error: io::Error| CannotClaim::Unreadable {
+                    location: format!("{}/chk-{number}", self.path),
+                    cause: error_chain(&error),
+                };
+                found.extend(self.complete(places, number, found.is_empty()).map_err(unreadable)?);
             }
         }
         found.reverse();
@@ -209,7 +215,7 @@ mod tests {
         std::fs::remove_file(&state).unwrap();
         // Unlike permissions, a loop also fails for root.
         std::os::unix::fs::symlink(&state, &state).unwrap();
-        assert!(look.correction(&places).is_err());
+        assert!(matches!(look.correction(&places), Err(CannotClaim::Unreadable { .. })));
     }
 
     /// What happens to a job and its cluster.

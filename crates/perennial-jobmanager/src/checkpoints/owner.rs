@@ -42,6 +42,12 @@ pub(crate) enum CannotClaim {
         /// The job runs here if that cluster stays silent for so long; none when it was seen alive.
         silent: Option<Duration>,
     },
+    /// The log is out of date, and a checkpoint that may be the newest cannot be read. An older one would repeat output.
+    #[error(
+        "the checkpoint at {location} cannot be read: {cause}; fix the storage, or move that checkpoint away to resume from an \
+         older one, which may repeat output"
+    )]
+    Unreadable { location: String, cause: String },
     /// It cannot be reached, or takes no files.
     #[error(transparent)]
     Storage(#[from] io::Error),

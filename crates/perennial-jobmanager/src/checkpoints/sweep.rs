@@ -92,7 +92,7 @@ fn delete(
             Ok(true) => at.places.open(location).and_then(|storage| storage.delete_all("")),
             // Nothing was written there.
             Ok(false) | Err(CannotClaim::Other { .. } | CannotClaim::Predecessor { .. }) => Ok(()),
-            Err(CannotClaim::Storage(_)) => return false,
+            Err(CannotClaim::Storage(_) | CannotClaim::Unreadable { .. }) => return false,
         };
         if let Err(error) = &deleted {
             warn!(location, error = error_chain(error), "a checkpoint that does not count any more was not deleted");

@@ -28,6 +28,8 @@ pub(super) struct Claiming {
     pub(super) told: CheckpointId,
     /// Whether the log may have gone back in time. It has not, of a job that was submitted to this leader.
     pub(super) corrects: bool,
+    /// Checkpoints move to another directory, which is read next unless this one corrects the log.
+    pub(super) moves: bool,
 }
 
 impl Claiming {
@@ -40,6 +42,9 @@ impl Claiming {
         let (job, state) = (self.at.job, self.meta.state());
         let head = state.checkpoint_head(job).map_err(io::Error::other)?.unwrap_or_default();
         let (logged, first) = (head.counter, head.restored.map_or(CheckpointId(0), |restored| restored.checkpoint));
+        // An earlier attempt may have replaced the mark and then failed. A correction raises the counter.
+        let is_uncorrected = state.inherited(job).map_err(io::Error::other)?.is_some_and(|counter| logged <= counter);
+        let is_inherited = is_inherited || (is_uncorrected && !self.moves);
         let (path, told) = (self.at.path.clone(), self.told);
         let (submitted_ms, retained) = (self.submitted_ms, self.retained);
         let look = Look { job, path, submitted_ms, retained, first, logged, told, is_inherited };

@@ -44,7 +44,7 @@ pub(super) struct Claim {
     is_sought: bool,
     /// When the job does not wait for an answer any more, or when another cluster's directory is looked at again.
     due: Option<Instant>,
-    /// Whether it is another cluster's.
+    /// Whether it is another cluster's, or has a checkpoint that the job needs and cannot read.
     is_taken: bool,
     /// The newest checkpoint that a TaskManager of the job was told of.
     told: CheckpointId,
@@ -119,6 +119,7 @@ impl JobMaster {
                 submitted_ms: self.about.submitted_ms,
                 retained: self.about.checkpointing.retained,
                 told: self.claim.told,
+                moves: self.claim.next.is_some(),
                 corrects: self.about.is_found || self.claim.told > self.job.checkpoints().counter(),
             };
             self.claim.claiming.spawn(boxed(claiming.run()));
@@ -249,7 +250,7 @@ impl JobMaster {
                 self.sweep_checkpoints();
                 self.go_on(corrected)
             }
-            Err(taken) if taken.is_taken() => {
+            Err(taken) if taken.is_taken() || matches!(taken, CannotClaim::Unreadable { .. }) => {
                 (self.claim.is_sought, self.claim.is_taken, self.claim.held) = (false, true, None);
                 self.claim.due = Some(Instant::now() + LOOK_AGAIN);
                 vec![Event::Directory(Directory::Denied(taken.to_string()))]
