@@ -179,7 +179,8 @@ fn checkpoints_in_a_directory_go_to_the_cluster_when_nobody_names_one() -> Resul
         ensure!(said.contains(&format!("cluster:/{}", job.job)) && left.iter().all(is_mark), "{left:?} {said}");
         Ok(())
     })?;
-    fs::remove_dir_all(shared.path())?;
+    // The leader may still be writing its last heartbeat file there.
+    wait_for("the directory to be removed", LIMIT, || Ok(fs::remove_dir_all(shared.path())?))?;
     let (newest, _) = checkpoints(&cluster, &job)?;
     kill_executor(&cluster)?;
     wait_restored(&cluster, &job, newest)?;

@@ -19,7 +19,7 @@ fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
     );
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
-    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
     env
 }
 
@@ -106,6 +106,6 @@ fn a_savepoint_of_version_1_is_restored() {
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
     env.set_option("execution.state-recovery.path", savepoint.path().to_str().unwrap());
-    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
     TestJob::start(&env).unwrap().stop().unwrap();
 }
