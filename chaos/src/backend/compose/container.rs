@@ -231,8 +231,16 @@ pub(super) fn settings(value: &Value) -> String {
 /// The value of an option that is set by its full key, or by its variable.
 pub(super) fn option<'a>(settings: &'a str, key: &str) -> Option<&'a str> {
     let variable = format!("PERENNIAL__{}", key.replace('.', "__").replace('-', "_").to_uppercase());
-    let (_, rest) = settings.rsplit_once(&variable).or(settings.rsplit_once(key))?;
-    rest.strip_prefix([':', '='])?.lines().next()?.split([' ', '"', '\'', '[', ']']).find(|word| !word.is_empty())
+    // A longer key may start with this one.
+    let after = |name: &str| {
+        settings.rmatch_indices(name).find_map(|(at, _)| settings.get(at + name.len()..)?.strip_prefix([':', '=']))
+    };
+    after(&variable)
+        .or_else(|| after(key))?
+        .lines()
+        .next()?
+        .split([' ', '"', '\'', '[', ']'])
+        .find(|word| !word.is_empty())
 }
 
 pub(super) fn rest_port(settings: &str) -> u16 {

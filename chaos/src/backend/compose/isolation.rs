@@ -108,10 +108,14 @@ impl Service {
         if let Some(Value::Object(deploy)) = self.other.get_mut("deploy") {
             deploy.remove("restart_policy");
         }
-        if self.role() == Some(Role::JobManager) {
-            // The copy must neither prune the original's backups nor resize its pool of TaskManagers.
-            for (name, value) in [("JOBMANAGER__BACKUP__INTERVAL", "0 s"), ("RESOURCEMANAGER__PROVIDER__COMMAND", "")] {
-                self.environment.insert(format!("PERENNIAL__{name}"), value.into());
+        // The copy must neither prune the original's backups nor resize its pool of TaskManagers.
+        for (key, variable, disabled) in [
+            ("jobmanager.backup.dir", "PERENNIAL__JOBMANAGER__BACKUP__INTERVAL", "0 s"),
+            ("resourcemanager.provider.command", "PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND", ""),
+        ] {
+            // An older image refuses a variable that it does not know.
+            if option(&self.settings(), key).is_some() {
+                self.environment.insert(variable.to_owned(), disabled.into());
             }
         }
         if self.networks.is_empty() && self.get("network_mode").is_null() {
@@ -214,11 +218,15 @@ services:
 
     #[test]
     fn a_copy_takes_no_scheduled_backup_and_runs_no_provider() {
-        let environment = "{PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND: resize}";
-        let copy =
-            copy(&format!("services:\n  one:\n    command: jobmanager\n    environment: {environment}")).unwrap();
-        let expected = json!({"PERENNIAL__JOBMANAGER__BACKUP__INTERVAL": "0 s", "PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND": ""});
-        assert_eq!(json!(copy.services.get("one").unwrap().environment), expected);
+        let isolated = |environment: &str| {
+            let copy = copy(&format!("services:\n  one:\n    command: jobmanager\n    environment: {{{environment}}}"));
+            copy.unwrap().services.remove("one").unwrap().environment
+        };
+        let provider = "PERENNIAL__RESOURCEMANAGER__PROVIDER__COMMAND";
+        assert_eq!(isolated(&format!("{provider}: resize, {provider}_TIMEOUT: 1min")).get(provider).unwrap(), "");
+        let with_backups = isolated("FLINK_PROPERTIES: 'jobmanager.backup.dir: s3://backups'");
+        assert_eq!(with_backups.get("PERENNIAL__JOBMANAGER__BACKUP__INTERVAL").unwrap(), "0 s");
+        assert!(isolated("").is_empty());
     }
 
     #[test]
