@@ -2,11 +2,12 @@
 //!
 //! State belongs to operators: it is found under their ids, whatever vertex they are chained into, then and now. Keyed state goes
 //! where its key groups go now; the elements of lists are dealt out in turn, unless there are as many subtasks as before:
-//! then each gets its own.
+//! then each gets its own. The pending transactions of a sink subtask stay together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use perennial_types::layout::TRANSACTIONS;
 use perennial_types::{
     CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
@@ -97,7 +98,11 @@ fn divide(of: &StoredCheckpoint, vertex: &JobVertex) -> Result<Vec<TaskRestore>,
         };
         let mut shares = vec![common; tasks.len()];
         divide_keyed(taken, id, vertex, location, &mut shares);
-        divide_list(taken, id, &mut shares);
+        if operator.states.iter().any(|state| state.name == TRANSACTIONS && state.key.is_none()) {
+            divide_transactions(taken, id, &mut shares);
+        } else {
+            divide_list(taken, id, &mut shares);
+        }
         keep_own_broadcast(taken, id, &mut shares);
         for (task, share) in tasks.iter_mut().zip(shares) {
             task.operators.push(share);
@@ -139,6 +144,16 @@ fn divide_list(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [Opera
     }
 }
 
+/// Gives all pending transactions of a subtask to one subtask, which commits them oldest first. Several subtasks would commit them
+/// concurrently, and an older value of a key could overwrite a newer one.
+fn divide_transactions(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
+    for (owner, snapshot) in snapshots(taken, operator) {
+        if let Some(share) = owner.checked_rem(shares.len()).and_then(|subtask| shares.get_mut(subtask)) {
+            share.list.extend_from_slice(&snapshot.list);
+        }
+    }
+}
+
 /// A subtask whose broadcast state differed from the common one gets its own back.
 fn keep_own_broadcast(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
     for (subtask, snapshot) in snapshots(taken, operator) {
@@ -167,6 +182,7 @@ fn had_finished(metadata: &CheckpointMetadata, vertex: &JobVertex, subtask: u32)
 
 #[cfg(test)]
 mod tests {
+    use perennial_types::layout::StateLayout;
     use perennial_types::{CheckpointId, JobId, OperatorInfo, SnapshotKind, StateFile, TaskSnapshot};
 
     use super::super::fit::{Taken, adapt, compare};
@@ -321,6 +337,23 @@ mod tests {
         assert_eq!(share(&stored, &three, 2), (vec![second.clone()], vec![vec![1, 0]], false));
         let all = vec![vec![0, 0], vec![0, 1], vec![1, 0], vec![1, 1]];
         assert_eq!(share(&stored, &one, 0), (vec![first, second], all, false));
+    }
+
+    #[test]
+    fn the_transactions_of_a_subtask_stay_together_and_in_order() {
+        let sink = |parallelism| {
+            let mut graph = job(&[(parallelism, &["sink"])]);
+            graph.vertices[0].operators[0].states = vec![StateLayout::opaque(TRANSACTIONS)];
+            graph
+        };
+        let stored = taken(&sink(3), &[], &[]);
+        let owners: [&[&[u8]]; 4] = [&[&[0, 1, 2]], &[&[0, 2], &[1]], &[&[0], &[1], &[2]], &[&[0], &[1], &[2], &[]]];
+        for (parallelism, owners) in (1..).zip(owners) {
+            for (subtask, owners) in (0..).zip(owners) {
+                let expected: Vec<_> = owners.iter().flat_map(|owner| [[*owner, 0], [*owner, 1]]).collect();
+                assert_eq!(share(&stored, &sink(parallelism), subtask).1, expected, "{subtask} of {parallelism}");
+            }
+        }
     }
 
     #[test]
