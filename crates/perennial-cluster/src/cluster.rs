@@ -18,6 +18,9 @@ use crate::{Clocks, Endpoint, Process, Proxy, wait_for};
 
 /// Longest wait for a cluster to be ready, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(30);
+/// Longest wait for killed executors to exit.
+const EXIT_LIMIT: Duration = Duration::from_secs(5);
+
 /// Longest wait for one REST answer.
 const REST_LIMIT: Duration = Duration::from_secs(5);
 
@@ -47,6 +50,7 @@ pub fn binary_under_test(named: Option<PathBuf>) -> Result<PathBuf> {
 /// What a cluster is made of.
 pub struct ClusterBuilder {
     binary: PathBuf,
+    artifact: Option<PathBuf>,
     jobmanagers: usize,
     taskmanagers: usize,
     slots: u32,
@@ -65,6 +69,7 @@ impl ClusterBuilder {
     pub fn new(binary: impl Into<PathBuf>) -> Self {
         Self {
             binary: binary.into(),
+            artifact: None,
             jobmanagers: 1,
             taskmanagers: 1,
             slots: 1,
@@ -77,6 +82,12 @@ impl ClusterBuilder {
             clocks: None,
             application: Vec::new(),
         }
+    }
+
+    /// The artifact that [`Cluster::submit`] submits, instead of the binary. Every process hashes and stores it, so a small one saves time.
+    pub fn artifact(mut self, artifact: impl Into<PathBuf>) -> Self {
+        self.artifact = Some(artifact.into());
+        self
     }
 
     /// Number of JobManagers.
@@ -173,6 +184,7 @@ impl ClusterBuilder {
         Ok(Cluster {
             tls,
             binary: self.binary,
+            artifact: self.artifact,
             dir,
             rpc_ports: rpc_ports.to_vec(),
             rest_ports: rest_ports.to_vec(),
@@ -195,6 +207,7 @@ impl ClusterBuilder {
 /// Real processes in one directory. Dropped, it ends them all and removes the directory, unless the thread panics.
 pub struct Cluster {
     binary: PathBuf,
+    artifact: Option<PathBuf>,
     dir: PathBuf,
     rpc_ports: Vec<u16>,
     rest_ports: Vec<u16>,
@@ -231,9 +244,15 @@ impl Cluster {
         &self.binary
     }
 
+    /// The artifact with the sample jobs: the binary, unless the builder was given [another](ClusterBuilder::artifact).
+    pub fn artifact(&self) -> &Path {
+        self.artifact.as_deref().unwrap_or(&self.binary)
+    }
+
     /// Takes another binary from now on, for processes that are started, as command line and as artifact. What runs stays as it is.
     pub fn use_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
+        self.artifact = None;
     }
 
     /// Sets an option for processes that are started from now on.
@@ -563,7 +582,11 @@ impl Drop for Cluster {
         let executors = self.executors();
         self.taskmanagers.clear();
         self.jobmanagers.clear();
-        executors.into_iter().for_each(crate::faults::end);
+        executors.iter().copied().for_each(crate::faults::end);
+        // The directory is removed next, here or by its owner. A killed executor can still finish a write to it.
+        let _ = wait_for("the executors to exit", EXIT_LIMIT, || {
+            executors.iter().all(|pid| crate::process::has_exited(*pid)).then_some(()).context("some run")
+        });
         if std::thread::panicking() || self.keep {
             eprintln!("the cluster's directory is kept: {}", self.dir.display());
         } else if self.is_temporary {

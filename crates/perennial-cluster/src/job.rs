@@ -18,12 +18,12 @@ pub struct Submission {
 impl Cluster {
     /// `perennial run -d` of one of the sample jobs.
     pub fn submit(&self, job_name: &str, parallelism: u32, args: &[&str]) -> Result<Submission> {
-        self.submit_artifact(self.binary(), job_name, parallelism, args)
+        self.submit_artifact(self.artifact(), job_name, parallelism, args)
     }
 
     /// The same with flags of `run`, such as `-D key=value`.
     pub fn submit_with(&self, job_name: &str, parallelism: u32, flags: &[&str], args: &[&str]) -> Result<Submission> {
-        self.run_detached(self.binary(), job_name, parallelism, flags, args)
+        self.run_detached(self.artifact(), job_name, parallelism, flags, args)
     }
 
     /// `perennial run -d` of a job of any artifact.

@@ -180,6 +180,11 @@ pub fn runs(pid: u32) -> bool {
     stat.rsplit_once(')').is_some_and(|(_, fields)| !fields.trim_start().starts_with(['Z', 'X']))
 }
 
+/// Whether all threads of a process have exited. Its main thread may be a zombie while others are still in a system call.
+pub(crate) fn has_exited(pid: u32) -> bool {
+    !runs(pid) && fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count) <= 1
+}
+
 /// Every process that runs below this one, by pid: the executors of a TaskManager.
 pub fn descendants(pid: u32) -> Vec<u32> {
     let mut found = Vec::new();
