@@ -6,8 +6,13 @@ processes=()
 # Options that say where checkpoints lie. Without any, the cluster keeps them.
 storage=(-D "execution.checkpointing.dir=$dir/checkpoints")
 finish() {
-  local code=$?
-  for process in "${processes[@]}"; do kill -KILL "$process" 2>/dev/null || true; done
+  local code=$? process executors
+  # Executors outlive their TaskManager. Nothing may write to the directory while it is removed.
+  executors=$(for process in "${processes[@]}"; do cat "/proc/$process"/task/*/children 2>/dev/null || true; done)
+  for process in "${processes[@]}" $executors; do
+    kill -KILL "$process" 2>/dev/null || continue
+    while grep -qs '^State:\s*[^Z[:space:]]' "/proc/$process"/task/*/status; do sleep 0.01; done
+  done
   if ((code == 0 || code == 77)); then rm -rf "$dir"; else echo "logs are kept in $dir"; fi
 }
 trap finish EXIT

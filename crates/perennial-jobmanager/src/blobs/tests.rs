@@ -215,7 +215,8 @@ async fn a_member_that_fails_on_the_way_is_replaced_by_the_next() {
     let bytes = Box::pin(stream(CONTENT).map(move |chunk| {
         chunks += 1;
         if chunks == 5 {
-            std::fs::remove_dir_all(&lost).unwrap();
+            // The member is writing there, so a recursive removal could find a new file.
+            std::fs::rename(&lost, lost.with_extension("lost")).unwrap();
         }
         chunk
     }));
