@@ -1,0 +1,53 @@
+# Runs .ci/run as root on Debian 12. That script defines all checks.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # Tests mount disks, create network namespaces and start a Docker engine. The init process reaps orphaned executors.
+      options: --privileged --init
+    steps:
+      - name: Prepare the container
+        run: |
+          # The compose tests need an engine that shares their network and files. The runner's engine does not.
+          if mountpoint -q /var/run/docker.sock; then umount /var/run/docker.sock && rm /var/run/docker.sock; fi
+          # The workspace belongs to the runner's user.
+          git config --global --add safe.directory '*'
+          rustup component add clippy rustfmt
+          # Without zstd, the cache is compressed with gzip, which takes minutes.
+          apt-get update -q && apt-get install -qy --no-install-recommends zstd
+
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests/released/compile reads the sources of earlier releases
+          persist-credentials: false
+
+      # .ci/run builds in a second checkout below ~/.cache, where unchanged files keep their modification times.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/perennial-*
+            /usr/local/cargo/registry
+          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/run', '.github/workflows/ci.yml') }}
+
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+
+      - run: .ci/run
