@@ -37,6 +37,8 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     pack_sources()?;
     println!("cargo::rustc-env=PERENNIAL_COMMIT={}", packaged_commit().or_else(commit).unwrap_or_default());
+    // Each submission hashes and copies this program several times, and symbols are a large part of it.
+    println!("cargo::rustc-link-arg-bin=perennial-test-artifact=-s");
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let is_native = variable("TARGET") == variable("HOST") && variable("CARGO_CFG_TARGET_ENV") == "gnu";
     if is_native && glibc().is_some_and(|version| version >= (2, 36)) {

@@ -8,7 +8,7 @@ use perennial_tests::{Cluster, ClusterBuilder, verify_exactly_once, wait_for};
 use serde_json::Value;
 
 use crate::checkpoints::kill_executor;
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster};
 
 /// What REST says of the application's only job, when it is there.
 fn only_job(cluster: &Cluster) -> Result<(String, String)> {
@@ -42,7 +42,7 @@ fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Resu
     let words = [
         "--job-classname=exactly_once",
         "--jars",
-        &format!("{},file://{}", env!("CARGO_BIN_EXE_perennial"), skipped.display()),
+        &format!("{ARTIFACT},file://{}", skipped.display()),
         "--skip",
         &skipped.file_name().context("it has one")?.to_string_lossy(),
         "--keys",
@@ -110,7 +110,7 @@ fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<
         .taskmanagers(1, 1)
         .config("execution.shutdown-on-application-finish", "false")
         .config("$internal.pipeline.job-id", ID)
-        .config("pipeline.classpaths", concat!("file://", env!("CARGO_BIN_EXE_perennial")));
+        .config("pipeline.classpaths", &format!("file://{ARTIFACT}"));
     let mut cluster = builder.application(&["--job-classname", "trivial", "--allowNonRestoredState"]).start()?;
     for starts in 1..=2 {
         wait_for("the JobManager to stay", LIMIT, || {
@@ -134,7 +134,7 @@ fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<
 /// An application that cannot be planned ends its JobManager, with the builder's words.
 #[test]
 fn an_application_that_cannot_be_planned_ends_with_the_reason() -> Result<()> {
-    let words = ["--job-classname", "no_such_job", "--jars", env!("CARGO_BIN_EXE_perennial")];
+    let words = ["--job-classname", "no_such_job", "--jars", ARTIFACT];
     let mut cluster = cluster().application(&words).prepare()?;
     cluster.start_jobmanager(0)?;
     let ended = cluster.jobmanager(0)?.wait(LIMIT)?;
@@ -148,7 +148,7 @@ fn an_application_that_cannot_be_planned_ends_with_the_reason() -> Result<()> {
 fn an_application_is_fetched_from_an_http_address() -> Result<()> {
     let server = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("http://{}/apps/job", server.local_addr()?);
-    let program = std::fs::read(env!("CARGO_BIN_EXE_perennial"))?;
+    let program = std::fs::read(ARTIFACT)?;
     std::thread::spawn(move || -> Result<()> {
         let (mut stream, _) = server.accept()?;
         let mut request = [0; 4096];

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Endpoint, Submission, free_ports, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Endpoint, Submission, free_ports, remove_directory, verify_exactly_once, wait_for};
 
 use crate::checkpoint_files::files;
 use crate::checkpoints::{judge_keys, kill_executor, more};
@@ -32,7 +32,7 @@ pub(crate) fn destroy(cluster: &mut Cluster) -> Result<()> {
         drop(cluster.take_jobmanager(index)?);
         fs::remove_dir_all(cluster.dir().join(format!("jm-{}", index + 1)))?;
     }
-    Ok(fs::remove_dir_all(cluster.dir().join("tm-1"))?)
+    remove_directory(cluster.dir().join("tm-1"))
 }
 
 pub(crate) fn submit(cluster: &Cluster, out: &Path, options: &[&str]) -> Result<Submission> {

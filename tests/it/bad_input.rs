@@ -36,16 +36,16 @@ fn artifacts_that_cannot_run_are_refused_before_submission() -> Result<()> {
     refused(&cluster, &["run", &path("script")], &["script", "perennial"])?;
 
     // The right kind of file for another machine: the ELF header's machine field says aarch64.
-    let mut foreign = fs::read(cluster.binary())?;
+    let mut foreign = fs::read(cluster.artifact())?;
     foreign[18] = 183;
     fs::write(path("foreign"), foreign)?;
     fs::set_permissions(path("foreign"), fs::Permissions::from_mode(0o755))?;
     refused(&cluster, &["run", &path("foreign")], &["aarch64"])?;
 
-    let binary = cluster.binary().display().to_string();
-    refused(&cluster, &["run", "--job-classname", "wordcuont", &binary], &["wordcuont", "wordcount", "trivial"])?;
-    refused(&cluster, &["run", &binary], &["wordcount", "--job-classname"])?;
-    refused(&cluster, &["run", "--job-classname", "wordcount", &binary], &["input"])?;
+    let artifact = cluster.artifact().display().to_string();
+    refused(&cluster, &["run", "--job-classname", "wordcuont", &artifact], &["wordcuont", "wordcount", "trivial"])?;
+    refused(&cluster, &["run", &artifact], &["wordcount", "--job-classname"])?;
+    refused(&cluster, &["run", "--job-classname", "wordcount", &artifact], &["input"])?;
     assert!(cluster.run_cli(&["list", "-a", "-o", "json"])?.trim() == "[]");
     Ok(())
 }
@@ -75,7 +75,7 @@ fn unreachable_jobmanagers_are_listed_with_their_reasons() -> Result<()> {
 #[test]
 fn a_job_cannot_bring_its_own_way_to_a_store() -> Result<()> {
     let cluster = cluster().start()?;
-    let artifact = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let run = |option: &str, parts: &[&str]| {
         let interval = "execution.checkpointing.interval=1s";
         refused(&cluster, &["run", "-d", "-D", interval, "-D", option, "--job-classname", "idle", &artifact], parts)

@@ -9,12 +9,12 @@ use anyhow::{Context, Result, ensure};
 use perennial_tests::{Process, descendants, runs, wait_for};
 use rustix::process::Signal;
 
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster, stripped_binary};
 
-fn chaos(directory: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_perennial"));
+fn chaos(directory: &Path, args: &[&str]) -> Result<Command> {
+    let mut command = Command::new(stripped_binary()?);
     command.current_dir(directory).env("TMPDIR", directory).arg("chaos").args(args);
-    command
+    Ok(command)
 }
 
 /// Runs a command that has to end with this code, and gives all that it has printed.
@@ -29,18 +29,18 @@ fn ends_with(code: i32, mut command: Command) -> Result<String> {
 fn a_stored_run_is_judged_again_and_changed_evidence_fails_it() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let chaos = |args: &[&str]| chaos(directory.path(), args);
-    let said = ends_with(0, chaos(&["run", "--fault", "kill leader", "--seed", "7", "--rate", "2000"]))?;
+    let said = ends_with(0, chaos(&["run", "--fault", "kill leader", "--seed", "7", "--rate", "2000"])?)?;
     ensure!(said.contains("PASS faults, seed 7") && said.contains("scenario.yaml --seed 7 --rate 2000"), "{said}");
     let run = directory.path().join("chaos-runs/faults-7");
     let page = fs::read_to_string(run.join("report.html"))?;
     ensure!(page.contains(", the leader") && !page.contains("http"), "the page needs a network");
     ensure!(fs::read_dir(directory.path())?.count() == 1, "something is left beside the runs");
-    ends_with(0, chaos(&["check", "chaos-runs/faults-7"]))?;
+    ends_with(0, chaos(&["check", "chaos-runs/faults-7"])?)?;
 
     let expected = fs::read_to_string(run.join("expected.txt"))?;
     let (first, rest) = expected.split_once('\n').context("a line")?;
     fs::write(run.join("expected.txt"), rest)?;
-    let said = ends_with(1, chaos(&["report", "chaos-runs/faults-7"]))?;
+    let said = ends_with(1, chaos(&["report", "chaos-runs/faults-7"])?)?;
     ensure!(said.contains(&format!("`{first}` is wrong in checkpoint")), "{said}");
     ensure!(fs::read_to_string(run.join("junit.xml"))?.contains("<failure message="));
     ensure!(fs::read_to_string(run.join("result.json"))?.contains(r#""verdict": "FAIL""#));
@@ -56,7 +56,7 @@ fn a_run_uses_neither_the_directories_nor_the_savepoint_of_an_installation() -> 
     fs::write(directory.path().join("config.yaml"), config)?;
     let defaults = directory.path().join("defaults.yaml");
     fs::write(&defaults, option("env.log.dir"))?;
-    let mut command = chaos(directory.path(), &["run", "--fault", "kill follower", "--rate", "500", "--untimed"]);
+    let mut command = chaos(directory.path(), &["run", "--fault", "kill follower", "--rate", "500", "--untimed"])?;
     command.env("FLINK_CONF_DIR", directory.path()).env("PERENNIAL_DEFAULTS", defaults);
     ends_with(0, command)?;
     ensure!(!production.exists());
@@ -67,19 +67,19 @@ fn a_run_uses_neither_the_directories_nor_the_savepoint_of_an_installation() -> 
 fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let chaos = |args: &[&str]| chaos(directory.path(), args);
-    ensure!(ends_with(10, chaos(&["run", "upgrade", "--seed", "1"]))?.contains("it needs --released BINARY"));
-    ensure!(ends_with(10, chaos(&["replay", "chaos-runs/upgrade-1"]))?.contains("chaos-runs/upgrade-1-2/report.html"));
-    ensure!(ends_with(11, chaos(&["run", "--job", env!("CARGO_BIN_EXE_perennial")]))?.contains("has no job `chaos`"));
-    ensure!(ends_with(2, chaos(&["run", "--fault", "kill everybody"]))?.contains("`everybody` is not a valid target"));
+    ensure!(ends_with(10, chaos(&["run", "upgrade", "--seed", "1"])?)?.contains("it needs --released BINARY"));
+    ensure!(ends_with(10, chaos(&["replay", "chaos-runs/upgrade-1"])?)?.contains("chaos-runs/upgrade-1-2/report.html"));
+    ensure!(ends_with(11, chaos(&["run", "--job", ARTIFACT])?)?.contains("has no job `chaos`"));
+    ensure!(ends_with(2, chaos(&["run", "--fault", "kill everybody"])?)?.contains("`everybody` is not a valid target"));
     fs::write(directory.path().join("typo.yaml"), "about: x\nsteps: [arm complted, crash]")?;
-    ensure!(ends_with(2, chaos(&["validate", "typo.yaml"]))?.contains("did you mean `completed`?"));
+    ensure!(ends_with(2, chaos(&["validate", "typo.yaml"])?)?.contains("did you mean `completed`?"));
     Ok(())
 }
 
 #[test]
 fn ctrl_c_leaves_no_process_and_no_directory() -> Result<()> {
     let (directory, logs) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let command = chaos(directory.path(), &["run", "--fault", "pause all for 1h", "--rate", "2000"]);
+    let command = chaos(directory.path(), &["run", "--fault", "pause all for 1h", "--rate", "2000"])?;
     let mut process = Process::start("chaos", command, &logs.path().join("said"))?;
     process.wait_said(&["pause jm-1"], 2 * LIMIT)?;
     let started = descendants(process.pid());
@@ -104,10 +104,10 @@ fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
     fs::write(&driver, script)?;
     fs::set_permissions(&driver, fs::Permissions::from_mode(0o755))?;
     let args = ["run", "--cluster", &endpoints, "--driver", "driver", "--fault", "pause jm-3 for 1h", "--rate", "2000"];
-    ensure!(ends_with(1, chaos(directory.path(), &args))?.contains("Go on? [y/N]"));
+    ensure!(ends_with(1, chaos(directory.path(), &args)?)?.contains("Go on? [y/N]"));
     ensure!(cluster.rest("/jobs")?["jobs"] == serde_json::json!([]), "a job was submitted without consent");
 
-    let command = chaos(directory.path(), &[&args[..], &["--yes"]].concat());
+    let command = chaos(directory.path(), &[&args[..], &["--yes"]].concat())?;
     let mut process = Process::start("chaos", command, &directory.path().join("said"))?;
     wait_for("the page to show the fault", 2 * LIMIT, || {
         ensure!(cluster.rest_of(0, "/ui/cluster")?.1.contains("pause jm-3"), "{}", process.log());
@@ -125,7 +125,7 @@ fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
 fn a_driver_that_does_nothing_gets_no_pass() -> Result<()> {
     let cluster = cluster().taskmanagers(1, 2).start()?;
     let directory = tempfile::tempdir()?;
-    let mut command = chaos(directory.path(), &["run", "--fault", "kill executor", "--rate", "500", "--untimed"]);
+    let mut command = chaos(directory.path(), &["run", "--fault", "kill executor", "--rate", "500", "--untimed"])?;
     command.args(["--cluster", &cluster.endpoints(), "--driver", "/bin/true", "--yes"]);
     let said = ends_with(10, command)?;
     ensure!(said.contains("had no visible effect"), "{said}");
@@ -137,12 +137,12 @@ fn explore_shrinks_a_failure_to_a_scenario_that_repeats_it() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let chaos = |line: &str| chaos(directory.path(), &Vec::from_iter(line.split(' ')));
     // No process is that small, so the failure needs none of the generated faults.
-    let said = ends_with(1, chaos("explore --seed 2 --parallel 1 --max-memory 1mb"))?;
+    let said = ends_with(1, chaos("explore --seed 2 --parallel 1 --max-memory 1mb")?)?;
     ensure!(said.contains("FAIL explore, seed 2") && !said.contains("seed 3"), "{said}");
     let repeat = said.lines().find_map(|line| line.strip_prefix("repeat: perennial chaos ")).context(said.clone())?;
     let shrunk = fs::read_to_string(directory.path().join(repeat.split(' ').nth(1).context("a file")?))?;
     ensure!(shrunk.contains("steps:\n  - heal\nexpect:"), "{shrunk}");
-    let said = ends_with(1, chaos(repeat))?;
+    let said = ends_with(1, chaos(repeat)?)?;
     ensure!(said.contains("too much memory: "), "{said}");
     Ok(())
 }

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, remove_directory, verify_exactly_once, wait_for, write_atomically};
 use serde_json::Value;
 
 use crate::checkpoints::{kill_executor, more, submit_with};
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster};
 
 const KEYS: u64 = 1000;
 const INTERVAL: &str = "execution.checkpointing.interval=200ms";
@@ -55,8 +55,7 @@ fn a_checkpoint_directory_of_another_cluster_is_refused_and_left_alone() -> Resu
     let shared = tempfile::tempdir()?;
     let directory = shared.path().join("checkpoints");
     let out = shared.path().join("out").display().to_string();
-    let artifact = env!("CARGO_BIN_EXE_perennial");
-    let of_job = ["--job-id", job, "--job-classname=exactly_once", "--jars", artifact];
+    let of_job = ["--job-id", job, "--job-classname=exactly_once", "--jars", ARTIFACT];
     let words = [&of_job[..], &["--keys", "10", "--rate", "20000", "--out", &out]].concat();
     let build = || {
         let builder = cluster().taskmanagers(1, 1).config("execution.checkpointing.interval", "200ms");
@@ -64,7 +63,9 @@ fn a_checkpoint_directory_of_another_cluster_is_refused_and_left_alone() -> Resu
     };
     let mut first = build().start()?;
     more(&mut first, 2)?;
-    let mark = |path: &PathBuf| path.to_string_lossy().contains("/cluster-");
+    // The leader rewrites its mark periodically, through a temporary file.
+    let is_temporary = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "tmp");
+    let mark = |path: &PathBuf| path.to_string_lossy().contains("/cluster-") && !is_temporary(path);
     let marks = |directory: &Path| files(&directory.join(job)).into_iter().filter(mark).collect::<Vec<_>>();
     let before = marks(&directory);
     ensure!(before.len() == 1, "{before:?}");
@@ -165,7 +166,7 @@ fn a_checkpoint_that_is_not_claimed_stays_as_it_is_and_is_needed_until_the_first
     cluster.wait_state(&next, "RUNNING", LIMIT)?;
     more(&mut cluster, 2)?;
     ensure!(newest(&old)? == retained && files(&old).iter().any(|path| path.starts_with(old.join("shared"))));
-    fs::remove_dir_all(&old)?;
+    remove_directory(&old)?;
     kill_executor(&cluster)?;
     more(&mut cluster, 2)?;
     // It was cancelled, and only failure retains.
@@ -184,7 +185,7 @@ fn what_a_dead_leader_has_left_is_deleted_by_the_next() -> Result<()> {
     let job = submit_with(&cluster, &out, &["-D", INTERVAL, "-D", &directory], KEYS)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut cluster, 2)?;
-    fs::write(points.path().join("ended"), "1")?;
+    write_atomically(points.path().join("ended"), "1")?;
     cluster.run_cli(&["cancel", &job.job])?;
     cluster.jobmanager(0)?.wait(LIMIT)?;
     ensure!(newest(&all.join(&job.job)).is_ok(), "it died before");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use perennial_tests::{Cluster, Submission, wait_for};
+use perennial_tests::{Cluster, Submission, remove_directory, wait_for};
 
 use crate::checkpoint_files::files;
 use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
@@ -116,7 +116,7 @@ fn a_directory_that_is_removed_under_a_job_comes_again() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut cluster, 4)?;
     for _ in 0..2 {
-        wait_for("the directory to be removed", LIMIT, || Ok(fs::remove_dir_all(directory.join(&job.job))?))?;
+        remove_directory(directory.join(&job.job))?;
         // The first of them may have been on its way.
         more(&mut cluster, 3)?;
     }

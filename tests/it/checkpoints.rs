@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use perennial_examples::{event_timers, window_count};
-use perennial_tests::{Cluster, Flow, Held, Submission, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Flow, Held, Submission, send_signal, verify_exactly_once, wait_for, write_atomically};
 use rustix::process::Signal;
 
 use crate::golden::sorted_lines;
@@ -371,7 +371,7 @@ fn tasks_without_a_leader_do_not_wait_for_a_checkpoint_it_began() -> Result<()> 
     // The second TaskManager answers the roll call, and its trigger is still on the way when the leader dies.
     let name = format!("jm-{}", leader + 1);
     cluster.proxy()?.set(&name, "tm-2", Flow::Delay(Duration::from_secs(1)));
-    std::fs::write(points.path().join("triggered"), "1")?;
+    write_atomically(points.path().join("triggered"), "1")?;
     wait_for("the leader to die in the middle of a checkpoint", LIMIT, || {
         ensure!(cluster.jobmanager(leader)?.check_alive().is_err(), "it lives");
         Ok(())

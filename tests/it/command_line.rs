@@ -9,12 +9,11 @@ use serde_json::Value;
 
 use crate::bad_input::refused;
 use crate::savepoints::path_in;
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster};
 
 /// Runs a job attached, and interrupts the command once the job runs. Gives what it said.
 fn interrupted(cluster: &mut Cluster, flags: &[&str]) -> Result<(Submission, String)> {
-    let binary = cluster.binary().display().to_string();
-    let command: Command = cluster.cli(&[&["run", "-c", "idle"], flags, &[binary.as_str()]].concat());
+    let command: Command = cluster.cli(&[&["run", "-c", "idle"], flags, &[ARTIFACT]].concat());
     let log = tempfile::NamedTempFile::new()?;
     let mut process = Process::start("run", command, log.path())?;
     let job = wait_for("the job to run", LIMIT, || {
@@ -90,7 +89,7 @@ fn flinks_command_lines_are_taken() -> Result<()> {
     let binary = cluster.binary().display().to_string();
     let out = cluster.dir().join("out").display().to_string();
     let mut start = |options: &[&str]| -> Result<Submission> {
-        let flags = [&["run", "-m", &endpoint, "-d", "-c", "exactly_once"], options, &[&binary]].concat();
+        let flags = [&["run", "-m", &endpoint, "-d", "-c", "exactly_once"], options, &[ARTIFACT]].concat();
         // The job's arguments follow the artifact.
         let mut command = Command::new(&binary);
         command.args(flags).args(["--keys", "9", "--rate", "1000", "--out", &out]).stdin(Stdio::null());

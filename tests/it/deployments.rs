@@ -28,7 +28,7 @@ parallelism: {parallelism}
 options:
   execution.checkpointing.interval: 100ms
 ",
-        cluster.binary().display(),
+        cluster.artifact().display(),
         cluster.dir().display()
     )
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use perennial_tests::{Cluster, Submission, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, send_signal, verify_exactly_once, wait_for, write_atomically};
 use rustix::process::Signal;
 
 use crate::{LIMIT, cluster};
@@ -110,10 +110,7 @@ impl Incoming {
         for _ in 0..count {
             let first = self.files * Self::LINES;
             let lines: String = (first..first + Self::LINES).map(|number| format!("{number}\n")).collect();
-            // Not read before it is whole.
-            let (hidden, name) = (self.directory.join(".new"), self.directory.join(format!("{:04}", self.files)));
-            fs::write(&hidden, lines)?;
-            fs::rename(hidden, name)?;
+            write_atomically(self.directory.join(format!("{:04}", self.files)), lines)?;
             self.files += 1;
         }
         Ok(())
@@ -183,8 +180,10 @@ fn a_compressed_file_is_read_once_whoever_dies() -> Result<()> {
     let cluster = cluster().taskmanagers(1, 2).start()?;
     let (input, out) = (cluster.dir().join("in"), cluster.dir().join("out"));
     fs::create_dir(&input)?;
+    let mut text = Vec::new();
+    (0..LINES).try_for_each(|number| writeln!(text, "{number}"))?;
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    (0..LINES).try_for_each(|number| writeln!(packed, "{number}"))?;
+    packed.write_all(&text)?;
     fs::write(input.join("numbers.gz"), packed.finish()?)?;
     let args = ["--input", &input.display().to_string(), "--out", &out.display().to_string()];
     let job = cluster.submit_with("copy_lines", 2, &["-D", "execution.checkpointing.interval=100ms"], &args)?;
@@ -193,6 +192,9 @@ fn a_compressed_file_is_read_once_whoever_dies() -> Result<()> {
     let before = lines_of(&out)?.len() as u64;
     ensure!(before < LINES, "all was read before the executor died");
     wait_for("all lines to be finished", LIMIT, || {
+        // Parsing all lines at each poll would take longer than the job.
+        let bytes = finished(&out)?.iter().map(|file| Ok(fs::metadata(file)?.len())).sum::<Result<u64>>()?;
+        ensure!(bytes >= text.len() as u64, "{bytes} of {} bytes", text.len());
         let mut lines = lines_of(&out)?;
         ensure!(lines.len() as u64 >= LINES, "{} lines", lines.len());
         lines.sort_unstable();
@@ -200,7 +202,7 @@ fn a_compressed_file_is_read_once_whoever_dies() -> Result<()> {
         Ok(())
     })?;
 
-    fs::write(input.join("latin1"), b"text\ngr\xf6\xdfe\n")?;
+    write_atomically(input.join("latin1"), b"text\ngr\xf6\xdfe\n")?;
     wait_for("the job to have failed", LIMIT, || {
         let state = cluster.job_state(&job)?;
         ensure!(state == "FAILED", "it is {state}");

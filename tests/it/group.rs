@@ -30,8 +30,8 @@ fn any_member_accepts_a_job_whatever_the_start_order() -> Result<()> {
     for index in 0..3 {
         wait_for("every member to know a leader", LIMIT, || leader(&cluster, index))?;
         let endpoint = cluster.endpoints().split(',').nth(index).unwrap().to_owned();
-        let binary = cluster.binary().display().to_string();
-        let line = ["--endpoints", &endpoint, "run", "--job-classname", "trivial", &binary];
+        let artifact = cluster.artifact().display().to_string();
+        let line = ["--endpoints", &endpoint, "run", "--job-classname", "trivial", &artifact];
         let output = cluster.run_cli(&line)?;
         assert!(output.contains("Program execution finished"), "{output}");
     }

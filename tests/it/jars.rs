@@ -7,7 +7,7 @@ use perennial_tests::openapi::Document;
 use perennial_tests::{Cluster, wait_for};
 use serde_json::{Value, json};
 
-use crate::{LIMIT, cluster, rest};
+use crate::{ARTIFACT, LIMIT, cluster, rest};
 
 /// An answer that has the document's status code and schema.
 fn checked(document: &Document, method: &str, path: &str, (status, body): (u16, String)) -> Result<Value> {
@@ -33,7 +33,7 @@ fn jars(cluster: &Cluster, jobmanager: usize) -> Result<Vec<String>> {
 fn an_uploaded_artifact_survives_the_leader_and_is_run_by_any_member() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let document = rest::document()?;
-    let artifact = std::fs::read(env!("CARGO_BIN_EXE_perennial"))?;
+    let artifact = std::fs::read(ARTIFACT)?;
     let (leader, _) = cluster.leader(LIMIT)?;
     let asked = (leader + 1) % 3;
     let answer = cluster.endpoint(asked)?.upload("/jars/upload", "jobs.jar", &artifact, LIMIT)?;

@@ -46,8 +46,8 @@ fn a_read_after_an_acknowledged_cancellation_shows_it() -> Result<()> {
 #[test]
 fn a_users_error_is_what_the_user_sees() -> Result<()> {
     let cluster = cluster().start()?;
-    let binary = cluster.binary().display().to_string();
-    let output = cluster.cli(&["run", "--job-classname", "failing", &binary]).output()?;
+    let artifact = cluster.artifact().display().to_string();
+    let output = cluster.cli(&["run", "--job-classname", "failing", &artifact]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(8), "{text}");
     assert!(text.contains("record 100 is not welcome"), "{text}");
@@ -60,9 +60,9 @@ fn a_job_finds_the_files_that_were_sent_with_it() -> Result<()> {
     let cluster = cluster().start()?;
     let [skipped, out] = ["skipped", "out"].map(|name| cluster.dir().join(name));
     fs::write(&skipped, "1\n")?;
-    let [binary, skipped, out_text] = [cluster.binary(), &skipped, &out].map(|path| path.display().to_string());
+    let [artifact, skipped, out_text] = [cluster.artifact(), &skipped, &out].map(|path| path.display().to_string());
     let args = ["--", "--keys", "3", "--count", "30", "--skip", "skipped", "--out", &out_text];
-    let run = [&["--job-classname", "exactly_once", &binary][..], &args].concat();
+    let run = [&["--job-classname", "exactly_once", &artifact][..], &args].concat();
     refused(&cluster, &[&["run"][..], &run].concat(), &["no file `skipped` came with the job", "--files"])?;
     cluster.run_cli(&[&["run", "--files", &skipped][..], &run].concat())?;
     let counted = verify_exactly_once(&out)?;
@@ -76,8 +76,8 @@ fn a_panic_fails_one_job_only() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let bystander = cluster.submit("idle", 1, &[])?;
     cluster.wait_state(&bystander, "RUNNING", LIMIT)?;
-    let binary = cluster.binary().display().to_string();
-    let output = cluster.cli(&["run", "--job-classname", "failing", &binary, "--", "--how", "panic"]).output()?;
+    let artifact = cluster.artifact().display().to_string();
+    let output = cluster.cli(&["run", "--job-classname", "failing", &artifact, "--", "--how", "panic"]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(8), "{text}");
     assert!(text.contains("panicked"), "{text}");

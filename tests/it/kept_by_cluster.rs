@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, needs, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, needs, remove_directory, send_signal, verify_exactly_once, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ fn any_machine_may_be_lost_with_its_disk() -> Result<()> {
     for round in 0..2 {
         let (newest, _) = checkpoints(&cluster, &job)?;
         drop(cluster.take_taskmanager(round)?);
-        fs::remove_dir_all(cluster.dir().join(format!("tm-{}", round + 1)))?;
+        remove_directory(cluster.dir().join(format!("tm-{}", round + 1)))?;
         cluster.start_taskmanager(round)?;
         wait_restored(&cluster, &job, newest)?;
         more(&mut cluster, 2)?;
@@ -143,9 +143,7 @@ fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> 
         cluster.kill_whole_taskmanager(index)?;
     }
     for index in 0..2 {
-        wait_for("its disk to be wiped", LIMIT, || {
-            Ok(fs::remove_dir_all(cluster.dir().join(format!("tm-{}", index + 1)))?)
-        })?;
+        remove_directory(cluster.dir().join(format!("tm-{}", index + 1)))?;
         cluster.start_taskmanager(index)?;
     }
     cluster.wait_ready()?;
@@ -180,7 +178,7 @@ fn checkpoints_in_a_directory_go_to_the_cluster_when_nobody_names_one() -> Resul
         Ok(())
     })?;
     // The leader may still be writing its last heartbeat file there.
-    wait_for("the directory to be removed", LIMIT, || Ok(fs::remove_dir_all(shared.path())?))?;
+    remove_directory(shared.path())?;
     let (newest, _) = checkpoints(&cluster, &job)?;
     kill_executor(&cluster)?;
     wait_restored(&cluster, &job, newest)?;

@@ -32,6 +32,7 @@ mod logs;
 mod members;
 mod metrics;
 mod partitions;
+mod programs;
 mod prometheus;
 mod provisioning;
 mod proxies;
@@ -55,10 +56,12 @@ use std::time::Duration;
 
 use perennial_tests::ClusterBuilder;
 
+use crate::programs::{ARTIFACT, stripped_binary};
+
 /// Longest wait for anything that takes milliseconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A cluster of the binary under test.
 fn cluster() -> ClusterBuilder {
-    ClusterBuilder::new(env!("CARGO_BIN_EXE_perennial"))
+    ClusterBuilder::new(env!("CARGO_BIN_EXE_perennial")).artifact(ARTIFACT)
 }

@@ -69,7 +69,7 @@ impl Nginx {
 /// Commands, an upload that is larger than nginx lets through at once, and a job that is followed to its end.
 fn commands_work(cluster: &Cluster, nginx: &Nginx, scheme: &str, path: &str, tls: &Path) -> Result<Submission> {
     let artifact = cluster.dir().join(format!("artifact-{}", nginx.port));
-    fs::copy(cluster.binary(), &artifact)?;
+    fs::copy(cluster.artifact(), &artifact)?;
     fs::OpenOptions::new().append(true).open(&artifact)?.write_all(nginx.port.to_string().as_bytes())?;
     let artifact = artifact.display().to_string();
     let said = nginx.run(cluster, scheme, path, &["run", "-d", "-c", "idle", &artifact], tls)?;

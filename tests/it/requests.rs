@@ -31,7 +31,7 @@ fn leader(cluster: &Cluster) -> Result<usize> {
 /// A submission of a sample job, whose artifact the cluster has.
 async fn submission(cluster: &Cluster, job: &str) -> Result<SubmitJob> {
     let request = PlanRequest { job: Some(job.to_owned()), ..PlanRequest::default() };
-    let prepared = Prepared::new(cluster.binary(), request, Duration::from_secs(30)).await?;
+    let prepared = Prepared::new(cluster.artifact(), request, Duration::from_secs(30)).await?;
     client(cluster, 0)?.upload(&prepared.artifact).await?;
     Ok(SubmitJob {
         request: RequestId::random(),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for, write_atomically};
 use serde_json::Value;
 
 use crate::{LIMIT, cluster};
@@ -105,7 +105,7 @@ fn the_next_leader_finishes_a_rescale() -> Result<()> {
     for point in ["rescale-wanted", "rescale-stopping", "rescale-stopped", "rescale-reshaped", "placed"] {
         more_lines(&out)?;
         let (leader, _) = cluster.leader(LIMIT)?;
-        std::fs::write(points.path().join(point), "1")?;
+        write_atomically(points.path().join(point), "1")?;
         parallelism = parallelism % 3 + 1;
         // The wish is recorded before, or found again under its name.
         rescale(&cluster, &job, parallelism).with_context(|| point.to_owned())?;

@@ -18,7 +18,7 @@ use crate::checkpoint_store::{never_restarted, submit, wait_failed};
 use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
 use crate::files::{Incoming, kill_an_executor};
 use crate::savepoints::path_in;
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster};
 
 const KEYS: u64 = 20_000;
 const ACCESS_KEY: &str = "perennial";
@@ -179,7 +179,7 @@ fn a_job_lives_on_checkpoints_and_savepoints_in_a_bucket() -> Result<()> {
     cluster.wait_state(&second, "FINISHED", LIMIT)?;
     let inspected = server.cli(&cluster, &["savepoint", "inspect", savepoint])?;
     ensure!(inspected.contains(savepoint), "{inspected}");
-    let artifact = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let job = ["--job-classname", "exactly_once", &artifact, "--", "--out", "/tmp"];
     server.cli(&cluster, &[&["savepoint", "check", savepoint][..], &job].concat())?;
 
@@ -260,7 +260,7 @@ fn an_application_is_fetched_from_a_bucket() -> Result<()> {
     let server = Server::start()?;
     let apps = server.dir.path().join("buckets/bucket/apps");
     fs::create_dir(&apps)?;
-    fs::copy(env!("CARGO_BIN_EXE_perennial"), apps.join("job"))?;
+    fs::copy(ARTIFACT, apps.join("job"))?;
     fs::write(apps.join("skipped"), "1\n")?;
     let out = server.dir.path().join("out");
     let out_text = out.display().to_string();

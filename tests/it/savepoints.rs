@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, send_signal, verify_exactly_once, wait_for, write_atomically};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -19,6 +19,14 @@ fn submit(cluster: &Cluster, parallelism: u32, flags: &[&str], out: &Path, count
     let mut args = vec!["--keys", &keys, "--rate", "20000", "--out", &out];
     args.extend(count.iter().flat_map(|count| ["--count", count.as_str()]));
     cluster.submit_with("exactly_once", parallelism, flags, &args)
+}
+
+/// Runs that job from a savepoint to the end of its input, at a higher rate because no test step has to come before the end.
+fn resume(cluster: &Cluster, parallelism: u32, savepoint: &str, out: &Path, count: u64) -> Result<Submission> {
+    let (out, keys, count) = (out.display().to_string(), KEYS.to_string(), count.to_string());
+    let flags = ["-D", "execution.checkpointing.interval=100ms", "-s", savepoint];
+    let args = ["--keys", &keys, "--rate", "100000", "--count", &count, "--out", &out];
+    cluster.submit_with("exactly_once", parallelism, &flags, &args)
 }
 
 /// The path that a command says of its savepoint.
@@ -59,7 +67,7 @@ fn a_savepoint_is_a_cut_through_a_running_job() -> Result<()> {
     let inspected = cluster.run_cli(&["savepoint", "inspect", &path.display().to_string(), "-o", "json"])?;
     ensure!(serde_json::from_str::<Value>(&inspected)?["kind"] == "savepoint", "{inspected}");
     let path = path.display().to_string();
-    let job = submit(&cluster, 3, &["-D", "execution.checkpointing.interval=100ms", "-s", &path], &out, Some(COUNT))?;
+    let job = resume(&cluster, 3, &path, &out, COUNT)?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     let all = verify_exactly_once(&out)?;
     ensure!(all.indices.len() as u64 == COUNT && all.hidden.is_empty(), "{} {:?}", all.indices.len(), all.hidden);
@@ -124,7 +132,7 @@ fn a_savepoint_loses_nothing_when_its_job_fails_after_it() -> Result<()> {
     cluster.run_cli(&["cancel", &job.job])?;
     cluster.wait_state(&job, "CANCELED", LIMIT)?;
     let path = path.display().to_string();
-    let job = submit(&cluster, 2, &["-D", "execution.checkpointing.interval=100ms", "-s", &path], &out, Some(COUNT))?;
+    let job = resume(&cluster, 2, &path, &out, COUNT)?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     let all = verify_exactly_once(&out)?;
     ensure!(all.indices.len() as u64 == COUNT, "{} of {COUNT}", all.indices.len());
@@ -144,9 +152,7 @@ fn the_savepoint_of_a_stop_needs_nothing_of_the_old_output() -> Result<()> {
     let moved = cluster.dir().join("moved");
     std::fs::rename(path, &moved)?;
     std::fs::rename(&first, &away)?;
-    let from = moved.display().to_string();
-    let from = [&often[..], &["-s", &from]].concat();
-    let job = submit(&cluster, 2, &from, &second, Some(COUNT))?;
+    let job = resume(&cluster, 2, &moved.display().to_string(), &second, COUNT)?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     ensure!(!first.exists() && cluster.restarts(&job)? == 0, "{}", cluster.job(&job)?);
     let both = cluster.dir().join("both");
@@ -183,8 +189,7 @@ fn a_savepoint_is_taken_though_the_leader_dies() -> Result<()> {
         ("requested-completed", "2"),
     ];
     for (number, (point, times)) in steps.into_iter().enumerate() {
-        std::fs::write(points.join(".draft"), times)?;
-        std::fs::rename(points.join(".draft"), points.join(point))?;
+        write_atomically(points.join(point), times)?;
         let trigger = format!("{:032x}", number + 1);
         let mut asking = cluster.cli(&["savepoint", &job.job, &directory, "--trigger-id", &trigger]);
         let asking = asking.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

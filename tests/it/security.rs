@@ -170,9 +170,9 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
     cluster.start_jobmanager(0)?;
     // Made while the cluster runs: it is known at once.
     let operator = create("operator")?;
-    let binary = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let run =
-        ["run", "-d", "-D", "security.ssl.rest.truststore-password=CLASSIFIED", "--job-classname", "idle", &binary];
+        ["run", "-d", "-D", "security.ssl.rest.truststore-password=CLASSIFIED", "--job-classname", "idle", &artifact];
     let copy = dir.path().join("metadata");
     let (list, save) = (["list"], ["snapshot", "save", text(&copy)]);
     let backups = dir.path().join("backups");

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::wait_for;
+use perennial_tests::{ClusterBuilder, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, stripped_binary};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
 
@@ -60,7 +60,8 @@ fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<
 
 #[test]
 fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_file() -> Result<()> {
-    let cluster = cluster().jobmanagers(1).taskmanagers(1, 1).start()?;
+    let binary = stripped_binary()?.display().to_string();
+    let cluster = ClusterBuilder::new(&binary).jobmanagers(1).taskmanagers(1, 1).start()?;
     let script = cluster.dir().join("count.sql");
     // Any address with credentials counts as a password, so the test needs no database.
     let sink = "CREATE TABLE counts (n BIGINT) WITH ('connector' = 'blackhole');";
@@ -87,6 +88,6 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
 
     let run =
         ["run", "-d", "-c", "sql", "-s", &savepoint, "-D", "execution.checkpointing.interval=1h", "--files", script];
-    let submitted = cluster.run_cli(&[&run[..], &[BINARY, "--file", "count.sql"]].concat())?;
+    let submitted = cluster.run_cli(&[&run[..], &[binary.as_str(), "--file", "count.sql"]].concat())?;
     check(submitted.split_whitespace().last().context("no job id")?)
 }

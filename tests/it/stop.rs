@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use perennial_examples::window_count;
-use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for};
+use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for, write_atomically};
 use serde_json::{Value, json};
 
 use crate::bad_input::refused;
@@ -15,9 +15,15 @@ use crate::{LIMIT, cluster};
 
 const COUNT: u64 = 400_000;
 
-fn exactly_once(cluster: &Cluster, flags: &[&str], out: &Path) -> Result<Submission> {
+/// Records per second of a job that the test stops before its input ends.
+const SLOW: &str = "20000";
+
+/// Records per second of a job that runs to the end of its input.
+const FAST: &str = "200000";
+
+fn exactly_once(cluster: &Cluster, flags: &[&str], rate: &str, out: &Path) -> Result<Submission> {
     let (out, count) = (out.display().to_string(), COUNT.to_string());
-    let args = ["--keys", "100", "--rate", "20000", "--count", &count, "--out", &out];
+    let args = ["--keys", "100", "--rate", rate, "--count", &count, "--out", &out];
     cluster.submit_with("exactly_once", 2, flags, &args)
 }
 
@@ -43,11 +49,10 @@ fn a_stopped_job_is_finished_and_goes_on_elsewhere() -> Result<()> {
         let interval = format!("execution.checkpointing.interval={interval}");
         let mut flags = vec!["-D", interval.as_str()];
         flags.extend(from.iter().flat_map(|from| ["-s", from.as_str()]));
-        let job = exactly_once(&cluster, &flags, &out)?;
+        let job = exactly_once(&cluster, &flags, SLOW, &out)?;
         cluster.wait_state(&job, "RUNNING", LIMIT)?;
         if let Some(point) = point {
-            std::fs::write(points.join(".draft"), "1")?;
-            std::fs::rename(points.join(".draft"), points.join(point))?;
+            write_atomically(points.join(point), "1")?;
         }
         let path = stop(&cluster, &job, &savepoints, &[])?;
         // Flink's promise: when the stop is over, so is the job.
@@ -65,7 +70,7 @@ fn a_stopped_job_is_finished_and_goes_on_elsewhere() -> Result<()> {
         cluster.wait_ready()?;
     }
     let from = from.context("it was stopped")?;
-    let job = exactly_once(&cluster, &["-D", "execution.checkpointing.interval=100ms", "-s", &from], &out)?;
+    let job = exactly_once(&cluster, &["-D", "execution.checkpointing.interval=100ms", "-s", &from], FAST, &out)?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     let all = verify_exactly_once(&out)?;
     ensure!(all.indices.len() as u64 == COUNT && all.hidden.is_empty(), "{} {:?}", all.indices.len(), all.hidden);
@@ -127,7 +132,7 @@ fn a_stop_is_refused_at_once_or_carried_out() -> Result<()> {
     let savepoints = tempfile::tempdir()?;
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
-    let job = exactly_once(&cluster, &["-D", "execution.checkpointing.interval=100ms"], &out)?;
+    let job = exactly_once(&cluster, &["-D", "execution.checkpointing.interval=100ms"], SLOW, &out)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     refused(&cluster, &["stop", "-p", "/proc/nowhere", &job.job], &["/proc/nowhere", "hint:"])?;
     ensure!(cluster.job_state(&job)? == "RUNNING", "{}", cluster.job(&job)?);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, Process, Submission, needs, wait_for};
 
-use crate::{LIMIT, cluster};
+use crate::{ARTIFACT, LIMIT, cluster};
 use trace::{Call, Trace, can_trace};
 
 /// A cluster of one JobManager without TaskManagers that has been given one job, so that the artifact is there.
@@ -173,7 +173,7 @@ fn a_failed_sync_ends_the_process_and_acknowledges_nothing() -> Result<()> {
     let output = cluster.dir().join("calls");
     let inject = ["-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO"];
     let mut strace = attach(&cluster, pid, &output, &inject)?;
-    let artifact = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let refused =
         cluster.cli(&["run", "-d", "-D", "client.timeout=3s", "--job-classname", "trivial", &artifact]).output()?;
     assert!(!refused.status.success(), "accepted: {}", String::from_utf8_lossy(&refused.stdout));
@@ -284,7 +284,7 @@ impl Drop for SmallDisk {
 
 /// Size of a disk with room for the sample artifact and little else.
 fn megabytes_for_the_artifact(beyond: u64) -> Result<u64> {
-    Ok((fs::metadata(env!("CARGO_BIN_EXE_perennial"))?.len() >> 20) + beyond)
+    Ok((fs::metadata(ARTIFACT)?.len() >> 20) + beyond)
 }
 
 /// A nearly full disk: new jobs are refused with directory, free space and option; what is there is read and cancelled;
@@ -298,7 +298,7 @@ fn a_nearly_full_disk_refuses_new_work_and_takes_it_again() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let ballast = disk.fill(20 << 20)?;
 
-    let artifact = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let run = ["run", "-d", "--job-classname", "trivial", &artifact];
     let said = wait_for("a job to be refused", LIMIT, || {
         let output = cluster.cli(&run).output()?;
@@ -330,7 +330,7 @@ fn a_full_disk_ends_the_process_and_loses_nothing() -> Result<()> {
     cluster.wait_ready()?;
     let mut accepted: Vec<Submission> = vec![cluster.submit("trivial", 1, &[])?];
     let ballast = disk.fill(16 << 10)?;
-    let artifact = cluster.binary().display().to_string();
+    let artifact = cluster.artifact().display().to_string();
     let status = wait_for("the process to end", LIMIT, || {
         let output =
             cluster.cli(&["run", "-d", "-D", "client.timeout=3s", "--job-classname", "trivial", &artifact]).output()?;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use perennial_tests::{Cluster, Process, send_signal, wait_for};
+use perennial_tests::{Cluster, Process, remove_directory, runs, send_signal, stand_still, wait_for};
 use rustix::process::Signal;
 
 use crate::taskmanagers::subtasks;
@@ -65,7 +65,7 @@ fn executors_end_when_their_directory_was_removed_and_nobody_holds_them() -> Res
     let job = cluster.submit("idle", 2, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let before = cluster.executors();
-    fs::remove_dir_all(cluster.dir().join("tm-1"))?;
+    remove_directory(cluster.dir().join("tm-1"))?;
     cluster.taskmanager(0)?.kill()?;
     cluster.start_taskmanager(0)?;
     wait_for("only the new executor to run the job", LIMIT, || {
@@ -74,6 +74,8 @@ fn executors_end_when_their_directory_was_removed_and_nobody_holds_them() -> Res
             state == "RUNNING" && !now.is_empty() && now.iter().all(|pid| !before.contains(pid)),
             "{state}, {now:?}, {before:?}"
         );
+        // Their records went with the directory, so `executors` cannot list them.
+        ensure!(!before.iter().any(|pid| runs(*pid)), "{before:?} still run");
         Ok(())
     })
 }
@@ -97,8 +99,11 @@ fn a_taskmanager_that_cannot_start_executors_gets_none() -> Result<()> {
     full.wait_said(&["registered"], LIMIT)?;
     // As if somebody had put something else there; a directory that is only gone is made again.
     let executors = cluster.dir().join("tm-full/executors");
+    // Paused, the TaskManager cannot create the directory between the two steps.
+    stand_still(&[&full])?;
     fs::remove_dir_all(&executors)?;
     fs::write(&executors, "")?;
+    full.signal(Signal::CONT)?;
     // It may be asked before it has looked.
     for _ in 0..3 {
         let job = cluster.submit("idle", 1, &[])?;
@@ -122,7 +127,7 @@ fn a_taskmanager_that_cannot_start_executors_gets_none() -> Result<()> {
 fn a_lost_artifact_fails_only_its_job() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let other = cluster.dir().join("other");
-    fs::copy(cluster.binary(), &other)?;
+    fs::copy(cluster.artifact(), &other)?;
     // By another process: a child of this one could inherit the open file, which could then not be executed.
     ensure!(Command::new("truncate").args(["-s", "+1"]).arg(&other).status()?.success());
     let size = fs::metadata(&other)?.len();

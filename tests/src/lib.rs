@@ -4,12 +4,14 @@
 mod broker;
 mod exact;
 pub mod fake_taskmanager;
+mod live_files;
 pub mod needs;
 pub mod openapi;
 mod report;
 
 pub use broker::KafkaBroker;
 pub use exact::{Counted, verify_exactly_once};
+pub use live_files::{remove_directory, write_atomically};
 pub use perennial_base::free_ports;
 pub use perennial_cluster::*;
 pub use report::Report;
