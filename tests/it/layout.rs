@@ -8,8 +8,20 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 /// Everything but dotfiles.
-const TOP_LEVEL: [&str; 10] =
-    ["Cargo.lock", "Cargo.toml", "LICENSE", "README.md", "chaos", "crates", "deploy", "docs", "proto", "tests"];
+const TOP_LEVEL: [&str; 12] = [
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE",
+    "README.md",
+    "chaos",
+    "crates",
+    "deploy",
+    "docs",
+    "proto",
+    "tests",
+];
 
 /// The tracked entries of `root`. A source archive has no index, so there it is all entries but build directories.
 fn entries(root: &Path) -> Result<BTreeSet<String>> {
