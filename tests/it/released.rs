@@ -3,6 +3,10 @@
 //! `tests/released/` has a directory for each of them, named after its commit, with files that `tests/released/write` had it write. To keep the
 //! promise for a new release, run the script with its binary.
 
+mod deployments;
+#[cfg(feature = "sql")]
+mod sql;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,6 +29,14 @@ fn releases() -> Result<Vec<Release>> {
     let paths = fs::read_dir(all)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     let releases: Vec<_> = paths.into_iter().filter(|path| path.is_dir()).map(Release).collect();
     ensure!(!releases.is_empty(), "there are no releases");
+    Ok(releases)
+}
+
+/// The releases that have written this file. Earlier ones lack the feature.
+fn releases_with(file: &str) -> Result<Vec<Release>> {
+    let mut releases = releases()?;
+    releases.retain(|release| release.0.join(file).exists());
+    ensure!(!releases.is_empty(), "no release has {file}");
     Ok(releases)
 }
 
@@ -182,11 +194,8 @@ fn jobs_go_on_from_savepoints_and_checkpoints_of_a_release() -> Result<()> {
 /// A savepoint in the JobManager's own store is still there, and a job continues from it. The first two releases had no such store.
 #[test]
 fn a_savepoint_in_the_cluster_of_a_release_is_restored() -> Result<()> {
-    let mut releases = releases()?;
-    releases.retain(|release| release.0.join("cluster-savepoint.json").exists());
-    ensure!(!releases.is_empty(), "no release has a savepoint in its cluster");
     let [(name, arguments, expected), ..] = JOBS;
-    for release in releases {
+    for release in releases_with("cluster-savepoint.json")? {
         let data = release.unpacked("jobmanager")?;
         let mut old =
             cluster().taskmanagers(0, 1).config("jobmanager.data-dir", &data.path().display().to_string()).prepare()?;
