@@ -10,4 +10,5 @@ mod functions;
 mod queries;
 mod reference;
 mod restore;
+mod signatures;
 mod stateless;

@@ -2,11 +2,11 @@
 
 use perennial_sql::run_script;
 
-const VIEWS: &str = "CREATE VIEW l (k, v) AS VALUES (1, 1), (1, 2), (2, 2), (2, NULL), (3, 3), (3, NULL);
+pub(crate) const VIEWS: &str = "CREATE VIEW l (k, v) AS VALUES (1, 1), (1, 2), (2, 2), (2, NULL), (3, 3), (3, NULL);
     CREATE VIEW r (k, w) AS VALUES (1, 1), (1, 1), (2, 5), (2, NULL), (4, 3);";
 
 /// The sorted rows that remain, with `-` for null.
-const CASES: &str = "
+pub(crate) const CASES: &str = "
 SELECT * FROM l WHERE v IN (SELECT w FROM r) ==> 1,1 3,3
 SELECT * FROM l WHERE v NOT IN (SELECT w FROM r WHERE r.k = l.k) ==> 1,2 3,- 3,3
 SELECT * FROM l WHERE (k, v) NOT IN (SELECT k, w FROM r) ==> 1,2 3,- 3,3

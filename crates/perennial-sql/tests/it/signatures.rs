@@ -1,0 +1,129 @@
+//! The uid and the state signature of each stateful operator in the test queries. Savepoints store both, and restore only while they match.
+//!
+//! `tests/signatures.txt` has a line for each state: query, uid, name of the state, then its signature and accumulators.
+//! `UPDATE_SIGNATURES=1` rewrites the file.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use perennial::JobRegistry;
+use perennial_sql_planner::{Action, Session};
+use perennial_types::layout::{StateLayout, TypeLayout};
+use perennial_types::{JobGraph, PlanRequest};
+
+use crate::queries::{CASES, VIEWS};
+
+/// The signature and the accumulators are the field names of structs with this name.
+const DYNAMIC_RECORD: &str = "DynamicRecord";
+
+fn tests_path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(name)
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(tests_path(name)).unwrap()
+}
+
+/// Makes a job of a query: only an `INSERT` has savepoints.
+fn insert_script(definitions: &str, query: &str) -> String {
+    let mut session = Session::new();
+    let mut columns = Vec::new();
+    for statement in session.load("query.sql", &format!("{definitions}\n{query};")).unwrap() {
+        if let Action::Query(job) = perennial_sql::execute(&mut session, &statement).unwrap() {
+            let fields = job.result_columns().unwrap().iter().enumerate();
+            columns = fields.map(|(index, field)| format!("c{index} {}", field.ty)).collect();
+        }
+    }
+    let columns = columns.join(", ");
+    format!("{definitions}\nCREATE TABLE sink ({columns}) WITH ('connector' = 'blackhole');\nINSERT INTO sink {query};")
+}
+
+/// The name and the script of each job.
+fn jobs() -> Vec<(String, String)> {
+    let mut jobs = vec![
+        ("state-v1".to_owned(), read("state-v1/job.sql")),
+        ("released".to_owned(), read("../../../tests/released/job.sql")),
+    ];
+    let tables = read("cases/tables.sql");
+    for file in ["rows", "aggregates", "windows", "joins"] {
+        for case in read(&format!("cases/{file}.slt")).split("\n\n") {
+            let (head, body) = case.split_once('\n').unwrap();
+            let Some(head) = head.strip_prefix("query ") else { continue };
+            let name = head.split(' ').next().unwrap();
+            let zone = head.split(' ').find_map(|tag| tag.strip_prefix("zone=")).unwrap_or("UTC");
+            let (sql, _) = body.split_once(";\n----\n").unwrap();
+            let mut statements: Vec<&str> = sql.split(";\n").collect();
+            let query = statements.pop().unwrap();
+            // The other statements fill tables, and planning reads no rows.
+            statements.retain(|statement| statement.starts_with("CREATE"));
+            statements.push("");
+            let definitions = format!("SET 'table.local-time-zone' = '{zone}';\n{tables}{}", statements.join(";\n"));
+            jobs.push((format!("{file}/{name}"), insert_script(&definitions, query)));
+        }
+    }
+    for (case, number) in CASES.trim().lines().zip(1..) {
+        let (query, _) = case.split_once(" ==> ").unwrap();
+        jobs.push((format!("rewritten/{number}"), insert_script(VIEWS, query)));
+    }
+    jobs
+}
+
+/// Plans a job as the client does before it submits one.
+fn plan(name: &str, script: &str) -> JobGraph {
+    let directory = tempfile::tempdir().unwrap();
+    let (request, output) = (directory.path().join("request"), directory.path().join("plan"));
+    let args = vec![format!("--script={}", script.replace("${", "/{"))];
+    fs::write(&request, serde_json::to_vec(&PlanRequest { args, ..PlanRequest::default() }).unwrap()).unwrap();
+    let arguments = ["plan".into(), "--request".into(), request.into(), "--output".into(), output.clone().into()];
+    let exit = JobRegistry::new().job("sql", perennial_sql::job::build).run_with(&arguments);
+    assert_eq!(exit, ExitCode::SUCCESS, "{name} cannot be planned");
+    serde_json::from_slice(&fs::read(output).unwrap()).unwrap()
+}
+
+fn signature(state: &StateLayout) -> BTreeSet<&str> {
+    let mut names = BTreeSet::new();
+    for layout in state.key.iter().chain([&state.value]).flat_map(|layout| &layout.types) {
+        if let TypeLayout::Struct { name, fields } = layout
+            && name == DYNAMIC_RECORD
+        {
+            names.extend(fields.iter().map(|field| field.name.as_str()));
+        }
+    }
+    names
+}
+
+fn current_lines() -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for (name, script) in jobs() {
+        for operator in plan(&name, &script).vertices.iter().flat_map(|vertex| &vertex.operators) {
+            for state in &operator.states {
+                let mut parts = vec![name.as_str(), &operator.uid, &state.name];
+                parts.extend(signature(state));
+                lines.insert(parts.join(" | "));
+            }
+        }
+    }
+    lines
+}
+
+#[test]
+fn uids_and_state_signatures_are_unchanged() {
+    let current = current_lines();
+    if std::env::var_os("UPDATE_SIGNATURES").is_some() {
+        fs::write(tests_path("signatures.txt"), Vec::from_iter(current.clone()).join("\n") + "\n").unwrap();
+    }
+    let recorded: BTreeSet<String> = read("signatures.txt").lines().map(str::to_owned).collect();
+    let lost = Vec::from_iter(recorded.difference(&current).map(String::as_str)).join("\n");
+    let added = Vec::from_iter(current.difference(&recorded).map(String::as_str)).join("\n");
+    assert!(
+        lost.is_empty(),
+        "Uids or state signatures have changed, so users' savepoints of such queries would stop restoring. Keep the old ones; \
+         run with UPDATE_SIGNATURES=1 only if you have edited the test queries themselves.\n\nRecorded:\n{lost}\n\nNow:\n{added}"
+    );
+    assert!(
+        added.is_empty(),
+        "These states are new. If their queries are new too, run with UPDATE_SIGNATURES=1:\n{added}"
+    );
+}
