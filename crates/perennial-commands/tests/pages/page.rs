@@ -5,8 +5,15 @@ use std::path::{Path, PathBuf};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 /// Pages beside those of `docs`.
-const BESIDE_DOCS: [&str; 5] =
-    ["README.md", "crates/README.md", "deploy/README.md", "chaos/README.md", "chaos/stress/README.md"];
+const BESIDE_DOCS: [&str; 7] = [
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "crates/README.md",
+    "deploy/README.md",
+    "chaos/README.md",
+    "chaos/stress/README.md",
+];
 
 /// A page of the manual.
 #[derive(Debug)]
