@@ -71,7 +71,8 @@ fn pack_sources() -> io::Result<()> {
     for name in OF_JOBS {
         let directory = Path::new("crates").join(name);
         let manifest = fs::read_to_string(root.join(&directory).join("Cargo.toml"))?;
-        // Their tests stay here, and the last sections of the manifest, which name them.
+        // Their tests stay here, and so do the manifest's last sections: they name tests and crates that are not shipped.
+        let manifest = manifest.split("\n[dev-dependencies]").next().unwrap_or_default();
         let manifest = manifest.split("\n[[").next().unwrap_or_default();
         pack(&mut packed, &format!("perennial/crates/{name}/Cargo.toml"), manifest.as_bytes())?;
         pack_all(&mut packed, root, &directory.join("src"))?;

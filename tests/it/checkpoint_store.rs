@@ -77,6 +77,7 @@ fn remount(disk: &Path, how: &str) -> Result<()> {
 /// A disk that fills up and has room again, and one that becomes read-only and writable again: checkpoints fail and name the subtask
 /// and what the system said, the job does not notice, and after an executor's death its output is exact.
 #[test]
+#[ignore = "needs root to mount a disk; tests/run runs it"]
 fn a_full_or_read_only_store_fails_checkpoints_and_not_the_job() -> Result<()> {
     let Some(disk) = SmallDisk::mount("checkpoints", 24)? else { return Ok(()) };
     let mut cluster = cluster().taskmanagers(1, 2).start()?;

@@ -150,6 +150,7 @@ fn server_of(ingress: &str) -> Result<String> {
 }
 
 #[test]
+#[ignore = "needs nginx; tests/run runs it"]
 fn what_the_manual_says_of_proxies_works() -> Result<()> {
     let tls = tempfile::tempdir()?;
     let tls = tls.path().join("tls");
@@ -174,6 +175,7 @@ fn what_the_manual_says_of_proxies_works() -> Result<()> {
 
 /// Without the header that says what the proxy has taken away.
 #[test]
+#[ignore = "needs nginx; tests/run runs it"]
 fn pages_find_each_other_below_a_path_that_nobody_names() -> Result<()> {
     let cluster = cluster().taskmanagers(1, 2).start()?;
     let server = "server { listen 80; location /streams/orders/ { proxy_pass http://jm-1:8081/; } }";

@@ -3,14 +3,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, ClusterBuilder, Process, needs, verify_exactly_once, wait_for};
+use perennial_test_servers::s3::{ACCESS_KEY, SECRET_KEY, Server};
+use perennial_tests::{Cluster, ClusterBuilder, Process, verify_exactly_once, wait_for};
 use perennial_types::Configuration;
 use perennial_types::config::Origin;
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 use crate::application::run_to_end;
 use crate::backup::{self, RESTORE_FROM, destroy, more_output, wait_exception};
@@ -21,45 +21,10 @@ use crate::savepoints::path_in;
 use crate::{ARTIFACT, LIMIT, cluster};
 
 const KEYS: u64 = 20_000;
-const ACCESS_KEY: &str = "perennial";
-const SECRET_KEY: &str = "nobody-is-shown-this";
 
-/// `s3s-fs`, which checks signatures, with an empty bucket.
-struct Server {
-    process: Process,
-    /// Holds the log and, in a directory, all buckets.
-    dir: TempDir,
-    port: u16,
-}
-
-impl Server {
-    fn start() -> Result<Self> {
-        let dir = tempfile::tempdir()?;
-        fs::create_dir_all(dir.path().join("buckets/bucket"))?;
-        let process = Self::listen(dir.path(), 0)?;
-        let port = wait_for("the S3 server to listen", LIMIT, || {
-            let log = process.log();
-            let (_, port) = log.rsplit_once("http://127.0.0.1:").with_context(|| log.clone())?;
-            Ok(port.chars().take_while(char::is_ascii_digit).collect::<String>().parse()?)
-        })?;
-        Ok(Self { process, dir, port })
-    }
-
-    fn listen(dir: &Path, port: u16) -> Result<Process> {
-        let mut command = Command::new(needs::program("s3s-fs"));
-        command.env("RUST_LOG", "info").args(["--host", "127.0.0.1", "--port", &port.to_string()]);
-        command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).arg(dir.join("buckets"));
-        Process::start("s3s-fs", command, &dir.join("log"))
-    }
-
-    fn options(&self) -> [(&'static str, String); 4] {
-        [
-            ("s3.endpoint", format!("http://127.0.0.1:{}", self.port)),
-            ("s3.path.style.access", "true".to_owned()),
-            ("s3.access-key", ACCESS_KEY.to_owned()),
-            ("s3.secret-key", SECRET_KEY.to_owned()),
-        ]
-    }
+/// What the tests of clusters do with a server.
+trait ServerExt {
+    fn options(&self) -> [(&'static str, String); 4];
 
     /// The options as the value of `FLINK_PROPERTIES`.
     fn properties(&self) -> String {
@@ -79,6 +44,19 @@ impl Server {
     }
 
     /// Keys below a path of the bucket.
+    fn keys(&self, below: &str) -> Result<Vec<String>>;
+}
+
+impl ServerExt for Server {
+    fn options(&self) -> [(&'static str, String); 4] {
+        [
+            ("s3.endpoint", self.endpoint()),
+            ("s3.path.style.access", "true".to_owned()),
+            ("s3.access-key", ACCESS_KEY.to_owned()),
+            ("s3.secret-key", SECRET_KEY.to_owned()),
+        ]
+    }
+
     fn keys(&self, below: &str) -> Result<Vec<String>> {
         let bucket = self.dir.path().join("buckets/bucket");
         let files = files(&bucket.join(below))?.into_iter();
@@ -123,8 +101,9 @@ fn check_secret(server: &Server, cluster: &Cluster) -> Result<()> {
 /// A job keeps its incremental checkpoints in the bucket and loses its executor; another one goes on from the last of them, which becomes its own,
 /// and a third from a savepoint. Of all that was written every count is there once, and nothing is left in the bucket.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn a_job_lives_on_checkpoints_and_savepoints_in_a_bucket() -> Result<()> {
-    let server = Server::start()?;
+    let server = Server::start();
     let mut cluster = server.cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
     let always = [
@@ -200,8 +179,9 @@ fn a_job_lives_on_checkpoints_and_savepoints_in_a_bucket() -> Result<()> {
 /// A server that has gone, and one that says nothing: each checkpoint names the subtask and what it waits for, and the job does not notice. When the
 /// server is there again so are checkpoints, and what restarts from one repeats nothing.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn a_server_that_is_away_fails_checkpoints_and_not_the_job() -> Result<()> {
-    let mut server = Server::start()?;
+    let mut server = Server::start();
     let mut cluster = server.cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
     let timeout = ["-D", "execution.checkpointing.timeout=8s"];
@@ -209,16 +189,16 @@ fn a_server_that_is_away_fails_checkpoints_and_not_the_job() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut cluster, 2)?;
 
-    server.process.kill()?;
+    server.kill();
     let gone =
         ["has no snapshot", "on TaskManager tm-1", "cannot write s3://bucket/checkpoints/", "Connection refused"];
     wait_failed(&mut cluster, &gone)?;
-    server.process = Server::listen(server.dir.path(), server.port)?;
+    server.restart();
     more(&mut cluster, 2)?;
 
-    server.process.signal(Signal::STOP)?;
+    server.signal(Signal::STOP);
     wait_failed(&mut cluster, &["on TaskManager tm-1", "the storage did not take its snapshot within 8 s"])?;
-    server.process.signal(Signal::CONT)?;
+    server.signal(Signal::CONT);
     more(&mut cluster, 2)?;
     never_restarted(&cluster, &job)?;
 
@@ -230,8 +210,9 @@ fn a_server_that_is_away_fails_checkpoints_and_not_the_job() -> Result<()> {
 /// Files appear in the bucket, and each of their lines is finished once elsewhere in it, whoever dies. The credentials are those of the TaskManager's
 /// environment, which it hands on since the job names the bucket.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn files_that_appear_in_a_bucket_are_copied_once_whoever_dies() -> Result<()> {
-    let server = Server::start()?;
+    let server = Server::start();
     let bucket = server.dir.path().join("buckets/bucket");
     let (mut incoming, out) = (Incoming::new(bucket.join("in"))?, bucket.join("out"));
     let [endpoint, path_style, (_, access_key), (_, secret_key)] = server.options();
@@ -256,8 +237,9 @@ fn files_that_appear_in_a_bucket_are_copied_once_whoever_dies() -> Result<()> {
 
 /// The program of an application and a file beside it may lie in a bucket.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn an_application_is_fetched_from_a_bucket() -> Result<()> {
-    let server = Server::start()?;
+    let server = Server::start();
     let apps = server.dir.path().join("buckets/bucket/apps");
     fs::create_dir(&apps)?;
     fs::copy(ARTIFACT, apps.join("job"))?;
@@ -274,9 +256,10 @@ fn an_application_is_fetched_from_a_bucket() -> Result<()> {
 
 /// What the trait promises of files, here of one that goes up in parts, too; and a part that cannot be written leaves nothing of its file.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn a_directory_in_a_bucket_is_one() -> Result<()> {
     const PART: usize = 8 << 20;
-    let server = Server::start()?;
+    let server = Server::start();
     let mut config = Configuration::new();
     for (key, value) in server.options() {
         config.set(key, &value, Origin::Flag(key.to_owned()))?;
@@ -348,9 +331,10 @@ fn a_directory_in_a_bucket_is_one() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn a_slow_backup_outlasts_garbage_collection_and_a_restored_s3_sink_refuses_duplicates() -> Result<()> {
     const BACKUPS: &str = "s3://bucket/backups";
-    let server = Server::start()?;
+    let server = Server::start();
     let mut cluster = server.cluster().taskmanagers(1, 2).start()?;
     let options = ["-D", "execution.checkpointing.incremental=false"];
     let out = cluster.dir().join("out");
@@ -361,12 +345,12 @@ fn a_slow_backup_outlasts_garbage_collection_and_a_restored_s3_sink_refuses_dupl
     cluster.run_cli(&["backup", "create", &directory])?;
     more(&mut cluster, 1)?;
     // The backup takes its snapshot, then waits for the bucket while that checkpoint is replaced.
-    server.process.signal(Signal::STOP)?;
+    server.signal(Signal::STOP);
     let mut create = cluster.cli(&["backup", "create", BACKUPS]);
     let create =
         create.env("FLINK_PROPERTIES", server.properties()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     more(&mut cluster, 12)?;
-    server.process.signal(Signal::CONT)?;
+    server.signal(Signal::CONT);
     let created = create.wait_with_output()?;
     ensure!(
         created.status.success() && !String::from_utf8_lossy(&created.stderr).contains("retrying the backup"),

@@ -52,6 +52,7 @@ fn attach(cluster: &Cluster, pid: u32, output: &Path, args: &[&str]) -> Result<P
 
 /// A job's id is in the log, and the log is synced, before anything that names the job leaves the process.
 #[test]
+#[ignore = "needs strace; tests/run runs it"]
 fn a_job_is_durable_before_its_submission_is_answered() -> Result<()> {
     if !can_trace()? {
         return Ok(());
@@ -97,6 +98,7 @@ fn wait_for_blob_owner(blobs: &Path, trace: &Path) -> Result<()> {
 
 /// What a start finds is synced before it is built upon, and the name of everything it makes is synced by its directory.
 #[test]
+#[ignore = "needs strace; tests/run runs it"]
 fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
     if !can_trace()? {
         return Ok(());
@@ -163,6 +165,7 @@ fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
 /// A sync that fails ends the process at once with a line that names the directory and the cause. The submission that was
 /// under way is not accepted; started again, the member has what it had acknowledged.
 #[test]
+#[ignore = "needs strace; tests/run runs it"]
 fn a_failed_sync_ends_the_process_and_acknowledges_nothing() -> Result<()> {
     if !can_trace()? {
         return Ok(());
@@ -195,6 +198,7 @@ fn a_failed_sync_ends_the_process_and_acknowledges_nothing() -> Result<()> {
 
 /// In a group, the failure of one disk costs one member: another one leads, and jobs are taken.
 #[test]
+#[ignore = "needs strace; tests/run runs it"]
 fn a_group_goes_on_when_the_leaders_disk_fails() -> Result<()> {
     if !can_trace()? {
         return Ok(());
@@ -290,6 +294,7 @@ fn megabytes_for_the_artifact(beyond: u64) -> Result<u64> {
 /// A nearly full disk: new jobs are refused with directory, free space and option; what is there is read and cancelled;
 /// with room again, jobs are taken again. The process lives through all of it.
 #[test]
+#[ignore = "needs root to mount a disk; tests/run runs it"]
 fn a_nearly_full_disk_refuses_new_work_and_takes_it_again() -> Result<()> {
     let Some(disk) = SmallDisk::mount("nearly", megabytes_for_the_artifact(200)?)? else { return Ok(()) };
     let data = disk.0.join("data").display().to_string();
@@ -321,6 +326,7 @@ fn a_nearly_full_disk_refuses_new_work_and_takes_it_again() -> Result<()> {
 
 /// A disk that is full to the last byte: the process ends and says why; started with room, it has every job it accepted.
 #[test]
+#[ignore = "needs root to mount a disk; tests/run runs it"]
 fn a_full_disk_ends_the_process_and_loses_nothing() -> Result<()> {
     let Some(disk) = SmallDisk::mount("full", megabytes_for_the_artifact(40)?)? else { return Ok(()) };
     let data = disk.0.join("data").display().to_string();

@@ -5,7 +5,6 @@ mod broker;
 mod exact;
 pub mod fake_taskmanager;
 mod live_files;
-pub mod needs;
 pub mod openapi;
 mod report;
 
@@ -14,4 +13,5 @@ pub use exact::{Counted, verify_exactly_once};
 pub use live_files::{remove_directory, write_atomically};
 pub use perennial_base::free_ports;
 pub use perennial_cluster::*;
+pub use perennial_test_servers::needs;
 pub use report::Report;

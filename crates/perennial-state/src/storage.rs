@@ -429,12 +429,4 @@ mod tests {
         }
         assert!(["/absolute", "file:/absolute", "file:///absolute"].iter().all(|uri| open(uri).is_ok()));
     }
-
-    #[test]
-    #[cfg(not(feature = "s3"))]
-    fn an_address_of_s3_is_refused_with_the_name_of_the_feature() {
-        let refused = open("s3://bucket/path").err().unwrap();
-        assert_eq!(refused.kind(), io::ErrorKind::Unsupported);
-        assert!(refused.to_string().contains("feature `s3`"), "{refused}");
-    }
 }

@@ -10,17 +10,13 @@ use perennial::{
 };
 use perennial_formats::Text;
 use perennial_kafka::producer::{EndError, await_commits};
+use perennial_test_servers::kafka::{Broker, broker};
 use perennial_types::{ClusterId, JobId};
 
 use super::exactly_once::{ExactlyOnceSink, KafkaTransaction};
 use super::{KafkaSink, KafkaSource, KafkaSources, WithValue, cluster};
 use crate::DeliveryGuarantee;
 use crate::resumable::{Resumable, ResumableSink};
-
-#[path = "../../../perennial-kafka/tests/it/broker.rs"]
-#[expect(dead_code, reason = "other tests need the rest")]
-mod broker;
-use broker::{Broker, broker};
 
 type Subtask = Resumable<ExactlyOnceSink<WithValue<Text>>>;
 
@@ -117,6 +113,7 @@ fn refused<T>(result: Result<T, UserError>) -> String {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn jobs_with_one_id_in_two_clusters_leave_each_other_alone() {
     let (topic, broker) = ("two-clusters", broker());
     let mut here = open(broker, topic, &context(1, 0, 0, false), None).unwrap();
@@ -145,6 +142,7 @@ fn jobs_with_one_id_in_two_clusters_leave_each_other_alone() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_start_that_would_write_records_again_is_refused() {
     let (topic, broker) = ("older-savepoint", broker());
     let mut first = open(broker, topic, &context(1, 1, 0, false), None).unwrap();
@@ -181,6 +179,7 @@ fn a_start_that_would_write_records_again_is_refused() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_new_prefix_finds_the_transactions_and_notes_from_before() {
     let topic = "prefixed";
     let broker = broker();
@@ -217,6 +216,7 @@ fn a_new_prefix_finds_the_transactions_and_notes_from_before() {
 
 /// Both have written as many records, which are not the same.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_snapshot_behind_which_another_job_has_written_is_refused() {
     let (topic, broker) = ("two-branches", broker());
     let mut first = open(broker, topic, &context(1, 1, 0, false), None).unwrap();
@@ -241,6 +241,7 @@ fn a_snapshot_behind_which_another_job_has_written_is_refused() {
 
 /// Snapshots of released versions come without notes.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
     let (topic, broker) = ("released", broker());
     let mut first = Resumable(open(broker, topic, &context(0, 1, 0, false), None).unwrap().0.without_notes());
@@ -285,6 +286,7 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
 
 /// After the end of a transaction Kafka forgets its name, which takes a week unless the broker is told otherwise.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_forgotten_transaction_is_there_only_if_it_was_committed() {
     let (topic, broker) = ("forgotten", Broker::start());
     broker.crash_and_restart_after(

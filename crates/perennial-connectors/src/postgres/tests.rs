@@ -1,18 +1,17 @@
 //! Sinks beside a real server.
 
 mod kills;
-mod server;
 mod values;
 
 use std::error::Error;
 use std::time::Duration;
 
 use perennial::{AsyncSettings, StreamExecutionEnvironment};
+use perennial_test_servers::postgres::Server;
 use serde::Serialize;
 
 use super::{PostgresLookup, PostgresSink, PostgresSinks};
 use crate::DeliveryGuarantee::{self, AtLeastOnce, ExactlyOnce};
-use server::Server;
 
 #[derive(Debug, Clone, PartialEq, perennial::Record, Serialize)]
 struct Visit {
@@ -41,6 +40,7 @@ fn text_of(error: &dyn Error) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn records_become_rows_and_bad_ones_are_named() {
     let server = Server::start();
     for guarantee in [AtLeastOnce, ExactlyOnce] {
@@ -241,6 +241,7 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn a_certificate_that_nobody_vouches_for_is_refused_at_once() {
     let mut server = Server::start();
     server.sql("CREATE TABLE numbers (n int)");

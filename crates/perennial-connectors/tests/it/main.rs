@@ -1,17 +1,25 @@
-//! Files and sockets through jobs that run in this process.
+//! Connectors, tested through jobs that run in this process.
 
 #![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 
+#[cfg(all(feature = "kafka", feature = "postgres"))]
+mod acts;
 mod append;
 mod columns;
 mod connectors;
+#[cfg(all(feature = "http", feature = "json", feature = "kafka", feature = "s3"))]
+mod formats;
 #[cfg(feature = "json")]
 mod json;
+#[cfg(all(feature = "json", feature = "kafka"))]
+mod kafka;
 #[cfg(feature = "json")]
 mod limits;
 mod people;
 mod released;
 mod round_trip;
+#[cfg(feature = "s3")]
+mod s3;
 mod source_state;
 
 use perennial::prelude::*;

@@ -7,13 +7,13 @@ use perennial_kafka::kafka_protocol::ResponseError;
 use perennial_kafka::kafka_protocol::messages::InitProducerIdRequest;
 use perennial_kafka::kafka_protocol::protocol::StrBytes;
 use perennial_kafka::{Cluster, Coordinated, Error, Failure};
-
-use crate::broker::broker;
+use perennial_test_servers::kafka::broker;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The broker creates a topic when it is first asked for, and needs a while to find a leader and a coordinator.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn leaders_and_coordinators_are_found() {
     let mut cluster = Cluster::new(vec![broker().address.clone()], Dial::default()).making_topics();
     let partitions = cluster.persist(PATIENCE, |cluster| cluster.partitions("led")).unwrap();
@@ -37,6 +37,7 @@ fn leaders_and_coordinators_are_found() {
 
 /// Who reads makes nothing: a misspelt name would be a topic then.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn asking_for_a_topic_does_not_make_it() {
     let mut cluster = Cluster::new(vec![broker().address.clone()], Dial::default());
     for _ in 0..2 {

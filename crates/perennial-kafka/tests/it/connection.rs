@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 
 use perennial_kafka::kafka_protocol::messages::{FetchRequest, MetadataRequest};
 use perennial_kafka::{Connection, Error, Failure, connection::Dial};
-
-use crate::broker::broker;
+use perennial_test_servers::kafka::broker;
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn answers_come_in_the_order_of_requests() {
     let mut connection = Connection::open(&broker().address, &Dial::default()).unwrap();
     assert_eq!(connection.version::<FetchRequest>().unwrap(), 13);
@@ -22,6 +22,7 @@ fn answers_come_in_the_order_of_requests() {
 
 /// Servers that are no brokers are named as such, before memory is taken for what they say.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn other_servers_are_recognised() {
     for (says, hint) in
         [(&b"HTTP/1.1 400 Bad Request"[..], "HTTP"), (b"\x15\x03\x03\x00\x02\x02\x46", "security.protocol")]
@@ -56,6 +57,7 @@ fn answer(socket: &mut TcpStream, correlation: [u8; 4], body: &[u8]) {
 
 /// Brokers before 2.4 do not know the version in which they are asked first, and say so in the oldest one.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn an_old_broker_says_what_it_knows() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -12,8 +12,7 @@ use perennial_kafka::records::{BatchBuilder, Compression, NewRecord, ProducerSta
 use perennial_kafka::{
     Cluster, Consumer, ConsumerOptions, Error, Event, Failure, Position, Reset, Start, TopicPartition,
 };
-
-use crate::broker::broker;
+use perennial_test_servers::kafka::broker;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -67,6 +66,7 @@ fn read(consumer: &Consumer, count: usize) -> BTreeMap<i32, Vec<(i64, String)>> 
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn all_partitions_are_read_from_where_they_begin() {
     let topic = "read";
     for number in 0..4 {
@@ -90,6 +90,7 @@ fn all_partitions_are_read_from_where_they_begin() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_group_remembers_offsets_without_members() {
     let (topic, group) = ("grouped", Some("readers".to_owned()));
     append(&partition(topic, 0), &[(0, "done"), (0, "next")]);
@@ -114,6 +115,7 @@ fn a_group_remembers_offsets_without_members() {
 
 /// Records that were deleted before somebody read them are not skipped in silence.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_missing_offset_ends_the_consumer() {
     let topic = "missing";
     append(&partition(topic, 0), &[(0, "only")]);
@@ -131,6 +133,7 @@ fn a_missing_offset_ends_the_consumer() {
 
 /// Transactions in one partition: committed, aborted, committed, open. The last one hides what comes after it, too.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn aborted_and_open_transactions_are_left_out() {
     let (topic, to) = ("transactions", partition("transactions", 0));
     let cluster = || Cluster::new(vec![broker().address.clone()], Dial::default());

@@ -1,7 +1,6 @@
 //! The client beside a real broker, and beside one that fails on demand.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod broker;
 mod brokers;
 mod cluster;
 mod connection;

@@ -8,8 +8,7 @@ use perennial_kafka::producer::{Producer, complete_markers};
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Cluster, Start, TopicPartition};
-
-use crate::broker::Broker;
+use perennial_test_servers::kafka::Broker;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -19,6 +18,7 @@ find "$1"/data/hidden-* -name "*.log" -size +0 -exec truncate -s -78 {} +
 find "$1"/data/hidden-* -name "*index" -delete -o -name "*.snapshot" -delete"#;
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn records_without_a_marker_become_visible() {
     let broker = Broker::start();
     let settings =

@@ -10,8 +10,8 @@ use perennial_kafka::producer::{
 };
 use perennial_kafka::records::{Compression, NewRecord};
 use perennial_kafka::{Cluster, Consumer, ConsumerOptions, Event, Start};
+use perennial_test_servers::kafka::{Broker, broker};
 
-use crate::broker::{Broker, broker};
 use crate::transactions::write;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -48,6 +48,7 @@ fn committed(broker: &Broker, topic: &str, count: usize) -> BTreeMap<i32, Vec<(O
 
 /// A broker checks the records of compressed batches, and refuses what it cannot read.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn each_compression_is_accepted() {
     for compression in [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd]
     {
@@ -77,6 +78,7 @@ fn each_compression_is_accepted() {
 
 /// What a checkpoint has is enough for another process, also when the broker was killed in between.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_prepared_transaction_outlives_its_producer_and_the_broker() {
     let broker = Broker::start();
     let prepare = |id: &str, value: &str| {
@@ -105,6 +107,7 @@ fn a_prepared_transaction_outlives_its_producer_and_the_broker() {
 
 /// Batches of the usual size are too large for the topic. Kafka's own clients divide them, too.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_topic_gets_batches_as_small_as_it_wants() {
     const COUNT: usize = 40_000;
     broker().make_topic("small-batches", 20_000);
@@ -139,6 +142,7 @@ fn a_topic_gets_batches_as_small_as_it_wants() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn transactions_that_may_not_be_open_for_so_long_are_refused_for_good() {
     let options = ProducerOptions { transaction_timeout: Duration::from_secs(3600), ..ProducerOptions::default() };
     let producer = Producer::start(cluster(broker()), options).unwrap();
@@ -152,6 +156,7 @@ fn transactions_that_may_not_be_open_for_so_long_are_refused_for_good() {
 
 /// Kafka keeps a note with the records, or not at all.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_note_belongs_to_its_transaction() {
     let mut cluster = cluster(broker());
     let place = |partition| NotePlace { group: "notes".to_owned(), topic: "noted".to_owned(), partition };
@@ -175,6 +180,7 @@ fn a_note_belongs_to_its_transaction() {
 
 /// The coordinator of the group hears of a commit a little later than the producer.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn the_note_of_the_last_commit_is_read() {
     let mut cluster = cluster(broker());
     let place = NotePlace { group: "last".to_owned(), topic: "last".to_owned(), partition: 0 };
@@ -192,6 +198,7 @@ fn the_note_of_the_last_commit_is_read() {
 
 /// Administrators may lower `transaction.version` while transactions are open.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_lower_transaction_version_keeps_no_transaction_open() {
     let broker = Broker::start();
     let (mut before, place) =

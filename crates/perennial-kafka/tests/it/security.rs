@@ -8,12 +8,11 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use perennial_kafka::kafka_protocol::messages::MetadataRequest;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Connection, Error};
-
-use crate::broker::broker;
+use perennial_test_servers::kafka::broker;
 
 /// The options of a client for one of the broker's ports, with some of them changed.
 fn open(port: &str, changes: &[(&str, &str)]) -> Result<Connection, Error> {
-    let path = broker().dir.path().join(format!("{port}.properties"));
+    let path = broker().dir.join(format!("{port}.properties"));
     let text = fs::read_to_string(path).unwrap();
     let options = text.lines().map(|line| line.split_once('=').unwrap());
     let kept = options.filter(|(key, _)| !changes.iter().any(|(changed, _)| changed == key));
@@ -22,6 +21,7 @@ fn open(port: &str, changes: &[(&str, &str)]) -> Result<Connection, Error> {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn every_port_lets_in_who_belongs_there() {
     for port in ["ssl", "sasl_ssl", "sasl_plaintext"] {
         let mut connection = open(port, &[]).unwrap();
@@ -30,6 +30,7 @@ fn every_port_lets_in_who_belongs_there() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn every_mechanism_logs_in() {
     let plain = r#"PlainLoginModule required username="alice" password="wonderland";"#;
     open("sasl_ssl", &[("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", plain)]).unwrap();
@@ -56,6 +57,7 @@ fn every_mechanism_logs_in() {
 
 /// A login that is wrong is wrong the next time, too. The error says what to change.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn strangers_are_told_what_is_missing() {
     let login = |password| format!(r#"ScramLoginModule required username="alice" password="{password}";"#);
     let system = "/etc/ssl/certs/ca-certificates.crt";

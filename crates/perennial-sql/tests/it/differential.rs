@@ -3,9 +3,6 @@
 //! `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
 
 mod queries;
-#[path = "../../../perennial-connectors/src/postgres/tests/server.rs"]
-#[allow(dead_code, clippy::duplicate_mod, reason = "shared with the tests of the connector")]
-mod server;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -14,9 +11,9 @@ use std::path::Path;
 use fastrand::Rng;
 use perennial_sql::run_script;
 use perennial_sql_expr::{Row, Value};
+use perennial_test_servers::postgres::Server;
 
 use self::queries::Generator;
-use self::server::Server;
 
 /// A run ends after this many seeds have failed.
 const FAILURES_MAX: usize = 5;
@@ -35,6 +32,7 @@ enum Failure {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn random_queries_end_with_the_same_table_as_in_postgres() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse::<u64>().unwrap());
     let first = setting("PERENNIAL_SQL_FIRST_SEED", 0);

@@ -10,9 +10,9 @@ use perennial::{
     CheckpointId, JobOrigin, PreparedOutput, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment,
     SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
 };
+use perennial_test_servers::postgres::Server;
 use perennial_types::JobId;
 
-use super::server::Server;
 use crate::DeliveryGuarantee;
 use crate::postgres::exactly_once::{ExactlyOnceSink, PostgresTransaction};
 use crate::postgres::sink::Settings;
@@ -92,6 +92,7 @@ fn settings(server: &Server) -> Settings<(u64,)> {
 
 /// Attempts end at any point, old ones commit late, and the server is killed in the middle of all that.
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn every_row_is_there_once_whatever_is_killed() {
     let mut server = Server::start();
     server.sql("CREATE TABLE numbers (number bigint)");
@@ -142,6 +143,7 @@ fn every_row_is_there_once_whatever_is_killed() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     let server = Server::start();
     server.sql("CREATE TABLE numbers (number bigint)");
@@ -205,6 +207,7 @@ fn replica(server: &Server) -> impl FnOnce() + '_ {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
     let server = Server::start();
     server.sql("CREATE TABLE numbers (number bigint)");
@@ -288,6 +291,7 @@ fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
 
 /// The server is killed whenever some thousand rows have come, and tasks fail between checkpoints.
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn a_job_writes_every_row_once_whatever_is_killed() {
     let mut server = Server::start();
     server.sql("CREATE TABLE numbers (number bigint)");
@@ -329,6 +333,7 @@ fn write_and_fail(address: &str) {
 
 /// A job fails after its savepoint, goes on, and another one starts from the savepoint: rows with a key end as if nothing had happened.
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn a_savepoint_is_good_after_a_failure_of_its_job() {
     const COUNT: u64 = 10_000;
     let server = Server::start();

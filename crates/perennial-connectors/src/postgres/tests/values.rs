@@ -84,6 +84,7 @@ row! {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn every_type_round_trips() {
     let server = Server::start();
     let mut runner = TestRunner::default();

@@ -1,14 +1,10 @@
-#[path = "../../../../perennial-kafka/tests/it/broker.rs"]
-#[allow(dead_code, reason = "the tests of the client call more of it")]
-mod broker;
-
 use std::time::Duration;
 
 use perennial_kafka::Cluster;
 use perennial_kafka::producer::await_commits;
+use perennial_test_servers::kafka::broker;
 
 use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
-use broker::broker;
 
 /// The options of a table that reads what its topic has, and ends.
 fn with(connector: &str, topic: &str, format: &str) -> String {
@@ -21,6 +17,7 @@ fn with(connector: &str, topic: &str, format: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn all_types_round_trip() {
     for format in ["json", "avro"] {
         assert_round_trip(&with("kafka", format, format));
@@ -28,6 +25,7 @@ fn all_types_round_trip() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn keys_metadata_and_offsets() {
     let ddl = format!(
         "SET 'parallelism.default' = '1';
@@ -67,6 +65,7 @@ fn keys_metadata_and_offsets() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn changes_are_written_in_transactions_and_read_back() {
     for (key, options) in [
         ("PRIMARY KEY NOT ENFORCED", with("upsert-kafka", "upserts", "json") + ", 'key.format' = 'csv'"),

@@ -1,9 +1,6 @@
-#[path = "../../../../perennial-connectors/src/postgres/tests/server.rs"]
-#[allow(dead_code, reason = "the tests of the connector call more of it")]
-mod server;
+use perennial_test_servers::postgres::Server;
 
 use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
-use server::Server;
 
 fn with(server: &Server, table: &str) -> String {
     let address = server.address();
@@ -16,6 +13,7 @@ fn with(server: &Server, table: &str) -> String {
 
 /// One test, because a server takes seconds to start.
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn tables_are_written_read_and_looked_up() {
     let server = Server::start();
     server.sql("CREATE SCHEMA shop; ALTER DATABASE postgres SET timezone = 'America/St_Johns'");

@@ -12,8 +12,7 @@
 //!
 //! The job runs on the cluster's own decisions and engine, so the same sequence does the same. What fails is shortened: the sequence that is
 //! printed fails with none of its acts left out.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails where it stands")]
-#![allow(clippy::duplicate_mod, reason = "both servers say in the same words what they need")]
+#![expect(clippy::indexing_slicing, reason = "a test fails where it stands")]
 
 mod act;
 mod files;
@@ -130,6 +129,7 @@ fn files_have_each_record_once() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
 fn postgres_has_each_row_once() {
     let database = postgres::Database::start();
     check("PostgreSQL", SEQUENCES, 4 * processors(), |seed| {
@@ -152,6 +152,7 @@ fn a_stop_that_has_not_finished_loses_no_record_in_silence() {
 
 /// The real broker does what the one in this process does.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn apache_kafka_has_each_record_once() {
     check("Apache Kafka", REAL_SEQUENCES, 4, |_| Box::new(kafka::Kafka::new()));
 }

@@ -1,8 +1,4 @@
-//! What a test does where something is missing that it needs. `tests/run` installs these programs, and looks for the words below in what
-//! tests say.
-//!
-//! Crates whose tests start other people's programs have this file as a module of their own, so that they need no more crates.
-#![allow(dead_code, unreachable_pub, reason = "each crate calls some of it")]
+//! What a test does when a program or a permission is missing. `tests/run` looks for these messages in the output of tests.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -52,6 +52,7 @@ fn delete(topic: &str) {
 
 /// While the job runs, and while it is stopped. The new topic is longer than the old one, so the old position is one of it, too.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
     const TOPIC: &str = "anew";
     write(broker(), TOPIC, 0, 0..2000);
@@ -73,6 +74,7 @@ fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
 
 /// The broker comes back with a copy of its data that is older than what the job has read, and gets other records then.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_log_that_was_restored_from_an_older_copy_fails_the_job() {
     const TOPIC: &str = "restored";
     let broker = Broker::start();
@@ -100,6 +102,7 @@ fn a_log_that_was_restored_from_an_older_copy_fails_the_job() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn records_that_were_deleted_before_they_were_read_fail_the_job() {
     const TOPIC: &str = "retained";
     write(broker(), TOPIC, 0, 0..1000);
@@ -109,7 +112,7 @@ fn records_that_were_deleted_before_they_were_read_fail_the_job() {
     let savepoint = job.stop().unwrap();
 
     write(broker(), TOPIC, 0, 1000..3000);
-    let file = broker().dir.path().join("retained.json");
+    let file = broker().dir.join("retained.json");
     std::fs::write(&file, r#"{"partitions": [{"topic": "retained", "partition": 0, "offset": 2500}], "version": 1}"#)
         .unwrap();
     broker().tool("DeleteRecordsCommand", &["--offset-json-file", file.to_str().unwrap()]);
@@ -125,6 +128,7 @@ fn records_that_were_deleted_before_they_were_read_fail_the_job() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_misspelt_topic_fails_the_job_and_is_not_made() {
     write(broker(), "misspelt-orders", 0, 0..1);
     let (env, _numbers) = numbers(broker(), "misspelt-ordres", None);
@@ -137,6 +141,7 @@ fn a_misspelt_topic_fails_the_job_and_is_not_made() {
 
 /// The writer of a topic may start at the same moment as its reader.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_topic_that_is_made_after_the_start_is_read_from_its_beginning() {
     const TOPIC: &str = "made-later";
     let (env, found) = numbers(broker(), TOPIC, None);
@@ -174,6 +179,7 @@ fn slow_counts(topic: &str, bounded: bool) -> (StreamExecutionEnvironment, Colle
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_partition_that_waits_for_its_turn_is_not_idle() {
     (0..4).for_each(|partition| write(broker(), "backlog", partition, 0..300));
     let (env, counts) = slow_counts("backlog", true);
@@ -182,6 +188,7 @@ fn a_partition_that_waits_for_its_turn_is_not_idle() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn an_empty_partition_becomes_idle() {
     write(broker(), "one-of-four", 0, 0..150);
     let (env, counts) = slow_counts("one-of-four", false);
@@ -197,6 +204,7 @@ fn an_empty_partition_becomes_idle() {
 
 /// One subtask reads four partitions. Three of them end at 100 ms of event time until the test writes more.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_partition_that_is_ahead_waits_for_the_others() {
     const TOPIC: &str = "aligned";
     (0..3).for_each(|partition| write(broker(), TOPIC, partition, 0..100));

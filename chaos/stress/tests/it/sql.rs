@@ -1,11 +1,6 @@
 //! A SQL join and `GROUP BY` from Kafka to PostgreSQL end with the batch result, through leader kills, lost TaskManagers and rescales.
 //!
 //! `PERENNIAL_SQL_FAULTS=20/5/5` sets how many of each there are.
-#![allow(clippy::unwrap_used, reason = "the server's helpers fail a test by panicking")]
-
-#[expect(dead_code, reason = "other tests use the rest")]
-#[path = "../../../crates/perennial-connectors/src/postgres/tests/server.rs"]
-mod server;
 
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -15,10 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use perennial::StreamExecutionEnvironment;
 use perennial_connectors::prelude::*;
-use perennial_tests::{Cluster, ClusterBuilder, KafkaBroker, Submission, binary_under_test, needs, wait_for};
+use perennial_test_servers::kafka::broker;
+use perennial_test_servers::postgres::Server;
+use perennial_tests::{Cluster, ClusterBuilder, Submission, binary_under_test, wait_for};
 use serde_json::{Value, json};
-
-use self::server::Server;
 
 const LIMIT: Duration = Duration::from_secs(180);
 const CUSTOMERS: u32 = 300;
@@ -38,23 +33,22 @@ enum Fault {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka and PostgreSQL; tests/run runs it"]
 fn a_join_and_group_by_equal_the_batch_result_after_faults() -> Result<()> {
     let faults = faults()?;
-    needs::program("java");
-    let directory = tempfile::tempdir()?;
-    let broker = KafkaBroker::start(directory.path())?;
+    let broker = broker();
     let database = Server::start();
     database.sql(&format!(
         "CREATE TABLE orders (customer INT, cents BIGINT); CREATE TABLE customers (id INT PRIMARY KEY, region INT);
          CREATE TABLE totals ({TOTALS})"
     ));
-    let mut input = Input { brokers: broker.address(), database: &database, random: fastrand::Rng::with_seed(1) };
+    let mut input = Input { brokers: &broker.address, database: &database, random: fastrand::Rng::with_seed(1) };
     input.write(CUSTOMERS as usize)?;
 
     let binary =
         binary_under_test(Some(Path::new(env!("CARGO_BIN_EXE_perennial-stress")).with_file_name("perennial")))?;
     let mut cluster = ClusterBuilder::new(binary).jobmanagers(3).taskmanagers(3, 1).start()?;
-    let job = submit(&cluster, broker.address(), &database.address())?;
+    let job = submit(&cluster, &broker.address, &database.address())?;
     thread::scope(|scope| {
         let (running, stopped) = mpsc::sync_channel::<()>(0);
         let writer = scope.spawn(move || {

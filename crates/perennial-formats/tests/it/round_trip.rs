@@ -1,7 +1,5 @@
 //! Each type comes back from each format with the value that was written. The seed is in `.cargo/config.toml`.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,7 +1,5 @@
 //! All formats match columns to fields by the same rule, when reading and when writing.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
 use std::collections::BTreeMap;
 
 use perennial_formats::{Avro, AvroFile, Csv, DeserializationSchema, FormatError, Json, Parquet, SerializationSchema};

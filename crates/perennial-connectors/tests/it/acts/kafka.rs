@@ -1,9 +1,6 @@
 //! A topic of Kafka.
 
 mod broker;
-#[expect(dead_code, reason = "other tests use the rest")]
-#[path = "../../../perennial-kafka/tests/it/broker.rs"]
-mod real;
 mod wire;
 
 use std::cell::Cell;
@@ -16,12 +13,13 @@ use perennial_connectors::prelude::*;
 use perennial_kafka::Cluster;
 use perennial_kafka::connection::Dial;
 use perennial_kafka::producer::{complete_markers, fence, open_transactions};
+use perennial_test_servers::kafka as real;
 use perennial_types::OperatorId;
 
 use self::broker::{Broker, EXPIRATION_MS, TOPIC};
-use crate::act::Act;
-use crate::target::Target;
-use crate::user::User;
+use super::act::Act;
+use super::target::Target;
+use super::user::User;
 
 /// A broker of this process.
 pub(crate) struct FakeKafka {
@@ -95,7 +93,7 @@ fn a_crash_blocks_no_reader_of_a_broker_that_lists_no_transactions() {
 #[test]
 fn notes_have_no_offset_that_could_lag() {
     let mut kafka = FakeKafka::new();
-    crate::play(&[Act::Start { back: 0, parallelism: 2, changed: false }, Act::Write(10), Act::Checkpoint], &mut kafka)
+    super::play(&[Act::Start { back: 0, parallelism: 2, changed: false }, Act::Write(10), Act::Checkpoint], &mut kafka)
         .unwrap();
     assert_eq!(kafka.broker.group_offsets(), [-1].into());
 }

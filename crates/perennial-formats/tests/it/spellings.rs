@@ -1,7 +1,5 @@
 //! Each common type of a record reads its values as other programs write them, in whatever format, or says why not.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 

@@ -1,10 +1,5 @@
 //! Topics of a real Apache Kafka, written and read by jobs in this process.
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 
-#[path = "../../perennial-kafka/tests/it/broker.rs"]
-#[allow(dead_code, reason = "the tests of the client call more of it")]
-mod broker;
-#[path = "kafka/source.rs"]
 mod source;
 
 use std::collections::BTreeMap;
@@ -22,10 +17,9 @@ use perennial_kafka::producer::{Producer, await_commits, open_transactions};
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Cluster, Failure, Start};
+use perennial_test_servers::kafka::{Broker, broker};
 use perennial_types::{OperatorId, error_chain};
 use serde::{Deserialize, Serialize};
-
-use crate::broker::{Broker, broker};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
 struct Visit {
@@ -55,6 +49,7 @@ fn committed(topic: &str) -> Vec<Visit> {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn what_is_written_is_read_with_its_key() {
     let env = env(2);
     let sink = KafkaSink::new(&broker().address, "visits", Json::new()).with_key(|visit: &Visit| visit.page.clone());
@@ -74,6 +69,7 @@ fn what_is_written_is_read_with_its_key() {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn records_that_cannot_be_read_are_a_stream_of_their_own() {
     let env = env(1);
     let lines = ["{\"page\":\"/a\",\"number\":1}", "not json", "{\"page\":\"/b\",\"number\":2}"].map(str::to_owned);
@@ -97,6 +93,7 @@ fn records_that_cannot_be_read_are_a_stream_of_their_own() {
 
 /// From topic to topic while the job fails again and again, and the broker is killed once.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn each_record_comes_out_once_whatever_fails() {
     const COUNT: u64 = 20_000;
     let env = env(2);
@@ -143,6 +140,7 @@ fn restarting() -> StreamExecutionEnvironment {
 }
 
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
     broker().make_topic("small-records", 20_000);
     let sink = || KafkaSink::new(&broker().address, "small-records", Text).with_key(|_: &String| "the large one");
@@ -171,6 +169,7 @@ fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
 
 /// Records that were written after the savepoint would be in the topic twice.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_job_does_not_start_from_a_savepoint_behind_which_records_were_written() {
     let job = || {
         let env = env(2);
@@ -236,6 +235,7 @@ impl TwoPhaseSink<u64> for NeverReady {
 
 /// Readers of committed records would wait for them until they time out.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_job_that_is_cancelled_or_fails_leaves_no_transaction_open() {
     for fails in [false, true] {
         ends_without_open_transactions(fails);
@@ -293,6 +293,7 @@ fn write(broker: &Broker, topic: &str, partition: u32, numbers: std::ops::Range<
 
 /// Eight partitions in two subtasks, and one of them is far behind: a restart finds it beside others whose next records are much later.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn windows_drop_no_record_of_a_partition_that_is_behind() {
     const TOPICS: [&str; 2] = ["ahead", "behind"];
     let windows = |bounded: bool| {
@@ -342,6 +343,7 @@ fn windows_drop_no_record_of_a_partition_that_is_behind() {
 /// The job of a savepoint commits what the savepoint has. So it does not matter how the job ends, nor how long it takes until another one starts
 /// from there: here longer than Kafka keeps a transaction open.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_savepoint_loses_no_record_however_late_a_job_starts_from_it() {
     const COUNT: u64 = 20_000;
     const TOPICS: [&str; 2] = ["late", "late-after-a-failure"];
@@ -399,8 +401,9 @@ fn committed_by(group: &str, topic: &str) -> Option<i64> {
 
 /// The group hears of checkpoints, of what was read by the clock, or of nothing.
 #[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_group_hears_what_the_options_say() {
-    write(broker(), "grouped", 0, 0..10);
+    write(broker(), "group-offsets", 0, 0..10);
     for (group, properties, is_told) in [
         ("by-checkpoint", &[][..], true),
         ("by-nothing", &[("commit.offsets.on.checkpoint", "false")][..], false),
@@ -414,7 +417,7 @@ fn a_group_hears_what_the_options_say() {
             true,
         ),
     ] {
-        let source = KafkaSource::new(&broker().address, ["grouped"], Text).with_group_id(group);
+        let source = KafkaSource::new(&broker().address, ["group-offsets"], Text).with_group_id(group);
         let source = properties.iter().fold(source, |source, (key, value)| source.with_property(key, value));
         let env = env(1);
         env.enable_checkpointing(Duration::from_secs(300));
@@ -422,10 +425,10 @@ fn a_group_hears_what_the_options_say() {
         let job = TestJob::start(&env).unwrap();
         job.checkpoint().unwrap();
         let started = Instant::now();
-        while is_told && committed_by(group, "grouped").is_none() {
+        while is_told && committed_by(group, "group-offsets").is_none() {
             assert!(started.elapsed() < PATIENCE, "{group}");
         }
         job.stop().unwrap();
-        assert_eq!(committed_by(group, "grouped").is_some(), is_told, "{group}");
+        assert_eq!(committed_by(group, "group-offsets").is_some(), is_told, "{group}");
     }
 }

@@ -10,9 +10,9 @@ use perennial::testing::stepped::{self, Moment, Remembered, SteppedRun};
 use perennial_types::{SnapshotKind, error_chain};
 use tempfile::TempDir;
 
-use crate::act::Act;
-use crate::input::Input;
-use crate::target::{Cause, Target};
+use super::act::Act;
+use super::input::Input;
+use super::target::{Cause, Target};
 
 /// The most that are between two checkpoints of a cluster. Here only the user takes any.
 const INTERVAL: Duration = Duration::from_secs(600);

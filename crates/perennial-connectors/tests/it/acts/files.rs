@@ -10,8 +10,8 @@ use perennial_connectors::RollingPolicy;
 use perennial_connectors::prelude::*;
 use tempfile::TempDir;
 
-use crate::act::Random;
-use crate::target::Target;
+use super::act::Random;
+use super::target::Target;
 
 pub(crate) struct Files {
     dir: TempDir,

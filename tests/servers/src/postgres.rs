@@ -1,9 +1,5 @@
 //! A PostgreSQL of a test's own, from Debian's package `postgresql`.
 
-#[path = "../../../../../tests/src/needs.rs"]
-#[allow(clippy::duplicate_mod, reason = "some tests have several servers")]
-mod needs;
-
 use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::fs::chown;
@@ -15,11 +11,13 @@ use std::{fs, thread};
 
 use tempfile::TempDir;
 
+use crate::needs;
+
 /// Longest time that a server may take to start, on a machine with much else to do.
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// A server that listens on a socket in its own directory, and ends with this process however that ends.
-pub(super) struct Server {
+pub struct Server {
     dir: TempDir,
     programs: PathBuf,
     /// A part of the socket's name. Only [`listen_with_tls`](Self::listen_with_tls) opens it.
@@ -29,7 +27,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start() -> Self {
+    /// Creates an empty database and starts its server.
+    pub fn start() -> Self {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
         let programs = versions.map(|version| version.unwrap().path().join("bin")).max();
         let programs = programs.unwrap_or_else(|| needs::lacks("PostgreSQL"));
@@ -47,7 +46,7 @@ impl Server {
     }
 
     /// Starts the server, again and again while processes of the one before are still there.
-    pub(super) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         let until = Instant::now() + START_TIME_MAX;
         while !self.command("pg_isready").arg("-qh").arg(self.dir.path()).status().unwrap().success() {
             assert!(Instant::now() < until, "the server does not start: {}", fs::read_to_string(self.log()).unwrap());
@@ -72,7 +71,7 @@ impl Server {
     }
 
     /// Kills the server as `kill -9` does.
-    pub(super) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut keeper) = self.keeper.take() {
             drop(keeper.stdin.take());
             keeper.wait().unwrap();
@@ -85,7 +84,7 @@ impl Server {
     }
 
     /// Restarts the server with a port of this machine alone, and a certificate that nobody knows. Returns its address.
-    pub(super) fn listen_with_tls(&mut self) -> String {
+    pub fn listen_with_tls(&mut self) -> String {
         needs::program("openssl");
         let mut openssl = self.command("openssl");
         openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=localhost"]);
@@ -105,12 +104,13 @@ impl Server {
         format!("postgresql://postgres:secret@127.0.0.1:{}/postgres", self.port)
     }
 
-    pub(super) fn address(&self) -> String {
+    /// The connection URL, through the socket.
+    pub fn address(&self) -> String {
         format!("postgresql://postgres:secret@{}/postgres", self.dir.path().display().to_string().replace('/', "%2F"))
     }
 
     /// What `psql` prints, without decoration.
-    pub(super) fn sql(&self, commands: &str) -> String {
+    pub fn sql(&self, commands: &str) -> String {
         let mut psql = self.command("psql");
         psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-h"]).arg(self.dir.path());
         let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

@@ -1,28 +1,34 @@
 //! Files in S3, read and written by jobs in this process: a server of its own for each test, over files that the test can look at.
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
-#[path = "s3/server.rs"]
-mod server;
 
 use std::io::Write;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use flate2::write::GzEncoder;
 use perennial::prelude::*;
 use perennial::testing::TestJob;
 use perennial_connectors::prelude::*;
+use perennial_test_servers::s3::{ACCESS_KEY, SECRET_KEY, Server};
 
-use crate::server::{Server, wait_for};
+use crate::{env, sorted};
 
-fn env(parallelism: u32) -> StreamExecutionEnvironment {
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(parallelism);
-    env
+/// Longest time for anything, on a machine with much else to do.
+const LIMIT: Duration = Duration::from_secs(120);
+
+pub(crate) fn settings(server: &Server) -> S3Settings {
+    S3Settings::new()
+        .with_endpoint(&server.endpoint())
+        .with_path_style_access()
+        .with_credentials(ACCESS_KEY, SECRET_KEY)
 }
 
-fn sorted(mut lines: Vec<String>) -> Vec<String> {
-    lines.sort();
-    lines
+/// Waits for a condition. `status` describes the current state for the failure message.
+fn wait_for(what: &str, condition: impl Fn() -> bool, status: impl Fn() -> String) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < LIMIT, "waited in vain for {what}: {}", status());
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Lines that fill several of the pieces in which an object is fetched and sent.
@@ -31,6 +37,7 @@ fn many(name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn a_bucket_is_read_as_a_directory_is() {
     let server = Server::start();
     let mut packed = GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -42,7 +49,7 @@ fn a_bucket_is_read_as_a_directory_is() {
         server.add(key, text.as_bytes());
     }
     let read = |parallelism, path: &str| {
-        let source = FileSource::text(path).with_s3(server.settings());
+        let source = FileSource::text(path).with_s3(settings(&server));
         env(parallelism).read_files(source).execute_and_collect().map(sorted)
     };
     let mut expect = many("line");
@@ -55,7 +62,7 @@ fn a_bucket_is_read_as_a_directory_is() {
 
     server.add("in/prices.csv", b"price,name\n1,a\nx,b\n");
     let prices =
-        || FileSource::<(u64, String)>::csv("s3://bucket/in/prices.csv").with_header().with_s3(server.settings());
+        || FileSource::<(u64, String)>::csv("s3://bucket/in/prices.csv").with_header().with_s3(settings(&server));
     assert_eq!(env(1).read_files(prices().skip_bad_rows()).execute_and_collect().unwrap(), [(1, "a".to_owned())]);
     let errors = [
         (
@@ -69,7 +76,7 @@ fn a_bucket_is_read_as_a_directory_is() {
         let text = text_of(&error);
         assert!(text.contains(expect), "{text}");
     }
-    let wrong = FileSource::text("s3://bucket/in").with_s3(server.settings().with_credentials("perennial", "mistaken"));
+    let wrong = FileSource::text("s3://bucket/in").with_s3(settings(&server).with_credentials("perennial", "mistaken"));
     let text = text_of(&env(1).read_files(wrong).execute_and_collect().unwrap_err());
     assert!(text.contains("SignatureDoesNotMatch") && !text.contains("mistaken"), "{text}");
 }
@@ -84,9 +91,9 @@ fn copy(server: &Server, parallelism: u32, is_packed: bool) -> StreamExecutionEn
     let env = env(parallelism);
     // So rarely that only the test takes checkpoints.
     env.enable_checkpointing(Duration::from_secs(3600));
-    let source = FileSource::text("s3://bucket/in").with_s3(server.settings());
+    let source = FileSource::text("s3://bucket/in").with_s3(settings(server));
     let lines = env.read_files(source.monitor_continuously(Duration::from_millis(10))).uid("lines");
-    let sink = FileSink::text("s3://bucket/out").with_s3(server.settings());
+    let sink = FileSink::text("s3://bucket/out").with_s3(settings(server));
     let sink = match is_packed {
         true => sink
             .with_compression(Compression::Gzip)
@@ -110,6 +117,7 @@ fn wait_copied(server: &Server, job: &TestJob, expect: &[String]) {
 /// Tasks fail with parts that are half sent, with others that wait for their checkpoint, and between jobs: each line is finished once, and nothing
 /// that was begun is left on the server.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn each_line_is_in_a_finished_part_once_whatever_fails() {
     for is_packed in [false, true] {
         let server = Server::start();
@@ -142,16 +150,17 @@ fn each_line_is_in_a_finished_part_once_whatever_fails() {
 
 /// A job without checkpoints finishes its parts at its end. Another one does not write beside them.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn output_is_there_when_the_input_ends() {
     let server = Server::start();
     let write = || {
         let env = env(2);
-        let sink = FileSink::text("s3://bucket/out").with_s3(server.settings()).with_compression(Compression::Zstd);
+        let sink = FileSink::text("s3://bucket/out").with_s3(settings(&server)).with_compression(Compression::Zstd);
         env.from_sequence(0..1000).sink_to_files(sink);
         env.execute("write")
     };
     write().unwrap();
-    let source = FileSource::text("s3://bucket/out/*.zst").with_s3(server.settings());
+    let source = FileSource::text("s3://bucket/out/*.zst").with_s3(settings(&server));
     let lines = env(2).read_files(source).execute_and_collect().unwrap();
     assert_eq!(sorted(lines), sorted((0..1000).map(|number| number.to_string()).collect()));
     let text = text_of(&write().unwrap_err());
@@ -159,6 +168,7 @@ fn output_is_there_when_the_input_ends() {
 }
 
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn any_value_is_a_visible_bucket_on_disk_and_in_s3() {
     let server = Server::start();
     let long = ["商".repeat(90), "a/".repeat(3000), ("b".repeat(200) + "/").repeat(30)];
@@ -169,20 +179,21 @@ fn any_value_is_a_visible_bucket_on_disk_and_in_s3() {
     for (directory, values) in [(server.path("disk"), all), ("s3://bucket/out".into(), odd)] {
         let writing = env(1);
         let sink = FileSink::text(&directory).with_bucket_assigner(BucketAssigner::by(String::clone));
-        writing.from_collection(values.clone()).sink_to_files(sink.with_s3(server.settings()));
+        writing.from_collection(values.clone()).sink_to_files(sink.with_s3(settings(&server)));
         writing.execute("write").unwrap();
-        let read = env(1).read_files(FileSource::text(&directory).with_s3(server.settings()));
+        let read = env(1).read_files(FileSource::text(&directory).with_s3(settings(&server)));
         assert_eq!(sorted(read.execute_and_collect().unwrap()), sorted(values));
     }
 }
 
 /// The records exceed the sink's memory, so it spills.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn each_of_many_buckets_gets_one_object() {
     let server = Server::start();
     let line = |number| format!("{:02} {number} {}", number % 50, "x".repeat(100_000));
     let sink = FileSink::text("s3://bucket/out")
-        .with_s3(server.settings())
+        .with_s3(settings(&server))
         .with_rolling_policy(RollingPolicy::on_checkpoint())
         .with_bucket_assigner(BucketAssigner::by(|line: &String| format!("shop/{}", &line[..2])));
     let writing = env(1);

@@ -1,4 +1,4 @@
-//! The README beside this program names every run there is. As a test of the program, this has it built by `cargo test`.
+//! The README beside this program names every run there is.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ fn the_readme_names_each_run() {
     let runs: Vec<_> = names.filter(|name| !name.is_empty() && *name != "help").collect();
     assert!(runs.contains(&"kills"), "{help}");
 
-    let readme = include_str!("../README.md");
+    let readme = include_str!("../../README.md");
     let named: Vec<_> = readme.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
     let missing: Vec<_> = runs.iter().filter(|run| !named.contains(run)).collect();
     assert!(missing.is_empty(), "{missing:?}");

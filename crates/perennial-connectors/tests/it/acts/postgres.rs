@@ -1,9 +1,5 @@
 //! A table of PostgreSQL: a real server, which all sequences share.
 
-#[expect(dead_code, reason = "other tests use the rest")]
-#[path = "../../src/postgres/tests/server.rs"]
-mod server;
-
 use std::cell::Cell;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,12 +8,12 @@ use std::time::Duration;
 
 use perennial::prelude::*;
 use perennial_connectors::prelude::*;
+use perennial_test_servers::postgres::Server;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
-use self::server::Server;
-use crate::target::Target;
+use super::target::Target;
 
 /// What PostgreSQL calls the socket in its directory.
 const SOCKET: &str = ".s.PGSQL.5432";

@@ -1,7 +1,5 @@
 //! Parquet files of other programs are read, and ours come back with what was written.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
@@ -131,7 +129,7 @@ fn what_is_written_comes_back() {
 /// pyarrow wrote the file with `write_page_checksum=True`.
 #[test]
 fn a_page_with_a_wrong_checksum_is_refused() {
-    let mut file = include_bytes!("data/checksum.parquet").to_vec();
+    let mut file = include_bytes!("../data/checksum.parquet").to_vec();
     assert_eq!(read::<BTreeMap<String, String>>(&file).unwrap()[0]["product"], "pear");
     let at = file.windows(4).position(|bytes| bytes == b"pear").unwrap();
     file[at] = b'b';

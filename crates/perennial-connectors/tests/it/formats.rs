@@ -1,12 +1,4 @@
 //! Each format goes out and comes in through each connector that carries bytes.
-#![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
-
-#[expect(dead_code, reason = "other tests use the rest")]
-#[path = "../../perennial-kafka/tests/it/broker.rs"]
-mod broker;
-#[expect(dead_code, reason = "other tests use the rest")]
-#[path = "s3/server.rs"]
-mod server;
 
 use std::fmt::Debug;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -18,10 +10,12 @@ use perennial::prelude::*;
 use perennial_connectors::prelude::*;
 use perennial_formats::{Avro, AvroFile, Csv, Debezium, DebeziumOp, DebeziumSource, Parquet, Protobuf};
 use perennial_formats::{DeserializationSchema, SerializationSchema};
+use perennial_test_servers::kafka::broker;
+use perennial_test_servers::s3::Server;
 use serde::{Deserialize, Serialize};
 
-use crate::broker::broker;
-use crate::server::Server;
+use crate::env;
+use crate::s3::settings;
 
 /// Ways for bytes out of a job and into another.
 #[derive(Debug, Clone, Copy)]
@@ -42,12 +36,6 @@ const WAYS: [Way; 6] = [
     Way::Network,
 ];
 
-fn env(parallelism: u32) -> StreamExecutionEnvironment {
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(parallelism);
-    env
-}
-
 /// Writes records and reads them back.
 fn through<T, F>(way: Way, name: &str, format: F, records: &[T]) -> Vec<T>
 where
@@ -60,6 +48,7 @@ where
     let stream = writing.from_collection(records.to_vec());
     let dir = tempfile::tempdir().unwrap();
     let s3 = matches!(way, Way::S3).then(Server::start);
+    let topic = format!("format-{name}");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     match way {
@@ -71,11 +60,11 @@ where
             });
         }
         Way::S3 => {
-            let sink = FileSink::new("s3://bucket/out", format.clone()).with_s3(s3.as_ref().unwrap().settings());
+            let sink = FileSink::new("s3://bucket/out", format.clone()).with_s3(settings(s3.as_ref().unwrap()));
             stream.sink_to_files(sink);
         }
         Way::Kafka => {
-            stream.sink_to_kafka(KafkaSink::new(&broker().address, name, format.clone()));
+            stream.sink_to_kafka(KafkaSink::new(&broker().address, &topic, format.clone()));
         }
         Way::Network => {
             stream.sink_to_http(
@@ -90,10 +79,10 @@ where
     let read = match way {
         Way::Files(_) => reading.read_files(FileSource::new(dir.path(), format)),
         Way::S3 => {
-            let source = FileSource::new("s3://bucket/out", format).with_s3(s3.as_ref().unwrap().settings());
+            let source = FileSource::new("s3://bucket/out", format).with_s3(settings(s3.as_ref().unwrap()));
             reading.read_files(source)
         }
-        Way::Kafka => reading.read_kafka(KafkaSource::new(&broker().address, [name], format).bounded()),
+        Way::Kafka => reading.read_kafka(KafkaSource::new(&broker().address, [&topic], format).bounded()),
         Way::Network => reading.read_socket(SocketSource::new(&address, format)),
     };
     let read = read.execute_and_collect().unwrap();
@@ -180,6 +169,7 @@ const SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": [
 const COLUMNS: &str = "message order { required int64 id; required binary product (UTF8); optional double price; }";
 
 #[test]
+#[ignore = "needs Apache Kafka and an S3 server; tests/run runs it"]
 fn every_format_goes_through_every_connector() {
     let order = |id, product: &str, price| Order { id, product: product.to_owned(), price };
     let orders = [order(1, "Kaffee ☕, \"fresh\"\n", None), order(-2, "", Some(1.5)), order(3, "Tea", Some(2.0))];
@@ -205,6 +195,7 @@ fn every_format_goes_through_every_connector() {
 
 /// Parts on a disk and in S3, and a request.
 #[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
 fn rows_have_a_header_wherever_they_begin() {
     let order = |id| Order { id, product: "pear".to_owned(), price: None };
     let (format, dir, s3) = (Csv::new().with_header(), tempfile::tempdir().unwrap(), Server::start());
@@ -216,7 +207,7 @@ fn rows_have_a_header_wherever_they_begin() {
     // A header and two rows fill a part.
     let policy = RollingPolicy::default().with_max_part_bytes(30);
     orders.sink_to_files(FileSink::new(dir.path(), format.clone()).with_rolling_policy(policy));
-    let sink = FileSink::new("s3://bucket/out", format.clone()).with_s3(s3.settings());
+    let sink = FileSink::new("s3://bucket/out", format.clone()).with_s3(settings(&s3));
     orders.sink_to_files(sink.with_rolling_policy(policy));
     let sink = HttpSink::for_format(&format!("http://{address}"), format);
     orders.sink_to_http(sink.with_batch_size(2).with_batch_interval(Duration::from_secs(3600)));
@@ -225,7 +216,7 @@ fn rows_have_a_header_wherever_they_begin() {
     let lines = |lines: DataStream<String>| lines.execute_and_collect().unwrap().join("\n");
     let expected = "id,product,price\n0,pear,\n1,pear,\nid,product,price\n2,pear,\n3,pear,";
     assert_eq!(lines(env(1).read_text_file(dir.path())), expected);
-    assert_eq!(lines(env(1).read_files(FileSource::text("s3://bucket/out").with_s3(s3.settings()))), expected);
+    assert_eq!(lines(env(1).read_files(FileSource::text("s3://bucket/out").with_s3(settings(&s3)))), expected);
     assert_eq!(lines(env(1).socket_text_stream(&address)), expected);
     network.join().unwrap();
 }

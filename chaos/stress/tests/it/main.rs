@@ -1,0 +1,4 @@
+//! Tests of `perennial-stress`. Cargo builds the program for them, and the suites of `tests/run` use that build.
+
+mod readme;
+mod sql;

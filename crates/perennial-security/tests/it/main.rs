@@ -1,0 +1,5 @@
+//! Certificates and keystores, tested through the public API.
+
+mod check;
+mod keystores;
+mod shown;
