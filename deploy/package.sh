@@ -5,9 +5,11 @@
 #
 # perennial-VERSION-linux-ARCH.tar.gz has the directories of a Flink distribution and runs where it is unpacked.
 # perennial_VERSION_ARCH.deb has the systemd units, too; it is made where dpkg-deb is.
+# PERENNIAL_GZIP_LEVEL sets the compression of both, from 1 (fastest) to 9 (the default).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 binary=$(realpath "${1:-target/release/perennial}") out=$(realpath -m "${2:-target/packages}")
+level=${PERENNIAL_GZIP_LEVEL:-9}
 version=$("$binary" version -o name)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -30,9 +32,9 @@ mkdir -p "$tree"/{conf,log}
 cp -a deploy/docker/bin "$tree/"
 install -s "$binary" "$tree/bin/perennial"
 cp deploy/config.yaml "$tree/conf/"
-cp -r LICENSE README.md docs deploy/systemd "$tree/"
+cp -r LICENSE README.md CHANGELOG.md docs deploy/systemd "$tree/"
 share "$tree/share"
-tar -C "$work" --owner=0 --group=0 --numeric-owner -czf "$out/$name.tar.gz" "$name"
+tar -C "$work" --owner=0 --group=0 --numeric-owner -I "gzip -$level" -cf "$out/$name.tar.gz" "$name"
 echo "$out/$name.tar.gz"
 
 command -v dpkg-deb >/dev/null || exit 0
@@ -43,7 +45,7 @@ install -Dm 644 deploy/config.yaml "$tree/etc/perennial/config.yaml"
 install -Dm 644 deploy/systemd/perennial.sysusers "$tree/usr/lib/sysusers.d/perennial.conf"
 install -Dm 644 -t "$tree/usr/lib/systemd/system" deploy/systemd/*.service
 install -Dm 644 LICENSE "$tree/usr/share/doc/perennial/copyright"
-cp -r README.md docs "$tree/usr/share/doc/perennial/"
+cp -r README.md CHANGELOG.md docs "$tree/usr/share/doc/perennial/"
 share "$tree/usr/share"
 mkdir "$tree/DEBIAN"
 echo /etc/perennial/config.yaml >"$tree/DEBIAN/conffiles"
@@ -77,5 +79,5 @@ if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
 fi
 EOF
 chmod 755 "$tree"/DEBIAN/{postinst,prerm}
-dpkg-deb --root-owner-group -Zgzip -b "$tree" "$out/perennial_${version}_$architecture.deb" >/dev/null
+dpkg-deb --root-owner-group -Zgzip -z"$level" -b "$tree" "$out/perennial_${version}_$architecture.deb" >/dev/null
 echo "$out/perennial_${version}_$architecture.deb"
