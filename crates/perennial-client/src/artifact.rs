@@ -6,12 +6,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use perennial_base::BoxFuture;
+use perennial_base::{BoxFuture, Sha256};
 use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactGateway, CHUNK_BYTES_MAX, PutArtifact, PutArtifactError, PutScope,
 };
 use perennial_types::{ArtifactDigest, MANIFEST_MAGIC};
-use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -138,7 +137,7 @@ impl ArtifactFile {
                 let Some(part) = buffer.get(..read).filter(|part| !part.is_empty()) else { break };
                 hasher.update(part);
             }
-            Ok(ArtifactDigest::from_bytes(hasher.finalize().into()))
+            Ok(ArtifactDigest::from_bytes(hasher.finalize()))
         };
         match hash() {
             Ok(digest) => Ok(Artifact { file: self, digest, sent: watch::Sender::default() }),

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
-use perennial_base::spawn_blocking;
+use perennial_base::{Sha256, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, ArtifactClient, ArtifactGateway, GetArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport;
 use perennial_types::ArtifactDigest;
-use sha2::{Digest, Sha256};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
@@ -237,7 +236,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
     let mut hash = Sha256::new();
     io::copy(&mut File::open(path)?, &mut hash)?;
-    Ok(hash.finalize().into())
+    Ok(hash.finalize())
 }
 
 /// Why one JobManager did not give a file.
@@ -289,7 +288,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
         .unwrap_or_else(|error| Err(io::Error::other(error)))
         .map_err(Refused::Disk)?;
     }
-    let actual: [u8; 32] = hash.finalize().into();
+    let actual: [u8; 32] = hash.finalize();
     if actual != digest {
         let actual = ArtifactDigest::from_bytes(actual);
         return Err(Refused::Peer(format!("sent {written} bytes with digest {actual}")));
@@ -318,7 +317,7 @@ mod tests {
 
     /// A file in the cache as an earlier process left it, used `age` seconds ago.
     fn left(dir: &Path, bytes: &[u8], age: u64) -> ArtifactDigest {
-        let digest = ArtifactDigest::from_bytes(Sha256::digest(bytes).into());
+        let digest = ArtifactDigest::from_bytes(Sha256::digest(bytes));
         let path = dir.join(digest.to_string());
         fs::write(&path, bytes).unwrap();
         File::open(path).unwrap().set_modified(SystemTime::now() - Duration::from_secs(age)).unwrap();

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use perennial_base::{boxed, spawn_blocking};
+use perennial_base::{Sha256, boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
 use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, persist};
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
@@ -32,7 +32,6 @@ use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
     SHARED_DIRECTORY, StateFile, TaskSnapshot,
 };
-use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -658,7 +657,7 @@ fn hash_file(path: &Path) -> io::Result<(Blob, u32)> {
         bytes += read as u64;
         file.consume(read);
     }
-    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize().into()), bytes }, crc.finalize()))
+    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize()), bytes }, crc.finalize()))
 }
 
 async fn digest(path: &Path) -> io::Result<FileDigest> {

@@ -2,17 +2,17 @@
 
 use perennial_commands::args::{Format, Global, SnapshotCommand};
 use perennial_commands::{Exit, Failure, output, settings};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use perennial_base::Sha256;
 use perennial_client::{GroupGateway, SnapshotContent};
 use perennial_jobmanager::backup::{JobSummary, running_jobs};
 use perennial_meta::{Inventory, MetaConfig, OpenError, SnapshotSummary};
 use perennial_types::config::{Origin, options};
 use perennial_types::{Configuration, Home};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
@@ -176,12 +176,7 @@ async fn restore(
 fn sha256(file: &Path) -> Result<String, Failure> {
     let read = || -> std::io::Result<String> {
         let (mut input, mut hasher) = (std::fs::File::open(file)?, Sha256::new());
-        let mut buffer = vec![0; 64 << 10];
-        loop {
-            let read = input.read(&mut buffer)?;
-            let Some(chunk) = buffer.get(..read).filter(|chunk| !chunk.is_empty()) else { break };
-            hasher.update(chunk);
-        }
+        std::io::copy(&mut input, &mut hasher)?;
         Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
     };
     Ok(read().with_context(|| format!("could not read {}", file.display()))?)

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use async_trait::async_trait;
+use perennial_base::Sha256;
 use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactContent, ArtifactGateway, ArtifactServer, GetArtifactError, PutArtifact,
 };
@@ -16,7 +17,6 @@ use perennial_types::{
     ArtifactDigest, CheckpointId, ExecutionState, JobGraph, JobManagerId, JobStatus, LeaderEpoch, MANIFEST_MAGIC,
     PlanRequest,
 };
-use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::StreamExt;
@@ -193,7 +193,7 @@ impl ArtifactGateway for Fake {
         while let Some(chunk) = bytes.next().await {
             whole.extend(chunk.map_err(|error| Unavailable::Unreachable { reason: error.to_string() })?);
         }
-        let actual = ArtifactDigest::from_bytes(Sha256::digest(&whole).into());
+        let actual = ArtifactDigest::from_bytes(Sha256::digest(&whole));
         if actual != artifact.digest {
             return Err(PutArtifactError::DigestMismatch { actual });
         }

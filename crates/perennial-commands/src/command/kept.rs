@@ -3,11 +3,11 @@
 use std::io;
 use std::ops::Range;
 
+use perennial_base::Sha256;
 use perennial_client::{Ask, Client, query};
 use perennial_rpc::blob_bytes;
 use perennial_state::{ClusterFiles, EncodedMetadata, Places, encode_metadata, metadata_file, read_metadata};
 use perennial_types::{Configuration, FileDigest, Home, StateFile};
-use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
 /// What a cluster keeps, as a client reaches it.
@@ -39,7 +39,7 @@ impl ClusterFiles for KeptByCluster {
     }
 
     fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest> {
-        let digest = FileDigest::from_bytes(Sha256::digest(&bytes).into());
+        let digest = FileDigest::from_bytes(Sha256::digest(&bytes));
         self.wait(async { blob_bytes::store(&self.client.blobs(), digest, bytes).await })?;
         Ok(digest)
     }

@@ -9,11 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use perennial_base::DiskGate;
+use perennial_base::{DiskGate, Sha256};
 use perennial_rpc::artifact::{ArtifactBytes, PutArtifact, PutArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ArtifactDigest, sync_directory};
-use sha2::{Digest, Sha256};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
@@ -90,7 +89,7 @@ impl ArtifactStore {
                 hash.update(&chunk);
                 tokio::time::sleep(pause_after_read(chunk.len() as u64)).await;
             }
-            io::Result::Ok(ArtifactDigest::from_bytes(hash.finalize().into()))
+            io::Result::Ok(ArtifactDigest::from_bytes(hash.finalize()))
         };
         if hashed.await.is_ok_and(|actual| actual == digest) {
             self.damage().unrepaired.remove(&digest);
@@ -141,7 +140,7 @@ impl ArtifactStore {
             inspection.add(&chunk);
             draft.write(chunk).await.map_err(|error| self.failed(&error))?;
         }
-        let actual = ArtifactDigest::from_bytes(hash.finalize().into());
+        let actual = ArtifactDigest::from_bytes(hash.finalize());
         if actual != artifact.digest {
             return Err(PutArtifactError::DigestMismatch { actual });
         }
@@ -229,7 +228,7 @@ mod tests {
 
     fn put(content: &[u8]) -> PutArtifact {
         PutArtifact {
-            digest: ArtifactDigest::from_bytes(Sha256::digest(content).into()),
+            digest: ArtifactDigest::from_bytes(Sha256::digest(content)),
             name: "job".to_owned(),
             size: content.len() as u64,
             scope: PutScope::LocalOnly,

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use perennial_base::Sha256;
 use perennial_rpc::blob::Blob;
 use perennial_types::FileDigest;
-use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use super::BackupError;
@@ -58,7 +58,7 @@ impl Transfer {
 }
 
 pub(super) fn blob_of(content: &[u8]) -> Blob {
-    Blob { digest: FileDigest::from_bytes(Sha256::digest(content).into()), bytes: content.len() as u64 }
+    Blob { digest: FileDigest::from_bytes(Sha256::digest(content)), bytes: content.len() as u64 }
 }
 
 /// The same chunks, followed by `mismatch` unless they have this digest.
@@ -70,6 +70,6 @@ pub(super) fn verified(mut chunks: Chunks<'_>, digest: FileDigest, mismatch: Bac
             return Some(chunk.inspect(|chunk| hash.update(chunk)));
         }
         let (hash, mismatch) = pending.take()?;
-        (FileDigest::from_bytes(hash.finalize().into()) != digest).then_some(Err(mismatch))
+        (FileDigest::from_bytes(hash.finalize()) != digest).then_some(Err(mismatch))
     }))
 }

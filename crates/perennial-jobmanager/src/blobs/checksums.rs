@@ -11,8 +11,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use perennial_base::Sha256;
 use perennial_types::FileDigest;
-use sha2::{Digest, Sha256};
 
 /// Bytes that one checksum covers. A file of one block needs none, because its digest costs no more to verify.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
@@ -61,7 +61,7 @@ impl Hasher {
             self.end_block();
         }
         let checksums = [header(self.bytes), self.blocks].concat();
-        Hashed { digest: FileDigest::from_bytes(self.digest.finalize().into()), bytes: self.bytes, checksums }
+        Hashed { digest: FileDigest::from_bytes(self.digest.finalize()), bytes: self.bytes, checksums }
     }
 }
 

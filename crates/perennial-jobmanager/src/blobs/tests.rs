@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use perennial_base::DiskGate;
+use perennial_base::{DiskGate, Sha256};
 use perennial_rpc::artifact::bytes_after;
 use perennial_rpc::blob::{BlobClient, BlobServer};
 use perennial_rpc::transport::{self, Port};
@@ -11,7 +11,6 @@ use perennial_types::{
     ByteSize, CheckpointId, CheckpointMetadata, JobId, OperatorId, OperatorSnapshot, SnapshotKind, StateFile,
     TaskSnapshot, VertexId, VertexSnapshot,
 };
-use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -98,7 +97,7 @@ impl Group {
 }
 
 pub(super) fn blob(content: &[u8]) -> Blob {
-    Blob { digest: FileDigest::from_bytes(Sha256::digest(content).into()), bytes: content.len() as u64 }
+    Blob { digest: FileDigest::from_bytes(Sha256::digest(content)), bytes: content.len() as u64 }
 }
 
 /// The metadata of a checkpoint whose files have these digests and lengths.

@@ -5,12 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use perennial_base::Sha256;
 use perennial_meta::{CompletedCheckpoint, StateReader};
 use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
 use perennial_state::{ClusterFiles, encode_metadata, metadata_file};
 use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput, StateFile};
-use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
 pub(crate) fn state_files(metadata: &CheckpointMetadata) -> impl Iterator<Item = &StateFile> {
@@ -100,7 +100,7 @@ impl ClusterFiles for InCluster {
     }
 
     fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest> {
-        let digest = FileDigest::from_bytes(Sha256::digest(&bytes).into());
+        let digest = FileDigest::from_bytes(Sha256::digest(&bytes));
         self.wait(async { blob_bytes::store(&*self.blobs, digest, bytes).await })?;
         Ok(digest)
     }

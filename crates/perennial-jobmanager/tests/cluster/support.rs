@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use perennial_base::Sha256;
 use perennial_jobmanager::{JobManager, JobManagerHandle};
 use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
 use perennial_rpc::dispatcher::{DispatcherGateway, JobSummary, SubmitJob};
@@ -12,7 +13,6 @@ use perennial_types::{
     ArtifactDigest, Configuration, JobGraph, JobId, JobStatus, JobVertex, MANIFEST_MAGIC, MaxParallelism, PlanRequest,
     RequestId, VertexId,
 };
-use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio_stream::StreamExt;
 
@@ -67,7 +67,7 @@ pub(crate) fn artifact_bytes() -> Vec<u8> {
 }
 
 pub(crate) fn digest_of(content: &[u8]) -> ArtifactDigest {
-    ArtifactDigest::from_bytes(Sha256::digest(content).into())
+    ArtifactDigest::from_bytes(Sha256::digest(content))
 }
 
 /// Uploads an artifact.

@@ -4,11 +4,10 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use perennial_base::spawn_blocking;
+use perennial_base::{Sha256, spawn_blocking};
 use perennial_rpc::blob::{Blob, GetBlobError};
 use perennial_rpc::blob_bytes;
 use perennial_types::{FileDigest, MISSING_STATE_HINT};
-use sha2::{Digest, Sha256};
 
 use super::{Courier, unpack};
 
@@ -96,7 +95,7 @@ fn split(bytes: &[u8], start: u64, members: &[Member]) -> io::Result<Vec<Vec<u8>
     let content = |member: &Member| {
         let digest = member.file.digest;
         let found = bytes.get((member.offset - start) as usize..(member.end() - start) as usize);
-        let intact = found.filter(|found| FileDigest::from_bytes(Sha256::digest(found).into()) == digest);
+        let intact = found.filter(|found| FileDigest::from_bytes(Sha256::digest(found)) == digest);
         intact.map(<[u8]>::to_vec).ok_or_else(|| io::Error::other(format!("sent wrong bytes for packed file {digest}")))
     };
     members.iter().map(content).collect()

@@ -6,11 +6,10 @@ use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use perennial_base::{boxed, spawn_blocking};
+use perennial_base::{Sha256, boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_rpc::blob::{Blob, persist};
 use perennial_types::{CheckpointId, Declined, ExecutionAttemptId, FileDigest, JobId, Packed, StateFile};
-use sha2::{Digest, Sha256};
 use tokio::sync::SemaphorePermit;
 use tokio::task::JoinSet;
 use tokio_util::io::ReaderStream;
@@ -200,8 +199,7 @@ impl Courier {
             offsets.push((*digest, content.len() as u64));
             content.extend_from_slice(&bytes);
         }
-        let pack =
-            Blob { digest: FileDigest::from_bytes(Sha256::digest(&content).into()), bytes: content.len() as u64 };
+        let pack = Blob { digest: FileDigest::from_bytes(Sha256::digest(&content)), bytes: content.len() as u64 };
         let positions = offsets.into_iter().map(|(digest, offset)| (digest, Position { pack, offset }));
         Ok((pack, content.into(), positions.collect()))
     }

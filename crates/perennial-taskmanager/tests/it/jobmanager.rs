@@ -113,8 +113,7 @@ impl JobManager {
     }
 
     pub(crate) fn store(&self, bytes: &[u8]) -> ArtifactDigest {
-        use sha2::Digest;
-        let digest = ArtifactDigest::from_bytes(sha2::Sha256::digest(bytes).into());
+        let digest = ArtifactDigest::from_bytes(perennial_base::Sha256::digest(bytes));
         self.store_as(digest, bytes);
         digest
     }

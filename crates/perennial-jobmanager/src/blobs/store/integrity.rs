@@ -17,10 +17,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use perennial_base::Sha256;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_types::FileDigest;
 use perennial_types::planted::Bug;
-use sha2::{Digest, Sha256};
 use tokio_stream::{Stream, StreamExt};
 use tracing::{info, warn};
 

@@ -2,14 +2,13 @@ use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 
 use bytes::Bytes;
-use perennial_base::DiskGate;
-use sha2::{Digest, Sha256};
+use perennial_base::{DiskGate, Sha256};
 
 use super::super::scrub;
 use super::*;
 
 fn blob(content: &[u8]) -> Blob {
-    Blob { digest: FileDigest::from_bytes(Sha256::digest(content).into()), bytes: content.len() as u64 }
+    Blob { digest: FileDigest::from_bytes(Sha256::digest(content)), bytes: content.len() as u64 }
 }
 
 fn stream(content: &[u8]) -> ArtifactBytes {
