@@ -149,6 +149,7 @@ pub enum ChainEvent<'a> {
 impl ChainEvent<'_> {
     /// Does for a store of an operator whatever the event asks of stores. Called once for each store and event, by the name
     /// the operator has for the store alone: whatever comes to be in a snapshot under it, [`StateContext::take_store`] gives back.
+    #[inline(never)]
     pub fn keyed<K: Key, V: Record>(
         &mut self,
         of: &StateContext,

@@ -495,7 +495,7 @@ fn states_are_found_by_name_and_by_version() {
     let panes: BTreeMap<u64, u64> = same.take_entries("panes").unwrap();
     assert_eq!(panes, (0..100).map(|key| (key, key + 1)).collect());
     let words = same.take_parts::<u64, String>("words").unwrap();
-    assert_eq!((words.len(), words[&9].get(&7).map(String::as_str)), (1, Some("seven")));
+    assert_eq!((words.len(), words[0].0, words[0].1.get(&7).map(String::as_str)), (1, 9, Some("seven")));
     assert!(same.take_entries::<u64, u64>("new in this version").unwrap().is_empty());
     let newer = same.take_buffers::<u64, u64>("panes", true).err().unwrap();
     assert!(newer.is_unrecoverable() && perennial_types::error_chain(&newer).contains("format version 2"), "{newer:?}");

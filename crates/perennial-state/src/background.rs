@@ -25,13 +25,18 @@ type Outcome = Box<dyn Any + Send>;
 
 /// The result of some work, which may still be under way. If it is dropped, the thread drops the result.
 pub(crate) struct Background<T> {
-    coming: Receiver<std::thread::Result<Outcome>>,
-    come: Option<std::thread::Result<Outcome>>,
-    is_unwanted: Arc<AtomicBool>,
+    work: Work,
     result: PhantomData<fn() -> T>,
 }
 
-impl<T> Drop for Background<T> {
+/// A [`Background`] without the type of its result.
+struct Work {
+    coming: Receiver<std::thread::Result<Outcome>>,
+    come: Option<std::thread::Result<Outcome>>,
+    is_unwanted: Arc<AtomicBool>,
+}
+
+impl Drop for Work {
     fn drop(&mut self) {
         self.is_unwanted.store(true, Ordering::Relaxed);
     }
@@ -70,45 +75,52 @@ impl<T: Send + 'static> Background<T> {
         entries: usize,
         work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
     ) -> io::Result<Self> {
-        let is_unwanted = Arc::<AtomicBool>::default();
-        let flag = Arc::clone(&is_unwanted);
-        let coming = start(entries, Box::new(move || Box::new(work(&flag))))?;
-        Ok(Self { coming, come: None, is_unwanted, result: PhantomData })
+        let work = Work::start(entries, Box::new(move |is_unwanted| Box::new(work(is_unwanted))))?;
+        Ok(Self { work, result: PhantomData })
     }
 
     /// Waits for the result, and leaves it here.
     pub(crate) fn peek(&mut self, patience: Patience) -> Option<&T> {
-        self.come = self.come.take().or_else(|| receive(&self.coming, patience));
-        self.come.as_ref()?.as_ref().ok()?.downcast_ref()
+        self.work.peek(patience)?.downcast_ref()
     }
 
     /// The result, once. A panic of the work goes on in the caller, because it comes from the job's own types.
     pub(crate) fn take(&mut self, patience: Patience) -> Option<T> {
+        Some(*self.work.take(patience)?.downcast().ok()?)
+    }
+}
+
+impl Work {
+    fn start(entries: usize, work: Box<dyn FnOnce(&AtomicBool) -> Outcome + Send>) -> io::Result<Self> {
+        let is_unwanted = Arc::<AtomicBool>::default();
+        let flag = Arc::clone(&is_unwanted);
+        let (done, coming) = sync_channel(1);
+        let work = move || drop(done.send(catch_unwind(AssertUnwindSafe(|| work(&flag)))));
+        match entries < ASIDE_MIN {
+            true => work(),
+            false => drop(thread().spawn(move || {
+                // On Linux this changes one thread.
+                _ = rustix::process::nice(NICENESS);
+                work();
+            })?),
+        }
+        Ok(Self { coming, come: None, is_unwanted })
+    }
+
+    fn peek(&mut self, patience: Patience) -> Option<&Outcome> {
+        self.come = self.come.take().or_else(|| receive(&self.coming, patience));
+        self.come.as_ref()?.as_ref().ok()
+    }
+
+    fn take(&mut self, patience: Patience) -> Option<Outcome> {
         self.peek(patience);
-        self.come.take()?.unwrap_or_else(|panic| resume_unwind(panic)).downcast().ok().map(|result| *result)
+        Some(self.come.take()?.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 }
 
 /// A thread that works for a store.
 pub(crate) fn thread() -> std::thread::Builder {
     std::thread::Builder::new().name("state".to_owned())
-}
-
-fn start(
-    entries: usize,
-    work: Box<dyn FnOnce() -> Outcome + Send>,
-) -> io::Result<Receiver<std::thread::Result<Outcome>>> {
-    let (done, coming) = sync_channel(1);
-    let work = move || drop(done.send(catch_unwind(AssertUnwindSafe(work))));
-    match entries < ASIDE_MIN {
-        true => work(),
-        false => drop(thread().spawn(move || {
-            // On Linux this changes one thread.
-            _ = rustix::process::nice(NICENESS);
-            work();
-        })?),
-    }
-    Ok(coming)
 }
 
 fn receive<T>(coming: &Receiver<T>, patience: Patience) -> Option<T> {
@@ -121,5 +133,9 @@ fn receive<T>(coming: &Receiver<T>, patience: Patience) -> Option<T> {
 
 /// Frees so many entries beside the task. Without a thread they are freed here.
 pub(crate) fn drop_aside(entries: usize, value: impl Send + 'static) {
+    drop_boxed(entries, Box::new(value));
+}
+
+fn drop_boxed(entries: usize, value: Box<dyn Send>) {
     drop(Background::start(entries, move || drop(value)));
 }

@@ -21,6 +21,7 @@ mod storage;
 mod store;
 mod sweep;
 mod table;
+mod table_view;
 mod time_queue;
 
 pub use budget::{Budget, StateHome, StateMeter};
@@ -42,7 +43,7 @@ pub use spill_directory::SpillDirectory;
 #[cfg(feature = "s3")]
 pub use storage::s3;
 pub use storage::{AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, marked_directory};
-pub use store::{KeyedStore, ScanCursor};
+pub use store::{KeyedStore, ScanCursor, Visitor};
 pub use sweep::{Freeze, Frozen};
 pub use table::KeyedTable;
 pub use time_queue::TimeQueue;

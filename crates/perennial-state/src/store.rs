@@ -30,7 +30,7 @@ use crate::budget::Account;
 use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
 use next_table::NextTable;
 pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge};
-pub use scan::ScanCursor;
+pub use scan::{ScanCursor, Visitor};
 use sizes::{Sizes, is_large};
 pub(crate) use spilled::decode;
 use spilled::{Means, Spilled};
@@ -70,10 +70,19 @@ fn will_page<V: Record>(owned_bytes: u64) -> bool {
 const MANY_NEW_KEYS: usize = 32;
 
 /// The generations get what the largest value leaves, but at least half of the share.
-fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>) -> Means<'a> {
+fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>, bucket_bytes: usize) -> Means<'a> {
     let share = account.share();
     let Sizes { owned_bytes, outlier_bytes, .. } = *sizes;
-    Means { home: &account.home, share: share - outlier_bytes.min(share / 2), owned_bytes, outlier_bytes }
+    Means { home: &account.home, share: share - outlier_bytes.min(share / 2), owned_bytes, outlier_bytes, bucket_bytes }
+}
+
+/// Has the entries of a snapshot go to the disk if the budget has no memory for them.
+fn within_budget(frozen: Frozen, StateHome { budget, directory, .. }: &StateHome) -> Frozen {
+    if !budget.has_room_for_snapshot() {
+        let spool = directory.spool();
+        frozen.removed.iter().chain([&frozen.entries]).for_each(|entries| entries.spool_to(&spool));
+    }
+    frozen
 }
 
 /// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
@@ -105,7 +114,10 @@ enum Behind<K, V> {
 }
 
 impl<K: Key, V: Record> KeyedStore<K, V> {
+    const BUCKET_BYTES: usize = KeyedTable::<K, V>::BUCKET_BYTES;
+
     /// An empty store.
+    #[inline(never)]
     pub fn new(home: &StateHome) -> Self {
         let (table, sizes, account) = (KeyedTable::new(), Sizes::new(), Account::open(home));
         Self {
@@ -234,8 +246,14 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Nothing if table.saturating_add(bytes) < unspilled_max(share) => self.table.reserve(room),
             Behind::Spilled(_) if self.table.is_empty() => {
                 let owned_bytes = if needs_drop::<(K, V)>() { bytes / entries.max(1) } else { 0 };
-                let means = Means { home: &self.account.home, share, owned_bytes, outlier_bytes: 0 };
-                self.table.reserve(room.min(means.generation::<K, V>()));
+                let means = Means {
+                    home: &self.account.home,
+                    share,
+                    owned_bytes,
+                    outlier_bytes: 0,
+                    bucket_bytes: Self::BUCKET_BYTES,
+                };
+                self.table.reserve(room.min(means.generation()));
             }
             _ => return,
         }
@@ -259,11 +277,14 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         (!matches!(self.behind, Behind::Spilled(_))).then(|| self.in_memory())
     }
 
-    /// The entries in memory, and the runs behind them. A key may be in both, and then some of its values are out of date.
-    pub(crate) fn versions(&self) -> (impl Iterator<Item = (&K, &V)>, Option<FrozenRuns>) {
-        let spilled = if let Behind::Spilled(spilled) = &self.behind { Some(spilled) } else { None };
-        let old = spilled.and_then(|spilled| spilled.old()).into_iter().flat_map(|old| old.table.iter());
-        (self.in_memory().chain(old), spilled.map(|spilled| spilled.runs.freeze()))
+    /// The tables in memory, and the runs behind them. A key may be in both, and then some of its values are out of date.
+    pub(crate) fn versions(&self) -> (Vec<&KeyedTable<K, V>>, Option<FrozenRuns>) {
+        let (other, runs) = match &self.behind {
+            Behind::Nothing | Behind::Larger(_) => (None, None),
+            Behind::Smaller(smaller, _) => (Some(&**smaller), None),
+            Behind::Spilled(spilled) => (spilled.old().map(|old| &old.table), Some(spilled.runs.freeze())),
+        };
+        (other.map_or(vec![&self.table], |other| vec![&self.table, other]), runs)
     }
 
     pub(crate) fn home(&self) -> &StateHome {
@@ -288,6 +309,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     /// Gives up all entries. Nobody has to wait until their memory and their files are freed.
+    #[inline(never)]
     pub fn retire(&mut self) {
         self.table.retire();
         match std::mem::replace(&mut self.behind, Behind::Nothing) {
@@ -310,7 +332,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             Behind::Spilled(spilled) => spilled.freeze(&mut self.table, how),
         };
-        self.within_budget(frozen)
+        within_budget(frozen, self.home())
     }
 
     /// Freezes a store from which nothing is ever removed as one part of a state. Its entries come out with `part` before each value.
@@ -325,19 +347,11 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
         };
         other.into_iter().for_each(|other| frozen.append(other.freeze_with(&part)));
-        self.within_budget(frozen)
-    }
-
-    fn within_budget(&self, frozen: Frozen) -> Frozen {
-        let StateHome { budget, directory, .. } = &self.account.home;
-        if !budget.has_room_for_snapshot() {
-            let spool = directory.spool();
-            frozen.removed.iter().chain([&frozen.entries]).for_each(|entries| entries.spool_to(&spool));
-        }
-        frozen
+        within_budget(frozen, self.home())
     }
 
     /// Whether something is left of what was frozen last.
+    #[inline(never)]
     pub fn is_swept(&self) -> bool {
         self.table.is_swept()
             || match &self.behind {
@@ -348,6 +362,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     /// Goes on with what was frozen until there is nothing left, or this time has come. Returns whether there is something left.
+    #[inline(never)]
     pub fn sweep(&mut self, until: Instant) -> bool {
         self.table.sweep(until)
             || match &mut self.behind {
@@ -366,7 +381,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     pub fn collect_garbage(&mut self) -> Result<(), StateFileError> {
         self.tidy()?;
         let Behind::Spilled(spilled) = &mut self.behind else { return Ok(()) };
-        spilled.collect_garbage(&self.table, means(&self.account, &self.sizes))
+        spilled.collect_garbage(&self.table, means(&self.account, &self.sizes, Self::BUCKET_BYTES))
     }
 
     /// Values have become much smaller than the store has learnt.
@@ -399,6 +414,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     /// Brings the wanted keys from the runs to the table.
+    #[inline(never)]
     fn fetch(&mut self) -> Result<(), StateFileError> {
         let Self { table, behind: Behind::Spilled(spilled), account, sizes, .. } = self else { return Ok(()) };
         let share = account.share();
@@ -436,7 +452,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.sizes.follow(&self.table, records, share, headroom);
         let room = match &mut self.behind {
             Behind::Spilled(spilled) => {
-                spilled.make_room(&mut self.table, wanted, means(&self.account, &self.sizes))?
+                spilled.make_room(&mut self.table, wanted, means(&self.account, &self.sizes, Self::BUCKET_BYTES))?
             }
             _ => match self.grow(wanted, share)? {
                 Some(room) => room,
@@ -451,7 +467,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         }
         // A record may load a whole value from the disk.
         let loaded = if matches!(self.behind, Behind::Spilled(_)) { self.sizes.owned_bytes } else { 0 };
-        let per_record = self.sizes.growth.max(loaded) + KeyedTable::<K, V>::BUCKET_BYTES as u64;
+        let per_record = self.sizes.growth.max(loaded) + Self::BUCKET_BYTES as u64;
         let fitting = (share / 8).max(BATCH_BYTES_MIN) / per_record;
         self.batch_max = usize::try_from(fitting).unwrap_or(usize::MAX).max(RECORDS_MIN);
         // Little is known of the first records.
@@ -466,6 +482,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         Ok(())
     }
 
+    #[inline(never)]
     fn memory_bytes(&self) -> u64 {
         let owned_bytes = self.sizes.owned_bytes;
         self.table.bytes(owned_bytes)
@@ -525,6 +542,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     /// From now on the store keeps to its share of the budget.
+    #[cold]
+    #[inline(never)]
     fn spill(&mut self) -> Option<&mut Spilled<K, V>> {
         if !matches!(self.behind, Behind::Spilled(_)) {
             if let Behind::Smaller(smaller, next) = &mut self.behind {
@@ -532,8 +551,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 smaller.move_to(&mut self.table, next, usize::MAX);
             }
             self.account.spill();
-            let means = means(&self.account, &self.sizes);
-            let most = means.generation::<K, V>();
+            let means = means(&self.account, &self.sizes, Self::BUCKET_BYTES);
+            let most = means.generation();
             // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
             // A table without heap memory stops at a power of two, and so leaves more.
             let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };

@@ -204,9 +204,9 @@ impl Marks {
         self.deltas = false;
     }
 
-    /// Whether anybody needs the marks.
-    pub(crate) fn needed(&self) -> bool {
-        self.deltas || self.sweep.is_some()
+    /// Drops the marks of a table if no sweep runs and no delta may follow.
+    pub(crate) fn drop_if_unneeded(marks: &mut Option<Box<Self>>) {
+        marks.take_if(|marks| !marks.deltas && marks.sweep.is_none());
     }
 
     /// The entry of a bucket is about to be written.
@@ -264,8 +264,7 @@ impl Marks {
                 left &= wanted.word(word);
             } else if left != 0 {
                 // Which of them hold something is found out first, without a branch for each: half of the guesses would be wrong.
-                let full = |bucket: usize| u64::from(entries.get_bucket(word * 64 + bucket).is_some());
-                left &= (0..64).rev().map(full).fold(0, |all, one| all << 1 | one);
+                left &= full_buckets(entries, word * 64);
             }
             let at_most = left.count_ones() as usize;
             let buckets = std::iter::from_fn(|| {
@@ -285,4 +284,14 @@ impl Marks {
         }
         false
     }
+}
+
+/// A bit for each of the 64 buckets from `first` on that holds an entry.
+#[inline(never)]
+pub(crate) fn full_buckets<E>(entries: &HashTable<E, TableMemory>, first: usize) -> u64 {
+    let mut bits = 0;
+    for at in (0..64).rev() {
+        bits = bits << 1 | u64::from(entries.get_bucket(first + at).is_some());
+    }
+    bits
 }

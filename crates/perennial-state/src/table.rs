@@ -23,7 +23,7 @@ use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
 use crate::memory::{Progress, TableMemory, prefetch};
-use crate::sweep::Marks;
+use crate::sweep::{Marks, full_buckets};
 use crate::{Freeze, Frozen, KeySelector};
 
 /// A table whose entries together have fewer bytes stays in the cache of a core.
@@ -51,6 +51,7 @@ impl<K: Key, V: Record> Default for KeyedTable<K, V> {
 
 impl<K: Key, V: Record> KeyedTable<K, V> {
     /// An empty table.
+    #[inline(never)]
     pub fn new() -> Self {
         Self { hasher: RandomState::default(), entries: HashTable::new_in(TableMemory::default()), marks: None }
     }
@@ -59,6 +60,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     pub(crate) const BUCKET_BYTES: usize = size_of::<(K, V)>() + 1;
 
     /// An empty table with room for so many entries.
+    #[inline(never)]
     pub(crate) fn with_capacity(entries: usize) -> Self {
         Self { entries: HashTable::with_capacity_in(entries, TableMemory::default()), ..Self::new() }
     }
@@ -75,8 +77,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Memory of a table with room for so many entries.
     pub(crate) fn bytes_for(entries: usize) -> u64 {
-        let buckets = (entries as u64 / 7).saturating_mul(8).checked_next_power_of_two();
-        buckets.unwrap_or(u64::MAX).saturating_mul(Self::BUCKET_BYTES as u64)
+        table_bytes(entries, Self::BUCKET_BYTES)
     }
 
     /// Its memory, if each entry owns so many bytes beside its bucket.
@@ -110,15 +111,17 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     /// Makes room for so many more entries.
+    #[inline(never)]
     pub fn reserve(&mut self, entries: usize) {
         if self.entries.capacity() - self.entries.len() < entries {
             self.forget_buckets();
         }
         let Self { hasher, entries: table, .. } = self;
-        table.reserve(entries, |(key, _)| hasher.hash_one(key));
+        table.reserve(entries, entry_hasher(hasher));
     }
 
     /// Removes all entries and keeps their room.
+    #[inline(never)]
     pub fn clear(&mut self) {
         self.forget_buckets();
         self.entries.clear();
@@ -126,6 +129,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Gives up all entries, because the job has ended. Many values that own memory are freed on a thread of their own: nobody has to wait for that,
     /// and a process that ends does not go on with it.
+    #[inline(never)]
     pub fn retire(&mut self) {
         self.marks = None;
         let entries = std::mem::replace(&mut self.entries, HashTable::new_in(TableMemory::default()));
@@ -174,13 +178,13 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// The value of a key.
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.entries.find(self.hasher.hash_one(key), |(other, _)| other == key).map(|(_, value)| value)
+        self.entries.find(self.hasher.hash_one(key), has_key(key)).map(|(_, value)| value)
     }
 
     /// The value of a key, to be changed in place.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let Self { hasher, entries, marks } = self;
-        let entry = entries.find_entry(hasher.hash_one(key), |(other, _)| other == key).ok()?;
+        let entry = entries.find_entry(hasher.hash_one(key), has_key(key)).ok()?;
         mark(marks, &entry, false);
         Some(&mut entry.into_mut().1)
     }
@@ -189,8 +193,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     pub fn get_or_insert_with(&mut self, key: &K, init: impl FnOnce() -> V) -> &mut V {
         self.before_entry();
         let Self { hasher, entries, marks } = self;
-        let rehash = |(key, _): &(K, V)| hasher.hash_one(key);
-        let (entry, fresh) = match entries.entry(hasher.hash_one(key), |(other, _)| other == key, rehash) {
+        let (entry, fresh) = match entries.entry(hasher.hash_one(key), has_key(key), entry_hasher(hasher)) {
             Entry::Occupied(entry) => (entry, false),
             Entry::Vacant(vacant) => (vacant.insert((key.clone(), init())), true),
         };
@@ -199,11 +202,12 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     /// Sets the value of a key.
+    #[inline(never)]
     pub fn insert(&mut self, key: K, value: V) {
         self.before_entry();
         let Self { hasher, entries, marks } = self;
         let hash = hasher.hash_one(&key);
-        match entries.entry(hash, |(other, _)| *other == key, |(key, _)| hasher.hash_one(key)) {
+        match entries.entry(hash, has_key(&key), entry_hasher(hasher)) {
             Entry::Occupied(mut entry) => {
                 mark(marks, &entry, false);
                 entry.get_mut().1 = value;
@@ -220,7 +224,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     pub(crate) fn remove_entry(&mut self, key: &K) -> Option<(K, V)> {
         let Self { hasher, entries, marks } = self;
         let len = entries.len();
-        let entry = entries.find_entry(hasher.hash_one(key), |(other, _)| other == key).ok()?;
+        let entry = entries.find_entry(hasher.hash_one(key), has_key(key)).ok()?;
         if let Some(marks) = marks {
             marks.removes(entry.bucket_index(), entry.get(), len);
         }
@@ -255,19 +259,9 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         self.entries.get_bucket(bucket)
     }
 
-    /// All entries with their buckets.
-    pub(crate) fn buckets(&self) -> impl Iterator<Item = (usize, &K, &V)> {
-        let buckets = self.entries.iter_buckets();
-        buckets.filter_map(|bucket| self.bucket(bucket).map(|(key, value)| (bucket, key, value)))
-    }
-
-    /// The entries of some buckets behind this one, which goes round as they are taken.
-    pub(crate) fn some_entries(&self, bucket: &mut usize, buckets_max: usize) -> impl Iterator<Item = &(K, V)> {
-        let buckets = self.entries.num_buckets();
-        (0..buckets.min(buckets_max)).filter_map(move |_| {
-            *bucket = (*bucket + 1) & (buckets - 1);
-            self.bucket(*bucket)
-        })
+    /// The bucket that holds a key.
+    pub(crate) fn bucket_of(&self, key: &K) -> Option<usize> {
+        self.entries.find_bucket_index(self.hasher.hash_one(key), has_key(key))
     }
 
     /// All entries, in no order.
@@ -284,8 +278,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         while *next < self.entries.num_buckets() {
             let first = *next;
             // A branch for each bucket would be mispredicted half of the time.
-            let mut full =
-                (0..64).fold(0u64, |bits, at| bits | u64::from(self.entries.get_bucket(first + at).is_some()) << at);
+            let mut full = full_buckets(&self.entries, first);
             while full != 0 {
                 let bucket = first + full.trailing_zeros() as usize;
                 full &= full - 1;
@@ -315,11 +308,10 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         let Self { hasher, entries, marks } = self;
         let key = selector.key(record);
         let hash = hasher.hash_one(key.borrow());
-        let (entry, fresh) =
-            match entries.entry(hash, |(other, _)| other == key.borrow(), |(key, _)| hasher.hash_one(key)) {
-                Entry::Occupied(entry) => (entry, false),
-                Entry::Vacant(vacant) => (vacant.insert((S::into_key(key), init(record))), true),
-            };
+        let (entry, fresh) = match entries.entry(hash, |(other, _)| other == key.borrow(), entry_hasher(hasher)) {
+            Entry::Occupied(entry) => (entry, false),
+            Entry::Vacant(vacant) => (vacant.insert((S::into_key(key), init(record))), true),
+        };
         mark(marks, &entry, fresh);
         let (key, value) = entry.into_mut();
         (key, value, fresh)
@@ -329,6 +321,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     ///
     /// The entries come out while the table is [swept](Self::sweep); a sweep that still runs is brought to its end first. Takes
     /// as long as a piece of a sweep, and a bit of memory per bucket.
+    #[inline(never)]
     pub fn freeze(&mut self, how: Freeze) -> Frozen {
         while self.step() {}
         let before = self.marks.take().map(|marks| *marks);
@@ -362,6 +355,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// Goes on with what was frozen until there is nothing left, or this time has come. Returns whether there is something left.
     ///
     /// Looks at the clock every thousand buckets.
+    #[inline(never)]
     pub fn sweep(&mut self, until: Instant) -> bool {
         while self.step() {
             if Instant::now() >= until {
@@ -371,6 +365,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         false
     }
 
+    #[inline(never)]
     fn step(&mut self) -> bool {
         let Some(marks) = &mut self.marks else { return false };
         let more = marks.step(&self.entries);
@@ -379,8 +374,8 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     fn drop_marks(&mut self) {
-        if self.marks.as_ref().is_some_and(|marks| !marks.needed()) {
-            self.marks = None;
+        if self.marks.is_some() {
+            Marks::drop_if_unneeded(&mut self.marks);
         }
     }
 
@@ -396,10 +391,29 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     ///
     /// A sweep ends here, all of it at once. Growing a table takes longer than that.
     #[cold]
+    #[inline(never)]
     pub(crate) fn forget_buckets(&mut self) {
         while self.step() {}
         self.marks = None;
     }
+}
+
+/// Memory of a table for so many entries, with buckets of this size.
+pub(crate) fn table_bytes(entries: usize, bucket_bytes: usize) -> u64 {
+    let buckets = (entries as u64 / 7).saturating_mul(8).checked_next_power_of_two();
+    buckets.unwrap_or(u64::MAX).saturating_mul(bucket_bytes as u64)
+}
+
+/// Hashes the key of an entry. Each closure has its own type, and hashbrown compiles its resizing again for each, so all callers share this one.
+#[inline(always)]
+fn entry_hasher<K: Key, V>(hasher: &RandomState) -> impl Fn(&(K, V)) -> u64 {
+    move |(key, _)| hasher.hash_one(key)
+}
+
+/// Whether an entry has this key. Shared like [`entry_hasher`].
+#[inline(always)]
+fn has_key<K: Key, V>(key: &K) -> impl Fn(&(K, V)) -> bool {
+    move |(other, _)| other == key
 }
 
 /// An entry is new, or is about to be written.

@@ -1,9 +1,10 @@
 //! Keyed state out of a checkpoint. Of each subtask that wrote it come the runs, then the newest file that has all the rest, then the changes since.
 
+#[cfg(test)]
 use std::collections::BTreeMap;
 
 use perennial_state::{
-    KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs,
+    Block, KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs,
 };
 use perennial_types::layout::{Conversion, type_name};
 use perennial_types::{Key, KeyGroupRange, Record};
@@ -19,17 +20,41 @@ pub(super) struct StateOfFile<'a> {
     pub(super) conversion: Option<Conversion>,
 }
 
-/// Where restored entries go. Their values are `V` in the files.
-pub(super) trait Target<K, V> {
+/// Where restored entries go. The trait names no type of the state, so the code that walks a checkpoint is compiled once.
+pub(super) trait Target {
     fn expect(&mut self, entries: u64, bytes: u64);
 
     /// Takes runs as they are, or gives them back to be read.
     fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>>;
 
-    fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError>;
+    fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read;
+
+    /// Sets the entries of a block.
+    fn read_entries(&mut self, block: &Block, conversion: Option<&Conversion>) -> Read;
+
+    /// Removes the keys of a block.
+    fn read_removed(&mut self, block: &Block) -> Read;
 }
 
-impl<K: Key, V: Record> Target<K, V> for KeyedStore<K, V> {
+type Read = Result<(), StateFileError>;
+
+/// Decodes a block for `each`, which is not called again after its first error.
+#[inline(never)]
+fn read_block<K: Key, V: Record>(
+    block: &Block,
+    conversion: Option<&Conversion>,
+    each: &mut dyn FnMut(K, V) -> Read,
+) -> Read {
+    let mut result = Ok(());
+    block.read(conversion, |key, value| {
+        if result.is_ok() {
+            result = each(key, value);
+        }
+    })?;
+    result
+}
+
+impl<K: Key, V: Record> Target for KeyedStore<K, V> {
     fn expect(&mut self, entries: u64, bytes: u64) {
         self.expect(entries, bytes);
     }
@@ -38,32 +63,55 @@ impl<K: Key, V: Record> Target<K, V> for KeyedStore<K, V> {
         if part.is_some() || !self.would_adopt(bytes) {
             return Some(runs);
         }
-        runs.into_iter().for_each(|run| KeyedStore::adopt(self, run));
+        for run in runs {
+            KeyedStore::adopt(self, run);
+        }
         None
     }
 
-    fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError> {
-        self.set(key, value)
+    fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
+        read_runs(runs, part, conversion, &mut |key, value| self.set(key, Some(value)))
+    }
+
+    fn read_entries(&mut self, block: &Block, conversion: Option<&Conversion>) -> Read {
+        read_block(block, conversion, &mut |key, value| self.set(key, Some(value)))
+    }
+
+    fn read_removed(&mut self, block: &Block) -> Read {
+        read_block(block, None, &mut |key, ()| self.set(key, None))
     }
 }
 
-/// A state that lies in several stores.
+/// The stores of a state with their part numbers, in ascending order.
+pub(super) type Stores<K, V> = Vec<(i64, KeyedStore<K, V>)>;
+
+/// A state that lies in several stores. Its values are `(i64, V)` in the files.
 pub(super) struct Parts<'a, K, V> {
-    pub(super) stores: BTreeMap<i64, KeyedStore<K, V>>,
+    pub(super) stores: Stores<K, V>,
     home: &'a StateHome,
 }
 
 impl<'a, K: Key, V: Record> Parts<'a, K, V> {
     pub(super) fn new(home: &'a StateHome) -> Self {
-        Self { stores: BTreeMap::new(), home }
+        Self { stores: Vec::new(), home }
     }
 
+    #[inline(never)]
     fn store(&mut self, part: i64) -> &mut KeyedStore<K, V> {
-        self.stores.entry(part).or_insert_with(|| KeyedStore::new(self.home))
+        let at = self.stores.binary_search_by_key(&part, |(part, _)| *part).unwrap_or_else(|at| {
+            self.stores.insert(at, (part, KeyedStore::new(self.home)));
+            at
+        });
+        #[expect(clippy::indexing_slicing, reason = "found or inserted at this index")]
+        &mut self.stores[at].1
+    }
+
+    pub(super) fn set(&mut self, key: K, (part, value): (i64, V)) -> Read {
+        self.store(part).set(key, Some(value))
     }
 }
 
-impl<K: Key, V: Record> Target<K, (i64, V)> for Parts<'_, K, V> {
+impl<K: Key, V: Record> Target for Parts<'_, K, V> {
     fn expect(&mut self, _entries: u64, _bytes: u64) {}
 
     fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>> {
@@ -73,9 +121,17 @@ impl<K: Key, V: Record> Target<K, (i64, V)> for Parts<'_, K, V> {
         }
     }
 
+    fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
+        read_runs(runs, part, conversion, &mut |key, value| self.set(key, value))
+    }
+
+    fn read_entries(&mut self, block: &Block, conversion: Option<&Conversion>) -> Read {
+        read_block(block, conversion, &mut |key, value| self.set(key, value))
+    }
+
     /// Nothing is ever removed from a part.
-    fn set(&mut self, key: K, value: Option<(i64, V)>) -> Result<(), StateFileError> {
-        value.map_or(Ok(()), |(part, value)| self.store(part).set(key, Some(value)))
+    fn read_removed(&mut self, block: &Block) -> Read {
+        read_block(block, None, &mut |_: K, ()| Ok(()))
     }
 }
 
@@ -89,16 +145,17 @@ impl StateContext {
     }
 
     /// A state as its files have it.
+    #[inline(never)]
     pub(super) fn store<K: Key, V: Record>(&self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
         let mut store = KeyedStore::new(&self.home);
-        self.restore(name, &mut store)?;
+        self.restore(name, &mut store, type_names::<K, V>)?;
         Ok(store)
     }
 
     /// The same for a state that lies in several stores, and is added by [`SnapshotWriter::keyed_parts`](crate::SnapshotWriter::keyed_parts).
-    pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<BTreeMap<i64, KeyedStore<K, V>>, TaskError> {
-        let mut parts = Parts::new(&self.home);
-        self.restore::<K, (i64, V)>(name, &mut parts)?;
+    pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<Stores<K, V>, TaskError> {
+        let mut parts = Parts::<K, V>::new(&self.home);
+        self.restore(name, &mut parts, type_names::<K, (i64, V)>)?;
         Ok(parts.stores)
     }
 
@@ -113,8 +170,8 @@ impl StateContext {
         Ok(all)
     }
 
-    fn restore<K: Key, V: Record>(&self, name: &str, target: &mut impl Target<K, V>) -> Result<(), TaskError> {
-        debug_assert!(self.declares(name, || (type_name::<K>(), type_name::<V>())), "{}: {name}", self.name);
+    fn restore(&self, name: &str, target: &mut dyn Target, types: fn() -> (String, String)) -> Result<(), TaskError> {
+        debug_assert!(self.declares(name, types), "{}: {name}", self.name);
         self.meters.has_keyed_state(&self.home);
         let Restored::From(state) = &self.restored else { return Ok(()) };
         for files in self.files_of(state, name)? {
@@ -123,35 +180,27 @@ impl StateContext {
         Ok(())
     }
 
-    pub(super) fn restore_subtask<K: Key, V: Record>(
+    pub(super) fn restore_subtask(
         &self,
         state: &OperatorState,
         files: &[StateOfFile<'_>],
-        target: &mut impl Target<K, V>,
+        target: &mut dyn Target,
     ) -> Result<(), StateFileError> {
         let Some(StateOfFile { header, conversion, .. }) = files.last() else { return Ok(()) };
         for named in header.runs.chunk_by(|one, next| one.part == next.part) {
             let (part, bytes) = (named.first().and_then(|run| run.part), named.iter().map(|run| run.bytes).sum());
             let runs = self.restore_runs(state, named)?;
             let unread = if conversion.is_some() { Some(runs) } else { target.adopt(part, runs, bytes) };
-            let mut set = |key, value| target.set(key, Some(value));
-            read_runs(unread.unwrap_or_default(), part, conversion.as_ref(), &mut set)?;
+            target.read_runs(unread.unwrap_or_default(), part, conversion.as_ref())?;
         }
         for StateOfFile { file, header, conversion } in files {
-            let mut result = Ok(());
-            let mut set = |target: &mut dyn Target<K, V>, key, value| {
-                if result.is_ok() {
-                    result = target.set(key, value);
-                }
-            };
             target.expect(file.entries(header, state.groups), header.bytes);
             for block in file.removed(header, state.groups) {
-                block?.read(None, |key, (): ()| set(target, key, None))?;
+                target.read_removed(&block?)?;
             }
             for block in file.blocks(header, state.groups) {
-                block?.read(conversion.as_ref(), |key, value| set(target, key, Some(value)))?;
+                target.read_entries(&block?, conversion.as_ref())?;
             }
-            result?;
         }
         Ok(())
     }
@@ -204,6 +253,10 @@ impl StateContext {
         }
         Ok(all)
     }
+}
+
+fn type_names<K: Key, V: Record>() -> (String, String) {
+    (type_name::<K>(), type_name::<V>())
 }
 
 /// The files with what has changed of a state are there, the one they are built on is not.

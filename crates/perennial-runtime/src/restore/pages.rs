@@ -1,24 +1,30 @@
 //! Values with collections in pages, out of a checkpoint. An operator that has the same type of state goes on with the pages. For all other
 //! readers the collections are made whole, because the elements in pages are of the type that wrote them.
 
-use std::collections::BTreeMap;
-
 use perennial_state::{KeyedStore, PageStore, Pages, StateFileError};
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::pages::{Page, PageId, PageList, PageReader};
 use perennial_types::{DecodeError, Key, Record};
 
-use super::keyed::{Parts, Target};
+use super::keyed::{Parts, Stores, Target};
 use super::{Restored, StateContext};
 use crate::TaskError;
 use crate::keyed::STATE;
 use crate::windows::RecordPages;
 
-/// The parts of a state, by their numbers.
-type Stores<K, V> = BTreeMap<i64, KeyedStore<K, V>>;
+/// Makes an encoded value whole, and converts it to today's type.
+type Join<'a> = &'a dyn Fn(&[u8]) -> Result<Vec<u8>, TaskError>;
+
+/// Gets a key with the result of a [`Join`].
+type Joined<'a, K> = &'a mut dyn FnMut(&K, &[u8]) -> Result<(), TaskError>;
+
+type EachSubtask<'a> =
+    &'a mut dyn FnMut(&dyn Fn(&mut dyn Target) -> Result<(), TaskError>, Join<'_>) -> Result<(), TaskError>;
 
 impl StateContext {
     /// The values that a job's function has for its keys, and the pages of their large collections.
+    #[cold]
+    #[inline(never)]
     pub(crate) fn take_values<K: Key, V: Record>(&mut self) -> Result<(KeyedStore<K, V>, Pages), TaskError> {
         if let Some(pages) = self.pages_name()
             && pages == Pages::name::<V>()
@@ -30,6 +36,8 @@ impl StateContext {
     }
 
     /// The state of a window or join operator, and the pages of its records. `is_pageable` says whether `V` can refer to pages.
+    #[cold]
+    #[inline(never)]
     pub(crate) fn take_buffers<K: Key, V: Record>(
         &mut self,
         name: &str,
@@ -45,6 +53,8 @@ impl StateContext {
     }
 
     /// The same for a state in [several stores](Self::take_parts).
+    #[cold]
+    #[inline(never)]
     pub(crate) fn take_buffer_parts<K: Key, V: Record>(
         &mut self,
         name: &str,
@@ -90,35 +100,49 @@ impl StateContext {
         pages: &dyn PageReader,
     ) -> Result<KeyedStore<K, V>, TaskError> {
         let mut values = KeyedStore::new(&self.home);
-        let staging = || KeyedStore::<K, Written>::new(&self.home);
-        self.join_subtasks(name, pages, staging, |written, read| {
-            written.scan(|key, Written(value)| Ok(values.set(key.clone(), Some(read(value)?))?))
+        self.join_values::<K>(name, pages, &mut |key, value| {
+            Ok(values.set(key.clone(), Some(decoded(value).map_err(|error| self.error(error))?))?)
         })?;
         Ok(values)
     }
 
     fn joined_parts<K: Key, V: Record>(&self, name: &str, pages: &dyn PageReader) -> Result<Stores<K, V>, TaskError> {
         let mut parts = Parts::<K, V>::new(&self.home);
-        let staging = || Parts::<K, Written>::new(&self.home);
-        self.join_subtasks(name, pages, staging, |written, read| {
-            written.stores.into_iter().try_for_each(|(part, store)| {
-                store.scan(|key, Written(value)| {
-                    let value = read(&[&part.to_le_bytes(), value.as_slice()].concat())?;
-                    Ok(parts.set(key.clone(), Some(value))?)
-                })
-            })
+        self.join_part_values::<K>(name, pages, &mut |key, value| {
+            Ok(parts.set(key.clone(), decoded(value).map_err(|error| self.error(error))?)?)
         })?;
         Ok(parts.stores)
     }
 
-    /// Restores the encoded values of each former subtask into a `staging` target. `each` gets it with the function that joins and converts a value.
-    fn join_subtasks<K: Key, W: Record, S: Target<K, W>, V: Record>(
+    #[inline(never)]
+    fn join_values<K: Key>(&self, name: &str, pages: &dyn PageReader, each: Joined<'_, K>) -> Result<(), TaskError> {
+        self.join_subtasks(name, pages, &mut |restore, join| {
+            let mut written = KeyedStore::<K, Written>::new(&self.home);
+            restore(&mut written)?;
+            written.scan(|key, Written(value)| each(key, &join(value)?))
+        })
+    }
+
+    #[inline(never)]
+    fn join_part_values<K: Key>(
         &self,
         name: &str,
         pages: &dyn PageReader,
-        staging: impl Fn() -> S,
-        mut each: impl FnMut(S, &dyn Fn(&[u8]) -> Result<V, TaskError>) -> Result<(), TaskError>,
+        each: Joined<'_, K>,
     ) -> Result<(), TaskError> {
+        self.join_subtasks(name, pages, &mut |restore, join| {
+            let mut written = Parts::<K, Written>::new(&self.home);
+            restore(&mut written)?;
+            for (part, store) in written.stores {
+                store
+                    .scan(|key, Written(value)| each(key, &join(&[&part.to_le_bytes(), value.as_slice()].concat())?))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Calls `each` for each former subtask, with the function that restores its encoded values and the function that joins one.
+    fn join_subtasks(&self, name: &str, pages: &dyn PageReader, each: EachSubtask<'_>) -> Result<(), TaskError> {
         let Restored::From(state) = &self.restored else { return Ok(()) };
         for mut files in self.files_of(state, name)? {
             let Some((header, conversion)) = files.last_mut().map(|file| (file.header, file.conversion.take())) else {
@@ -127,13 +151,17 @@ impl StateContext {
             let (_, layout) = header.layout.as_ref().ok_or_else(|| self.error(DecodeError::Invalid("layout")))?;
             // Files also have values that newer ones replace, and those of other subtasks. Their pages may be gone, so they are sorted out first.
             files.iter_mut().for_each(|file| file.conversion = Some(Conversion::as_written(layout)));
-            let mut written = staging();
-            self.restore_subtask(state, &files, &mut written).map_err(|error| self.error(error))?;
-            let read = |value: &[u8]| {
-                let whole = layout.joined(value, pages)?;
-                conversion.as_ref().map_or_else(|| decoded(&whole), |new| decoded(&new.convert_all(&whole)?))
+            let restore = |target: &mut dyn Target| {
+                self.restore_subtask(state, &files, target).map_err(|error| self.error(error))
             };
-            each(written, &|value| read(value).map_err(|error| self.error(error)))?;
+            let join = |value: &[u8]| {
+                let whole = layout.joined(value, pages)?;
+                match &conversion {
+                    None => Ok(whole),
+                    Some(new) => new.convert_all(&whole),
+                }
+            };
+            each(&restore, &|value| join(value).map_err(|error| self.error(error)))?;
         }
         Ok(())
     }

@@ -3,13 +3,12 @@
 //! The operator scans a key's windows for each record and timer. If a key has many, such as sessions behind a stalled watermark, those
 //! that are not in use are parked in an index. The order of the list decides in which order sessions merge, so parking preserves it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use perennial_types::heap::{allocation, btree};
+use perennial_types::heap::allocation;
 use perennial_types::layout::{Shape, Types, kept};
 use perennial_types::{DecodeError, Record};
 
 use super::TimeWindow;
+use super::parked::{ParkedIndex, Position};
 use super::trigger::{Both, Domain, Timers};
 
 /// Most windows of a key that are scanned.
@@ -81,25 +80,9 @@ pub(super) struct KeyWindows<A, S> {
 
 #[derive(Clone)]
 struct Parked<A, S> {
-    /// By rank, which ascends with the position in the list of all windows.
-    windows: BTreeMap<u64, Open<A, S>>,
-    by_window: BTreeSet<(TimeWindow, u64)>,
-    by_look: Both<BTreeSet<(i64, u64)>>,
-    /// The rank of each position in `open`, as of the last selection.
-    open_ranks: Vec<u64>,
-}
-
-impl<A, S> Parked<A, S> {
-    fn last_rank(&self) -> Option<u64> {
-        self.windows.keys().next_back().copied()
-    }
-
-    /// Follows `open`, which has grown or shrunk at its end.
-    fn resize_ranks(&mut self, len: usize) {
-        self.open_ranks.truncate(len);
-        let next = self.last_rank().max(self.open_ranks.last().copied()).map_or(0, |last| last + 1);
-        self.open_ranks.extend((next..).take(len - self.open_ranks.len()));
-    }
+    /// In the slots of the index.
+    windows: Vec<Open<A, S>>,
+    index: ParkedIndex,
 }
 
 impl<A, S> Default for KeyWindows<A, S> {
@@ -116,15 +99,15 @@ impl<A, S> KeyWindows<A, S> {
     /// When the next timer is due, or the next window is over.
     #[inline(always)]
     pub(super) fn next_looks(&self, ends: Ends) -> Both<i64> {
-        let first = |looks: &BTreeSet<(i64, u64)>| looks.first().map_or(i64::MAX, |(time, _)| *time);
-        let parked = self.parked.as_deref().map_or(NEVER, |Parked { by_look, .. }| Both {
-            event: first(&by_look.event),
-            processing: first(&by_look.processing),
-        });
-        self.open.iter().map(|open| open.next_looks(ends)).fold(parked, |next, other| Both {
-            event: next.event.min(other.event),
-            processing: next.processing.min(other.processing),
-        })
+        let mut next = match &self.parked {
+            Some(parked) => parked.index.next_looks(),
+            None => NEVER,
+        };
+        for open in &self.open {
+            let other = open.next_looks(ends);
+            next = Both { event: next.event.min(other.event), processing: next.processing.min(other.processing) };
+        }
+        next
     }
 
     /// Times by which the operator's queues are certain to return this key. Valid while the windows are unchanged.
@@ -140,7 +123,7 @@ impl<A, S> KeyWindows<A, S> {
         self.park_unless(ends, |open| windows.binary_search(&open.window).is_ok());
         for window in windows {
             let Some(parked) = &self.parked else { return };
-            if let Some(&(_, rank)) = parked.by_window.range((*window, 0)..=(*window, u64::MAX)).next() {
+            if let Some(rank) = parked.index.find(*window) {
                 self.unpark(rank, ends);
             }
         }
@@ -157,15 +140,13 @@ impl<A, S> KeyWindows<A, S> {
 
     #[cold]
     fn unpark_sessions(&mut self, window: &TimeWindow, ends: Ends) {
-        let bound = (TimeWindow { start: window.end, end: i64::MAX }, u64::MAX);
         while let Some(parked) = &self.parked
-            && let Some(&(last, rank)) = parked.by_window.range(..=bound).next_back()
-            && last.intersects(window)
+            && let Some(rank) = parked.index.last_touching(window)
         {
             self.unpark(rank, ends);
         }
         for _ in 0..self.open.iter().filter(|open| open.window.intersects(window)).count() {
-            let Some(rank) = self.parked.as_ref().and_then(|parked| parked.last_rank()) else { return };
+            let Some(rank) = self.parked.as_ref().and_then(|parked| parked.index.last_rank()) else { return };
             self.unpark(rank, ends);
         }
     }
@@ -174,7 +155,7 @@ impl<A, S> KeyWindows<A, S> {
     pub(super) fn remove_over(&mut self, time: i64, ends: Ends) -> impl Iterator<Item = Open<A, S>> {
         if let Some(parked) = &mut self.parked {
             let mut open = self.open.iter();
-            parked.open_ranks.retain(|_| open.next().is_some_and(|open| ends.of(&open.window) > time));
+            parked.index.open_ranks.retain(|_| open.next().is_some_and(|open| ends.of(&open.window) > time));
         }
         self.open.extract_if(.., move |open| ends.of(&open.window) <= time)
     }
@@ -183,7 +164,7 @@ impl<A, S> KeyWindows<A, S> {
     pub(super) fn select_due(&mut self, domain: Domain, time: i64, ends: Ends) {
         self.park_unless(ends, |open| *open.next_looks(ends).of(domain) <= time);
         while let Some(parked) = &mut self.parked
-            && let Some(&(_, rank)) = parked.by_look.of(domain).first().filter(|(look, _)| *look <= time)
+            && let Some(rank) = parked.index.first_due(domain, time)
         {
             self.unpark(rank, ends);
         }
@@ -197,62 +178,69 @@ impl<A, S> KeyWindows<A, S> {
     }
 
     #[cold]
+    #[inline(never)]
     fn park(&mut self, ends: Ends, is_needed: &dyn Fn(&Open<A, S>) -> bool) {
-        let parked = self.parked.get_or_insert_with(|| {
-            Box::new(Parked {
-                windows: BTreeMap::new(),
-                by_window: BTreeSet::new(),
-                by_look: Both::default(),
-                open_ranks: Vec::new(),
-            })
-        });
-        parked.resize_ranks(self.open.len());
+        let Parked { windows, index } = &mut **self
+            .parked
+            .get_or_insert_with(|| Box::new(Parked { windows: Vec::new(), index: ParkedIndex::default() }));
+        index.resize_ranks(self.open.len());
         if self.open.len() <= SCANNED_MAX {
             return;
         }
-        for (rank, open) in std::mem::take(&mut parked.open_ranks).into_iter().zip(std::mem::take(&mut self.open)) {
+        let mut ranks = std::mem::take(&mut index.open_ranks).into_iter();
+        for open in std::mem::take(&mut self.open) {
+            let Some(rank) = ranks.next() else { break };
             if is_needed(&open) {
-                parked.open_ranks.push(rank);
+                index.open_ranks.push(rank);
                 self.open.push(open);
-                continue;
+            } else {
+                index.insert(rank, open.window, &open.next_looks(ends));
+                windows.push(open);
             }
-            let looks = open.next_looks(ends);
-            parked.by_look.event.insert((looks.event, rank));
-            parked.by_look.processing.insert((looks.processing, rank));
-            parked.by_window.insert((open.window, rank));
-            parked.windows.insert(rank, open);
         }
-        self.parked.take_if(|parked| parked.windows.is_empty());
+        if windows.is_empty() {
+            self.parked = None;
+        }
     }
 
     #[cold]
+    #[inline(never)]
     fn unpark(&mut self, rank: u64, ends: Ends) {
-        let Some(parked) = &mut self.parked else { return };
-        let Some(open) = parked.windows.remove(&rank) else { return };
-        let looks = open.next_looks(ends);
-        parked.by_look.event.remove(&(looks.event, rank));
-        parked.by_look.processing.remove(&(looks.processing, rank));
-        parked.by_window.remove(&(open.window, rank));
-        let position = parked.open_ranks.partition_point(|other| *other < rank);
-        parked.open_ranks.insert(position, rank);
-        self.open.insert(position, open);
-        self.parked.take_if(|parked| parked.windows.is_empty());
+        let Some(Parked { windows, index }) = self.parked.as_deref_mut() else { return };
+        let Some(slot) = index.remove_slot(rank) else { return };
+        let open = windows.swap_remove(slot);
+        self.open.insert(index.reopen(rank, open.window, &open.next_looks(ends)), open);
+        if windows.is_empty() {
+            self.parked = None;
+        } else if windows.len() < windows.capacity() / 4 {
+            windows.shrink_to_fit();
+        }
     }
 
-    fn parked_count(&self) -> usize {
-        self.parked.as_ref().map_or(0, |parked| parked.windows.len())
+    /// Calls `each` with all windows, in the order that they would have without parking.
+    fn for_each<'a>(&'a self, each: &mut dyn FnMut(&'a Open<A, S>)) {
+        let Some(Parked { windows, index }) = self.parked.as_deref() else { return self.open.iter().for_each(each) };
+        for position in index.order(self.open.len()) {
+            let open = match position {
+                Position::Open(at) => self.open.get(at),
+                Position::Parked(slot) => windows.get(slot),
+            };
+            if let Some(open) = open {
+                each(open);
+            }
+        }
     }
+}
 
-    /// All windows, in the order that they would have without parking.
-    fn all(&self) -> impl Iterator<Item = &Open<A, S>> {
-        let ranks = self.parked.as_ref().map_or(&[][..], |parked| &parked.open_ranks);
-        let mut parked = self.parked.iter().flat_map(|parked| &parked.windows).peekable();
-        let mut open = ranks.iter().chain(std::iter::repeat(&u64::MAX)).zip(&self.open).peekable();
-        std::iter::from_fn(move || {
-            let earlier = parked.next_if(|(rank, _)| open.peek().is_none_or(|(other, _)| rank < other));
-            earlier.or_else(|| open.next()).map(|(_, open)| open)
-        })
+/// Heap memory of a list of windows.
+#[inline(never)]
+fn list_bytes<A: Record, S: Record>(windows: &Vec<Open<A, S>>) -> usize {
+    let mut bytes = allocation(windows.capacity() * size_of::<Open<A, S>>());
+    for Open { contents, trigger, timers, .. } in windows {
+        bytes +=
+            contents.heap_bytes() + trigger.heap_bytes() + timers.event.heap_bytes() + timers.processing.heap_bytes();
     }
+    bytes
 }
 
 impl<A: Record, S: Record> Record for KeyWindows<A, S> {
@@ -267,28 +255,23 @@ impl<A: Record, S: Record> Record for KeyWindows<A, S> {
     }
 
     fn heap_bytes(&self) -> usize {
-        let parked = self.parked.as_deref().map_or(0, |Parked { windows, .. }| {
-            btree(windows.len(), size_of::<(u64, Open<A, S>)>())
-                + btree(windows.len(), size_of::<(TimeWindow, u64)>())
-                + 2 * btree(windows.len(), size_of::<(i64, u64)>())
-        });
-        let owned = self.all().map(|Open { contents, trigger, timers, .. }| {
-            contents.heap_bytes() + trigger.heap_bytes() + timers.event.heap_bytes() + timers.processing.heap_bytes()
-        });
-        allocation(self.open.capacity() * size_of::<Open<A, S>>()) + parked + owned.sum::<usize>()
+        let parked = self.parked.as_deref();
+        list_bytes(&self.open) + parked.map_or(0, |parked| list_bytes(&parked.windows) + parked.index.heap_bytes())
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        ((self.open.len() + self.parked_count()) as u32).encode(out);
-        for Open { window, contents, trigger, timers } in self.all() {
+        let parked_count = self.parked.as_deref().map_or(0, |parked| parked.windows.len());
+        ((self.open.len() + parked_count) as u32).encode(out);
+        self.for_each(&mut |Open { window, contents, trigger, timers }| {
             window.encode(out);
             contents.encode(out);
             trigger.encode(out);
             timers.event.encode(out);
             timers.processing.encode(out);
-        }
+        });
     }
 
+    #[inline(never)]
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         // Most keys have one window, and a `Vec` would allocate for four.
         let mut open = Vec::with_capacity(1);
@@ -332,7 +315,9 @@ mod tests {
                     add_session(&mut plain, window);
                 }
                 prop_assert!(windows.open.len() <= SCANNED_MAX + 6);
-                prop_assert!(windows.all().map(|open| open.window).eq(plain.iter().map(|open| open.window)));
+                let mut all = Vec::new();
+                windows.for_each(&mut |open| all.push(open.window));
+                prop_assert!(all.into_iter().eq(plain.iter().map(|open| open.window)));
             }
         }
     }

@@ -21,6 +21,7 @@ mod key_windows;
 mod operator;
 mod pages;
 mod panes;
+mod parked;
 pub(crate) mod progress;
 mod results;
 mod sided;
@@ -38,6 +39,6 @@ pub use panes::{PaneOperator, panes_state};
 pub use results::{WindowContext, WindowSetup};
 pub use sided::{BothSides, Side, Sided, WithTimes};
 pub use trigger::{
-    ContinuousEventTimeTrigger, ContinuousProcessingTimeTrigger, CountTrigger, EventTimeTrigger, NeverTrigger,
-    ProcessingTimeTrigger, PurgingTrigger, Trigger, TriggerContext, TriggerResult,
+    ContinuousEventTimeTrigger, ContinuousProcessingTimeTrigger, CountTrigger, DefaultTrigger, EventTimeTrigger,
+    NeverTrigger, ProcessingTimeTrigger, PurgingTrigger, Trigger, TriggerContext, TriggerResult,
 };

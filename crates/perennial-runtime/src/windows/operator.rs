@@ -102,12 +102,8 @@ where
         let (table, pages) =
             setup.of.take_buffers::<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>(WINDOWS, A::BUFFERS_RECORDS)?;
         let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, now_ms, results };
-        let queue = |domain| {
-            TimeQueue::of(&table, move |of_key, due| {
-                Some(*of_key.next_looks(ends).of(domain)).into_iter().filter(|next| *next < i64::MAX).for_each(due);
-            })
-        };
-        let mut looks = Both { event: queue(Domain::Event)?, processing: queue(Domain::Processing)? };
+        let mut looks =
+            Both { event: queue(&table, ends, Domain::Event)?, processing: queue(&table, ends, Domain::Processing)? };
         let held = HeldTime::new(&core.setup.clock, has_unread(&mut looks)?);
         let operator =
             Self { windows, selector, table, looks, held, firing: Firing::default(), times: Vec::new(), core };
@@ -156,6 +152,7 @@ where
         taken
     }
 
+    #[inline(never)]
     fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
         self.core.pages.control(&self.core.setup.of, event)?;
@@ -194,6 +191,7 @@ where
         Ok(())
     }
 
+    #[inline(never)]
     fn sequence(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         Firing::sequence(self, |operator| &mut operator.firing, event, Self::act)
     }
@@ -227,6 +225,7 @@ where
     }
 
     /// Says when it has to look at a key next.
+    #[inline(never)]
     fn schedule(&self) {
         // Windows without an end are over at the end of the input.
         let event = self.looks.event.first();
@@ -235,6 +234,21 @@ where
             self.core.setup.clock.wake_at(time);
         }
     }
+}
+
+/// The keys of a restored store, by the time at which each has a timer or a window is over.
+#[inline(never)]
+fn queue<K: Key, A: Record, S: Record>(
+    table: &KeyedStore<K, KeyWindows<A, S>>,
+    ends: Ends,
+    domain: Domain,
+) -> Result<TimeQueue<K>, TaskError> {
+    Ok(TimeQueue::of(table, move |of_key, due| {
+        let next = *of_key.next_looks(ends).of(domain);
+        if next < i64::MAX {
+            due(next);
+        }
+    })?)
 }
 
 fn has_unread<K: Key>(looks: &mut Both<TimeQueue<K>>) -> Result<bool, TaskError> {
@@ -259,11 +273,14 @@ where
         self.setup.is_event_time() && self.ends.of(window) <= self.watermark
     }
 
+    #[cold]
+    #[inline(never)]
     fn late(&mut self, record: T) {
         self.results.late(self.setup.late.as_ref(), std::iter::once(record));
     }
 
     /// Adds a record to a window that is not over.
+    #[inline(never)]
     fn add<K>(
         &mut self,
         key: &K,
@@ -341,6 +358,7 @@ where
     }
 
     /// Makes one session of those that touch `whole`, if there are any.
+    #[inline(never)]
     fn join_sessions(&mut self, open: &mut Vec<Open<A::Accumulator, Tr::State>>, whole: TimeWindow) {
         let touches = |open: &Open<A::Accumulator, Tr::State>| open.window.intersects(&whole);
         let Some(at) = open.iter().position(touches) else { return };
@@ -370,6 +388,7 @@ where
     }
 
     /// Does what a trigger said.
+    #[inline(never)]
     fn obey<K>(
         &mut self,
         result: TriggerResult,
@@ -395,6 +414,7 @@ where
     }
 
     /// Asks the triggers of a key whose timers are due, and drops what is over.
+    #[inline(never)]
     fn fire_timers<K>(
         &mut self,
         key: &K,

@@ -1,11 +1,10 @@
 //! Tumbling and sliding windows that fire when time has passed them.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
 use std::vec::Drain;
 
-use perennial_state::{KeySelector, KeyedStore, ScanCursor, StateHome};
+use perennial_state::{KeySelector, KeyedStore, ScanCursor, StateHome, Visitor};
 use perennial_types::layout::{Shape, StateLayout, kept};
 use perennial_types::{Key, Record};
 
@@ -121,7 +120,9 @@ where
         Ok(operator)
     }
 
-    fn restore(&mut self, restored: BTreeMap<i64, KeyedStore<Sel::Key, A::Accumulator>>) -> Result<(), TaskError> {
+    #[cold]
+    #[inline(never)]
+    fn restore(&mut self, restored: Vec<(i64, KeyedStore<Sel::Key, A::Accumulator>)>) -> Result<(), TaskError> {
         let Self { windows, aggregate, panes, pages, .. } = self;
         for (start, store) in restored {
             let pane = windows.pane(start);
@@ -184,6 +185,7 @@ where
 
     /// Takes in a record some of whose windows have fired, and fires those again that still may.
     #[cold]
+    #[inline(never)]
     fn take_late(&mut self, pane: Pane, record: T) -> Result<(), TaskError> {
         let Self {
             setup, windows, selector, aggregate, emit, panes, spare, pages, progress, watermark, results, ..
@@ -212,7 +214,8 @@ where
     /// that are over. Returns false if the slice has ended first.
     fn advance(&mut self, progress: i64) -> Result<bool, TaskError> {
         let mut burst = Burst::new();
-        for window in self.due(progress) {
+        let windows = due(&self.windows, &mut starts(&self.panes), self.progress, progress);
+        for window in windows {
             if self.fire(window, &mut burst)?.is_break() {
                 return Ok(false);
             }
@@ -225,11 +228,11 @@ where
         let over = panes.partition_point(|(pane, _)| is_over(pane));
         let mut deleted = if pages.is_used() { 0 } else { over };
         for (_, table) in panes.iter().take(over).skip(deleted) {
-            let flow = table.scan_from(deletion.get_or_insert_default(), |_, accumulator| {
+            let delete: Visitor<'_, _, _, TaskError> = &mut |_, accumulator| {
                 delete_pages::<T, A>(accumulator, pages)?;
-                Ok::<_, TaskError>(if burst.should_stop() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-            })?;
-            if flow.is_break() {
+                Ok(if burst.should_stop() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            };
+            if table.scan_from(deletion.get_or_insert_default(), delete)?.is_break() {
                 break;
             }
             *deletion = None;
@@ -239,18 +242,6 @@ where
             if table.is_swept() { leaving.push(table) } else { recycle(table, spare) }
         }
         Ok(deleted == over)
-    }
-
-    /// Windows with records in them that have not fired and end up to `progress`.
-    fn due(&self, progress: i64) -> Vec<TimeWindow> {
-        let mut due: Vec<TimeWindow> = Vec::new();
-        for (pane, _) in &self.panes {
-            // Panes are in order, so windows of this one that were not met before end after those that were.
-            let after = due.last().map_or(self.progress, TimeWindow::max_timestamp);
-            let windows = self.windows.windows_after(pane.start, after);
-            due.extend(windows.take_while(|window| window.max_timestamp() <= progress));
-        }
-        due
     }
 
     /// Fires a window, or the rest of it, until the slice ends.
@@ -283,7 +274,9 @@ where
             (Source::Merged(table), _) | (Source::Pane, Some((_, table))) => table.scan_from(&mut cursor, fire_key)?,
             (Source::Pane, None) => ControlFlow::Continue(()),
             (Source::Keys(keys), _) => {
-                keys.scan_from(&mut cursor, |key, bits| fire_key(key, &gather(aggregate, key, parts, *bits)?))?
+                let fire: Visitor<'_, _, u64, _> =
+                    &mut |key, bits| fire_key(key, &gather(aggregate, key, parts, *bits)?);
+                keys.scan_from(&mut cursor, fire)?
             }
         };
         if flow.is_break() {
@@ -294,6 +287,7 @@ where
         Ok(flow)
     }
 
+    #[inline(never)]
     fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         if let ChainEvent::Watermark(time) = event {
             self.watermark = *time;
@@ -318,10 +312,9 @@ where
     }
 
     /// Says when the next window is complete: in event time to whoever asks, in processing time to the clock, which comes back then.
+    #[inline(never)]
     fn schedule(&self) {
-        let first = |pane: &Pane| self.windows.windows_after(pane.start, self.progress).next();
-        let next = self.panes.iter().filter_map(|(pane, _)| Some(first(pane)?.max_timestamp()));
-        match next.min() {
+        match next_end(&self.windows, &mut starts(&self.panes), self.progress) {
             next if self.setup.is_event_time() => self.results.waits_for(next),
             Some(last) => self.setup.clock.wake_at(last.saturating_add(1)),
             None => {}
@@ -329,7 +322,29 @@ where
     }
 }
 
+/// Where each pane starts. Functions take this as a trait object, so that they are not compiled for each type of state.
+fn starts<X>(panes: &[(Pane, X)]) -> impl Iterator<Item = i64> {
+    panes.iter().map(|(pane, _)| pane.start)
+}
+
+/// The windows of these panes that end after `fired` and up to `progress`.
+fn due(windows: &Panes, starts: &mut dyn Iterator<Item = i64>, fired: i64, progress: i64) -> Vec<TimeWindow> {
+    let mut due: Vec<TimeWindow> = Vec::new();
+    for start in starts {
+        // Panes are in order, so windows of this one that were not met before end after those that were.
+        let after = due.last().map_or(fired, TimeWindow::max_timestamp);
+        due.extend(windows.windows_after(start, after).take_while(|window| window.max_timestamp() <= progress));
+    }
+    due
+}
+
+/// The last timestamp of the first window of these panes that ends after `fired`.
+fn next_end(windows: &Panes, starts: &mut dyn Iterator<Item = i64>, fired: i64) -> Option<i64> {
+    starts.filter_map(|start| Some(windows.windows_after(start, fired).next()?.max_timestamp())).min()
+}
+
 /// The store of a pane, made when there is none.
+#[inline(never)]
 fn open<'a, K: Key, V: Record>(
     panes: &'a mut Vec<Open<K, V>>,
     spare: &mut Vec<KeyedStore<K, V>>,
@@ -375,6 +390,7 @@ fn pane_bit(index: usize) -> u64 {
 }
 
 /// The keys of these panes, each with the bits of the panes that have it.
+#[inline(never)]
 fn keys_of<K: Key, V: Record>(panes: &[Open<K, V>], home: &StateHome) -> Result<KeyedStore<K, u64>, TaskError> {
     let mut keys = KeyedStore::new(home);
     for (index, (_, pane)) in panes.iter().enumerate() {
@@ -387,6 +403,7 @@ fn keys_of<K: Key, V: Record>(panes: &[Open<K, V>], home: &StateHome) -> Result<
 }
 
 /// Merges the accumulators of one key in the panes with these bits.
+#[inline(never)]
 fn gather<T, K: Key, A: AggregateFunction<T>>(
     aggregate: &A,
     key: &K,
@@ -415,6 +432,7 @@ fn merge<T, K: Key, A: AggregateFunction<T>>(
 }
 
 /// Keeps the room of a store for a pane to come.
+#[inline(never)]
 fn recycle<K: Key, V: Record>(mut store: KeyedStore<K, V>, spare: &mut Vec<KeyedStore<K, V>>) {
     if spare.len() >= SPARE_TABLES {
         store.retire();

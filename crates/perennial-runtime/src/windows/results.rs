@@ -71,6 +71,7 @@ pub(super) struct Results<U> {
 }
 
 impl<U: Send> Results<U> {
+    #[inline(never)]
     pub(super) fn new(of: &StateContext, sides: SideOutputs, next: Box<dyn Output<U>>) -> Self {
         Self {
             name: of.name.clone(),
@@ -106,6 +107,8 @@ impl<U: Send> Results<U> {
     }
 
     /// Warns at the first dropped record and at each tenfold total, so that a steady loss does not flood the log.
+    #[cold]
+    #[inline(never)]
     fn drop_late(&mut self, count: usize) {
         let dropped = self.meters.dropped_late(count);
         if dropped >= self.late_warning_at {
@@ -124,6 +127,7 @@ impl<U: Send> Results<U> {
     }
 
     /// Passes on what there is.
+    #[inline(never)]
     pub(super) fn flush(&mut self) -> Result<(), TaskError> {
         if !self.records.is_empty() {
             self.next.push(&mut self.records)?;
@@ -131,11 +135,13 @@ impl<U: Send> Results<U> {
         self.sides.flush(&self.name)
     }
 
+    #[inline(never)]
     pub(super) fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         self.sides.control(event)?;
         self.next.control(event)
     }
 
+    #[inline(never)]
     pub(super) fn finish(&mut self) -> Result<(), TaskError> {
         self.sides.finish()?;
         self.next.finish()

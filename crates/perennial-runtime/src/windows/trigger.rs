@@ -243,6 +243,75 @@ impl<T> Trigger<T> for NeverTrigger {
     fn on_merge(&self, _: &TimeWindow, (): &mut (), (): (), _: &mut TriggerContext<'_>) {}
 }
 
+/// The trigger of sessions and global windows that name none. It is one type, so that each window of a job compiles one
+/// [`WindowOperator`](super::WindowOperator) instead of three.
+#[derive(Debug, Clone, Copy)]
+pub enum DefaultTrigger {
+    /// Acts as [`EventTimeTrigger`].
+    EventTime,
+    /// Acts as [`ProcessingTimeTrigger`].
+    ProcessingTime,
+    /// Acts as [`NeverTrigger`].
+    Never,
+}
+
+impl<T> Trigger<T> for DefaultTrigger {
+    type State = ();
+
+    #[inline]
+    fn on_element(
+        &self,
+        _: &T,
+        time: i64,
+        window: &TimeWindow,
+        state: &mut (),
+        context: &mut TriggerContext<'_>,
+    ) -> TriggerResult {
+        match self {
+            Self::EventTime => EventTimeTrigger.on_element(&(), time, window, state, context),
+            Self::ProcessingTime => ProcessingTimeTrigger.on_element(&(), time, window, state, context),
+            Self::Never => TriggerResult::Continue,
+        }
+    }
+
+    fn on_event_time(
+        &self,
+        time: i64,
+        window: &TimeWindow,
+        state: &mut (),
+        context: &mut TriggerContext<'_>,
+    ) -> TriggerResult {
+        match self {
+            Self::EventTime => Trigger::<()>::on_event_time(&EventTimeTrigger, time, window, state, context),
+            Self::ProcessingTime | Self::Never => TriggerResult::Continue,
+        }
+    }
+
+    fn on_processing_time(
+        &self,
+        time: i64,
+        window: &TimeWindow,
+        state: &mut (),
+        context: &mut TriggerContext<'_>,
+    ) -> TriggerResult {
+        match self {
+            Self::ProcessingTime => {
+                Trigger::<()>::on_processing_time(&ProcessingTimeTrigger, time, window, state, context)
+            }
+            Self::EventTime | Self::Never => TriggerResult::Continue,
+        }
+    }
+
+    #[inline]
+    fn on_merge(&self, window: &TimeWindow, state: &mut (), (): (), context: &mut TriggerContext<'_>) {
+        match self {
+            Self::EventTime => Trigger::<()>::on_merge(&EventTimeTrigger, window, state, (), context),
+            Self::ProcessingTime => Trigger::<()>::on_merge(&ProcessingTimeTrigger, window, state, (), context),
+            Self::Never => {}
+        }
+    }
+}
+
 /// Fires with every n-th record of a window, and not at its end. Flink's `CountTrigger`.
 #[derive(Debug, Clone, Copy)]
 pub struct CountTrigger {

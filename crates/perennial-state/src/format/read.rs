@@ -246,13 +246,11 @@ impl Block {
             }
             if rest.is_empty() { Ok(()) } else { Err(DecodeError::LeftOver(rest.len())) }
         };
-        read().map_err(|source| StateFileError::Entry {
-            path: self.path.clone(),
-            offset: self.offset,
-            key_type: type_name::<K>(),
-            value_type: type_name::<V>(),
-            source,
-        })
+        read().map_err(|source| self.undecodable(type_name::<K>(), type_name::<V>(), source))
+    }
+
+    fn undecodable(&self, key_type: &'static str, value_type: &'static str, source: DecodeError) -> StateFileError {
+        StateFileError::Entry { path: self.path.clone(), offset: self.offset, key_type, value_type, source }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::{io, thread};
 
 use perennial_types::layout::{Conversion, decoded};
-use perennial_types::{CheckpointId, Key, KeyGroupRange, Record, StateFile};
+use perennial_types::{CheckpointId, DecodeError, Key, KeyGroupRange, Record, StateFile};
 
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
 use crate::copy::copy_file;
@@ -70,18 +70,33 @@ pub fn read_runs<K: Key, V: Record>(
     conversion: Option<&Conversion>,
     each: &mut dyn FnMut(K, V) -> Result<(), StateFileError>,
 ) -> Result<(), StateFileError> {
+    read_encoded(runs, part, conversion, &mut |key, value| {
+        let entry = || Ok((decoded(key)?, decoded(value?)?));
+        let (key, value) = entry().map_err(StateFileError::in_run::<K, V>)?;
+        each(key, value)
+    })
+}
+
+/// Gets a key and its converted value, both encoded.
+type EachEncoded<'a> = &'a mut dyn FnMut(&[u8], Result<&[u8], DecodeError>) -> Result<(), StateFileError>;
+
+fn read_encoded(
+    runs: Vec<Run>,
+    part: Option<i64>,
+    conversion: Option<&Conversion>,
+    each: EachEncoded<'_>,
+) -> Result<(), StateFileError> {
     let (mut merged, mut whole) = (Merged::new(&runs.into_iter().map(Arc::new).collect::<Vec<_>>()), Vec::new());
     while let Some(Entry { key, value, .. }) = merged.next()? {
         let Some(value) = value else { continue };
         whole.clear();
         part.inspect(|part| part.encode(&mut whole));
         whole.extend_from_slice(value);
-        let value = match conversion {
-            None => decoded(&whole),
-            Some(conversion) => conversion.convert_all(&whole).and_then(|converted| decoded(&converted)),
-        };
-        let (key, value) = decoded(key).and_then(|key| Ok((key, value?))).map_err(StateFileError::in_run::<K, V>)?;
-        each(key, value)?;
+        match conversion.map(|conversion| conversion.convert_all(&whole)) {
+            None => each(key, Ok(&whole))?,
+            Some(Ok(converted)) => each(key, Ok(&converted))?,
+            Some(Err(error)) => each(key, Err(error))?,
+        }
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use perennial_types::{Key, KeyGroup, Record, key_group};
 
 use crate::memory::{MappedVec, Memory};
 use crate::run::{Entry, Rank, RunShape, RunWriter};
+use crate::table_view::TableView;
 use crate::{KeyedTable, Run, StateHome};
 
 /// Bytes for each entry while a generation is sorted.
@@ -18,35 +19,52 @@ pub(super) struct Generation<K, V> {
 }
 
 impl<K: Key, V: Record> Generation<K, V> {
+    #[inline(never)]
+    pub(super) fn empty() -> Self {
+        Self { table: KeyedTable::new(), gone: KeyedTable::new() }
+    }
+
     /// Writes a run for each so many entries. They have no key in common.
     pub(super) fn write(&self, home: &StateHome, shape: RunShape, at_once: usize) -> io::Result<Vec<Run>> {
-        let removed = self.gone.buckets().filter(|(_, key, ())| self.table.get(key).is_none());
-        let removed = removed.map(|(bucket, key, ())| (bucket << 1 | 1, key));
-        let mut all = self.table.buckets().map(|(bucket, key, _)| (bucket << 1, key)).chain(removed).peekable();
-        let encode = |place: usize, out: &mut Vec<u8>| {
-            let (key, value) = match place & 1 {
-                0 => self.table.bucket(place >> 1).map(|(key, value)| (key, Some(value)))?,
-                _ => self.gone.bucket(place >> 1).map(|(key, ())| (key, None))?,
-            };
-            key.encode(out);
-            let key_end = out.len();
-            value.map(|value| value.encode(out)).map(|()| key_end)
-        };
-        let places = 2 * self.table.bucket_count().max(self.gone.bucket_count()) as u64;
-        let words = MappedVec::with_capacity_in(at_once.min(self.table.len() + self.gone.len()), Memory);
-        let (mut order, mut runs, mut bytes) = (Order { words, place_mask: places - 1 }, Vec::new(), Vec::new());
-        while all.peek().is_some() {
-            order.words.clear();
-            order.words.extend(all.by_ref().take(at_once).map(|(place, key)| {
-                bytes.clear();
-                key.encode(&mut bytes);
-                let Rank(rank) = Rank::of(key_group(key.key_hash(), home.max_parallelism), &bytes);
-                rank & !order.place_mask | place as u64
-            }));
-            runs.push(order.write(home, shape, &encode)?);
-        }
-        Ok(runs)
+        write(&self.table, &self.gone, home, shape, at_once)
     }
+}
+
+fn write<K: Key>(
+    table: &dyn TableView<K>,
+    gone: &KeyedTable<K, ()>,
+    home: &StateHome,
+    shape: RunShape,
+    at_once: usize,
+) -> io::Result<Vec<Run>> {
+    let entries = (0..table.bucket_count()).filter_map(|bucket| Some((bucket << 1, table.key(bucket)?)));
+    let removed = (0..gone.bucket_count()).filter_map(|bucket| Some((bucket << 1 | 1, gone.key(bucket)?)));
+    let mut all = entries.chain(removed.filter(|(_, key)| table.find(key).is_none())).peekable();
+    let encode = |place: usize, out: &mut Vec<u8>| {
+        let (bucket, is_removed) = (place >> 1, place & 1 == 1);
+        if is_removed {
+            gone.key(bucket)?.encode(out);
+            return None;
+        }
+        table.key(bucket)?.encode(out);
+        let key_end = out.len();
+        table.encode_value(bucket, out);
+        Some(key_end)
+    };
+    let places = 2 * table.bucket_count().max(gone.bucket_count()) as u64;
+    let words = MappedVec::with_capacity_in(at_once.min(table.len() + gone.len()), Memory);
+    let (mut order, mut runs, mut bytes) = (Order { words, place_mask: places - 1 }, Vec::new(), Vec::new());
+    while all.peek().is_some() {
+        order.words.clear();
+        for (place, key) in all.by_ref().take(at_once) {
+            bytes.clear();
+            key.encode(&mut bytes);
+            let Rank(rank) = Rank::of(key_group(key.key_hash(), home.max_parallelism), &bytes);
+            order.words.push(rank & !order.place_mask | place as u64);
+        }
+        runs.push(order.write(home, shape, &encode)?);
+    }
+    Ok(runs)
 }
 
 /// Appends the key at a place and its value. Returns where the key ends, or none if the key is removed and has no value.

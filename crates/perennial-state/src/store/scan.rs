@@ -18,10 +18,14 @@ pub struct ScanCursor {
     runs: Option<Merged>,
 }
 
+/// Gets the entries of a scan. All scans of a store with this type share their code.
+pub type Visitor<'a, K, V, E> = &'a mut dyn FnMut(&K, &V) -> Result<ControlFlow<()>, E>;
+
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Hands out all entries, in no order.
     pub fn scan<E: From<StateFileError>>(&self, mut each: impl FnMut(&K, &V) -> Result<(), E>) -> Result<(), E> {
-        self.scan_from(&mut ScanCursor::default(), |key, value| each(key, value).map(ControlFlow::Continue)).map(drop)
+        let each: Visitor<'_, K, V, E> = &mut |key, value| each(key, value).map(ControlFlow::Continue);
+        self.scan_from(&mut ScanCursor::default(), each).map(drop)
     }
 
     /// Hands out the entries from `cursor` on, until `each` breaks or none is left.
@@ -33,6 +37,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         if self.table.visit(&mut cursor.table, &mut each)?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
+        self.scan_behind(cursor, &mut each)
+    }
+
+    /// The part of a scan that is not in the table.
+    #[inline(never)]
+    fn scan_behind<E: From<StateFileError>>(
+        &self,
+        cursor: &mut ScanCursor,
+        mut each: Visitor<'_, K, V, E>,
+    ) -> Result<ControlFlow<()>, E> {
         let spilled = match &self.behind {
             Behind::Nothing | Behind::Larger(_) => return Ok(ControlFlow::Continue(())),
             Behind::Smaller(smaller, _) => return smaller.visit(&mut cursor.behind, &mut each),
@@ -41,8 +55,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let is_young = |key: &K| self.table.get(key).is_some() || spilled.gone.get(key).is_some();
         let is_old =
             |key: &K| spilled.old().is_some_and(|old| old.table.get(key).is_some() || old.gone.get(key).is_some());
-        let mut unless_young =
-            |key: &K, value: &V| if is_young(key) { Ok(ControlFlow::Continue(())) } else { each(key, value) };
+        let mut unless_young: Visitor<'_, K, V, E> =
+            &mut |key, value| if is_young(key) { Ok(ControlFlow::Continue(())) } else { each(key, value) };
         if let Some(old) = spilled.old()
             && old.table.visit(&mut cursor.behind, &mut unless_young)?.is_break()
         {

@@ -10,6 +10,7 @@ use std::mem::needs_drop;
 use perennial_types::{Key, Record};
 
 use crate::KeyedTable;
+use crate::table_view::TableView;
 
 /// Entries of a sample. The minimum is smaller if the entries have [`SAMPLE_BYTES`] together.
 const SAMPLE_MIN: u64 = 64;
@@ -52,8 +53,8 @@ pub(super) struct Sizes<K> {
     pub(super) outlier_bytes: u64,
 }
 
-fn owned<K: Key, V: Record>(key: &K, value: &V) -> u64 {
-    (key.heap_bytes() + value.heap_bytes()) as u64
+fn owned<K>(table: &dyn TableView<K>, key: &K) -> Option<u64> {
+    Some(table.owned_bytes(table.find(key)?))
 }
 
 /// Whether an entry of this size is measured individually.
@@ -124,10 +125,14 @@ impl<K: Key> Sizes<K> {
     /// So many records were processed. `headroom` is by how many bytes the table may grow before the store has to act.
     pub(super) fn follow<V: Record>(&mut self, table: &KeyedTable<K, V>, records: usize, share: u64, headroom: u64) {
         self.records += records as u64;
-        if !needs_drop::<(K, V)>() {
-            return;
+        if needs_drop::<(K, V)>() {
+            self.measure(table, share, headroom);
         }
-        if table.is_empty() {
+    }
+
+    #[inline(never)]
+    fn measure(&mut self, table: &dyn TableView<K>, share: u64, headroom: u64) {
+        if table.len() == 0 {
             self.outlier_bytes = 0;
             return self.invalidate();
         }
@@ -137,9 +142,9 @@ impl<K: Key> Sizes<K> {
         }
     }
 
-    fn probe<V: Record>(&mut self, table: &KeyedTable<K, V>, share: u64) {
+    fn probe(&mut self, table: &dyn TableView<K>, share: u64) {
         let key = self.recent.take().filter(|key| self.records >= self.probe_due && !self.large.contains(key));
-        let Some((bytes, key)) = key.and_then(|key| Some((owned(&key, table.get(&key)?), key))) else { return };
+        let Some((bytes, key)) = key.and_then(|key| Some((owned(table, &key)?, key))) else { return };
         self.probe_due = self.records + bytes / MEASURED_PER_RECORD;
         if bytes > 2 * self.largest_sampled {
             self.variance = self.variance.max((bytes as f64).powi(2) / table.len() as f64);
@@ -150,10 +155,10 @@ impl<K: Key> Sizes<K> {
         }
     }
 
-    fn survey<V: Record>(&mut self, table: &KeyedTable<K, V>, share: u64, headroom: u64) {
+    fn survey(&mut self, table: &dyn TableView<K>, share: u64, headroom: u64) {
         let mut large_sizes = Vec::new();
         self.large.retain(|key| {
-            let bytes = table.get(key).map(|value| owned(key, value)).filter(|bytes| is_large(*bytes, share));
+            let bytes = owned(table, key).filter(|bytes| is_large(*bytes, share));
             large_sizes.extend(bytes);
             bytes.is_some()
         });
@@ -177,20 +182,14 @@ impl<K: Key> Sizes<K> {
 
     /// Measures entries until the standard error of the total is a quarter of the headroom. Large entries that it meets are added to the
     /// known ones instead of the mean, but raise the variance: there may be more of them.
-    fn sample<V: Record>(
-        &mut self,
-        table: &KeyedTable<K, V>,
-        share: u64,
-        headroom: u64,
-        large_sizes: &mut Vec<u64>,
-    ) -> Sample {
+    fn sample(&mut self, table: &dyn TableView<K>, share: u64, headroom: u64, large_sizes: &mut Vec<u64>) -> Sample {
         let entries_per_variance = (4.0 * table.len() as f64 / headroom.max(1) as f64).powi(2);
         let mut sample = Sample::default();
-        for (key, value) in table.some_entries(&mut self.bucket, 4 * SAMPLE_MAX as usize) {
-            if self.large.contains(key) {
-                continue;
-            }
-            let bytes = owned(key, value);
+        let buckets = table.bucket_count();
+        for _ in 0..buckets.min(4 * SAMPLE_MAX as usize) {
+            self.bucket = (self.bucket + 1) & (buckets - 1);
+            let Some(key) = table.key(self.bucket).filter(|key| !self.large.contains(key)) else { continue };
+            let bytes = table.owned_bytes(self.bucket);
             sample.squares += (bytes as f64).powi(2);
             if is_large(bytes, share) {
                 self.large.insert(key.clone());

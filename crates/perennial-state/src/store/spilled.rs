@@ -20,6 +20,7 @@ use super::will_page;
 use crate::background::{Background, Patience, drop_aside, effort};
 use crate::memory::release_freed;
 use crate::run::{RunShape, RunSizes};
+use crate::table::table_bytes;
 use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
 
 /// Fewest entries of a generation, however small the budget is.
@@ -35,12 +36,13 @@ pub(super) struct Means<'a> {
     pub(super) share: u64,
     pub(super) owned_bytes: u64,
     pub(super) outlier_bytes: u64,
+    pub(super) bucket_bytes: usize,
 }
 
 impl Means<'_> {
     /// Entries of a generation. A third of the share is left to indexes and filters.
-    pub(super) fn generation<K: Key, V: Record>(self) -> usize {
-        let bucket_bytes = KeyedTable::<K, V>::BUCKET_BYTES;
+    pub(super) fn generation(self) -> usize {
+        let bucket_bytes = self.bucket_bytes;
         let (tables, each) = (self.share / 3 * 2, SORT_BYTES + 2 * self.owned_bytes);
         let entries = |buckets: u64| {
             let left = tables.saturating_sub(buckets.saturating_mul(2 * bucket_bytes as u64));
@@ -52,10 +54,10 @@ impl Means<'_> {
     }
 
     /// Bytes that two such generations leave to indexes and filters.
-    fn for_runs<K: Key, V: Record>(self) -> u64 {
-        let entries = self.generation::<K, V>();
-        let table_bytes = KeyedTable::<K, V>::bytes_for(entries);
-        let generations = 2 * table_bytes + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
+    fn for_runs(self) -> u64 {
+        let entries = self.generation();
+        let generations =
+            2 * table_bytes(entries, self.bucket_bytes) + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
         // The rest is for the buffers of merges and checkpoints.
         self.share.saturating_sub(generations).max(self.share / 3) / 3 * 2
     }
@@ -130,8 +132,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
         wanted: usize,
         means: Means<'_>,
     ) -> Result<usize, StateFileError> {
-        let most = means.generation::<K, V>();
-        let for_runs = means.for_runs::<K, V>();
+        let most = means.generation();
+        let for_runs = means.for_runs();
         if matches!(self.old, Old::Kept(_)) && means.outlier_bytes >= self.old_outlier_bytes {
             self.old_outlier_bytes = 0;
         }
@@ -141,7 +143,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
             let room = most.saturating_sub(used).min(young.room());
             let is_full = !has_turned && used > 0 && (room < wanted || used > most);
             let whole = most.min(young.capacity());
-            let old_max = Means { owned_bytes: self.old_owned_bytes, ..means }.generation::<K, V>();
+            let old_max = Means { owned_bytes: self.old_owned_bytes, ..means }.generation();
             let has_cold_giant = used > 0 && self.old_outlier_bytes > means.share / 6;
             let old_max = if has_cold_giant { 0 } else { old_max + old_max / 4 };
             let patience = |room, scarce| match is_full {
@@ -213,18 +215,19 @@ impl<K: Key, V: Record> Spilled<K, V> {
             Ok(generations.iter().find_map(|(table, gone)| table.get(&key).map(size).or(gone.get(&key).map(|()| 0))))
         };
         match self.runs.cleanup(&size_in_memory)? {
-            Some(Cleanup::Compact) => self.runs.start_merge(0, means.home, means.for_runs::<K, V>())?,
+            Some(Cleanup::Compact) => self.runs.start_merge(0, means.home, means.for_runs())?,
             Some(Cleanup::Flush) => self.flush = Some(Flush::Young),
             None => {}
         }
         Ok(())
     }
 
+    #[inline(never)]
     fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
         let Old::Kept(old) = &mut self.old else { return Ok(()) };
         old.table.forget_buckets();
         old.gone.forget_buckets();
-        let old = Arc::new(Generation { table: std::mem::take(&mut old.table), gone: std::mem::take(&mut old.gone) });
+        let old = Arc::new(std::mem::replace(old, Generation::empty()));
         (self.old, self.has_evicted) = (Old::Evicted(Arc::clone(&old)), true);
         let (home, shape) = (means.home.clone(), RunShape::within(for_runs, self.runs.sizes(), RunSizes::of(&[])));
         let at_once = usize::try_from(means.share / 8 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
@@ -234,14 +237,17 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     /// Makes a table for so many entries, of the old one if that has the size.
+    #[inline(never)]
     fn recycle(&mut self, entries: usize) -> Result<(), StateFileError> {
-        let placeholder = Old::Kept(Generation { table: KeyedTable::new(), gone: KeyedTable::new() });
+        let placeholder = Old::Kept(Generation::empty());
         let Old::Evicted(old) = std::mem::replace(&mut self.old, placeholder) else { return Ok(()) };
         let size = old.table.len().max(entries);
         let bytes = old.table.bytes(self.old_owned_bytes).max(KeyedTable::<K, V>::bytes_for(entries));
         let work = move || {
             let mut table = Arc::into_inner(old).map(|old| old.table).filter(|table| table.suits(entries));
-            table.iter_mut().for_each(KeyedTable::clear);
+            if let Some(table) = &mut table {
+                table.clear();
+            }
             release_freed(bytes);
             table.unwrap_or_else(|| KeyedTable::with_capacity(entries))
         };

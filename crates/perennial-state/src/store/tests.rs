@@ -281,7 +281,14 @@ fn peak_heap<V: Record + Default>(budget: u64, count: u64, key_of: fn(&u64) -> u
         store.begin(batch, &selector).unwrap();
         batch.iter().for_each(|record| change(*record, store.entry(record, &selector, |_| V::default()).1));
         if number % 8 == 0 {
-            peak = store.versions().0.map(|(_, value)| value.heap_bytes() as u64).sum::<u64>().max(peak);
+            peak = store
+                .versions()
+                .0
+                .into_iter()
+                .flat_map(KeyedTable::iter)
+                .map(|(_, value)| value.heap_bytes() as u64)
+                .sum::<u64>()
+                .max(peak);
         }
     }
     peak
@@ -362,7 +369,7 @@ fn a_giant_value_that_is_no_longer_used_leaves_memory() {
     store.set(0u64, Some(vec![0u8; 3 << 20])).unwrap();
     (0..100).for_each(|_| store.set(1, Some(Vec::new())).unwrap());
     assert!(home.meter.disk_bytes.load(Ordering::Relaxed) > 3 << 20);
-    assert_eq!(store.versions().0.count(), 1);
+    assert_eq!(store.versions().0.into_iter().flat_map(KeyedTable::iter).count(), 1);
 }
 
 #[test]

@@ -11,11 +11,14 @@ use perennial_types::{Key, Record};
 use super::TimeQueue;
 use crate::background::{Background, Patience};
 use crate::run::{Entry, Merged, entries_of};
-use crate::store::decode;
+use crate::store::{FrozenRuns, decode};
 use crate::{KeyedStore, Run, StateFileError};
 
 /// Time between two looks at runs that are still on their way.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(10);
+
+/// Adds the times of an encoded key and value to a queue.
+type PushEntry<K> = Box<dyn Fn(&mut TimeQueue<K>, &[u8], &[u8]) -> Result<(), StateFileError> + Send>;
 
 impl<K: Key> TimeQueue<K> {
     /// A queue of the keys of a store. `times` tells each time at which something is due for a value.
@@ -25,13 +28,31 @@ impl<K: Key> TimeQueue<K> {
         store: &KeyedStore<K, V>,
         times: impl Fn(&V, &mut dyn FnMut(i64)) + Send + 'static,
     ) -> Result<Self, StateFileError> {
-        let (mut queue, (in_memory, runs)) = (Self::new(store.home()), store.versions());
-        for (key, value) in in_memory {
-            times(value, &mut |time| queue.push(time, key));
-            queue.tidy()?;
+        let (mut queue, (tables, runs)) = (Self::new(store.home()), store.versions());
+        for table in tables {
+            for (key, value) in table.iter() {
+                queue.push_times(key, &mut |due| times(value, due))?;
+            }
         }
         let Some(runs) = runs else { return Ok(queue) };
-        let (runs, home) = (runs.wait().map_err(StateFileError::Write)?, store.home().clone());
+        let push_entry = move |queue: &mut Self, key: &[u8], value: &[u8]| {
+            let (key, value) = (decode::<K, V, K>(key)?, decode::<K, V, V>(value)?);
+            queue.push_times(&key, &mut |due| times(&value, due))
+        };
+        queue.start_reading(runs, Box::new(push_entry))?;
+        Ok(queue)
+    }
+
+    /// Adds a key at each time that `times` reports.
+    #[inline(never)]
+    fn push_times(&mut self, key: &K, times: &mut dyn FnMut(&mut dyn FnMut(i64))) -> Result<(), StateFileError> {
+        times(&mut |time| self.push(time, key));
+        self.tidy()
+    }
+
+    #[inline(never)]
+    fn start_reading(&mut self, runs: FrozenRuns, push_entry: PushEntry<K>) -> Result<(), StateFileError> {
+        let (runs, home) = (runs.wait().map_err(StateFileError::Write)?, self.account.home.clone());
         let entries = if is_under_way(&runs) { usize::MAX } else { entries_of(runs.iter().map(Arc::as_ref)) };
         let read = move |stop: &AtomicBool| {
             let (mut queue, mut merged) = (Self::new(&home), Merged::new(&runs));
@@ -44,14 +65,12 @@ impl<K: Key> TimeQueue<K> {
                 && let Some(Entry { key, value, .. }) = merged.next()?
             {
                 let Some(value) = value else { continue };
-                let key = decode::<K, V, K>(key)?;
-                times(&decode::<K, V, V>(value)?, &mut |time| queue.push(time, &key));
-                queue.tidy()?;
+                push_entry(&mut queue, key, value)?;
             }
             Ok(queue)
         };
-        queue.unread = Some(Background::start_stoppable(entries, read).map_err(StateFileError::Read)?);
-        Ok(queue)
+        self.unread = Some(Background::start_stoppable(entries, read).map_err(StateFileError::Read)?);
+        Ok(())
     }
 
     /// Whether runs of the store are still being read.

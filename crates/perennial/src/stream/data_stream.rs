@@ -13,7 +13,7 @@ use perennial_types::{Key, Record, ShipStrategy};
 
 use super::settings::operator_settings;
 use super::{KeyedStream, Partition, Port};
-use crate::graph::code::{AnyOutput, NodeCode, NodeOutputs, OperatorContext, Records, erased};
+use crate::graph::code::{AnyOutput, BuildOperator, NodeCode, NodeOutputs, OperatorContext, Records, erased};
 use crate::graph::{NodeKind, StreamNode};
 use crate::operator::{ByClosure, Operator, OperatorSetup};
 use crate::{JobError, StreamExecutionEnvironment};
@@ -78,7 +78,13 @@ impl<T: Record> DataStream<T> {
         + Sync
         + 'static,
     ) -> DataStream<U> {
-        let code = NodeCode::Operator { build: Arc::new(build), input: Records::<T>::code() };
+        self.add_erased_operator(name, Arc::new(build))
+    }
+
+    /// The part of `add_operator` that all operators between the same record types share.
+    #[inline(never)]
+    fn add_erased_operator<U: Record>(&self, name: &str, build: BuildOperator) -> DataStream<U> {
+        let code = NodeCode::Operator { build, input: Records::<T>::code() };
         let output = Some((type_name::<U>(), Records::<U>::code()));
         let node = self.env.add_node(NodeKind::Operator, name, code, type_name::<T>(), output);
         self.env.connect(&self.ports, node);

@@ -4,8 +4,8 @@ use std::any::Any;
 
 use perennial_runtime::operators::{Collector, SideOutputs};
 use perennial_runtime::windows::{
-    AggregateFunction, EventTimeTrigger, NeverTrigger, PaneOperator, ProcessingTimeTrigger, Trigger, WindowContext,
-    WindowOperator, WindowSetup, Windows, panes_state, windows_state,
+    AggregateFunction, DefaultTrigger, PaneOperator, Trigger, WindowContext, WindowOperator, WindowSetup, Windows,
+    panes_state, windows_state,
 };
 use perennial_runtime::{KeySelector, Output, TaskError, UserError};
 use perennial_types::layout::StateLayout;
@@ -66,24 +66,15 @@ impl<T: Record> Firing<T> for ByDefault {
             + Send
             + 'static,
     {
-        let windows = assigned.windows.clone();
-        Ok(match windows {
+        let trigger = match assigned.windows {
             Windows::Aligned(panes) => {
-                erased::<T>(PaneOperator::new(setup, panes, selector, (aggregate, emit), sides, next)?)
+                return Ok(erased::<T>(PaneOperator::new(setup, panes, selector, (aggregate, emit), sides, next)?));
             }
-            Windows::Sessions(_) if assigned.is_event_time => {
-                let functions = (aggregate, EventTimeTrigger, emit);
-                erased::<T>(WindowOperator::new(setup, windows, selector, functions, sides, next)?)
-            }
-            Windows::Sessions(_) => {
-                let functions = (aggregate, ProcessingTimeTrigger, emit);
-                erased::<T>(WindowOperator::new(setup, windows, selector, functions, sides, next)?)
-            }
-            Windows::Global => {
-                let functions = (aggregate, NeverTrigger, emit);
-                erased::<T>(WindowOperator::new(setup, windows, selector, functions, sides, next)?)
-            }
-        })
+            Windows::Sessions(_) if assigned.is_event_time => DefaultTrigger::EventTime,
+            Windows::Sessions(_) => DefaultTrigger::ProcessingTime,
+            Windows::Global => DefaultTrigger::Never,
+        };
+        OwnTrigger(trigger).operator(setup, assigned, selector, (aggregate, emit), sides, next)
     }
 
     fn state<K: Key, A: Record>(&self, assigned: &Assigned<T>) -> StateLayout {
