@@ -9,14 +9,9 @@ pub mod copy_lines;
 pub mod event_timers;
 pub mod exactly_once;
 pub mod failing;
-mod files;
-pub mod gap_probe;
 pub mod idle;
 pub mod join;
-pub mod keyed_count;
 pub mod odd;
-pub mod passthrough;
-pub mod running_sums;
 pub mod slow_sink;
 pub mod stubborn;
 pub mod trivial;
@@ -26,6 +21,8 @@ pub mod window_count;
 pub mod wordcount;
 
 use perennial::JobRegistry;
+use perennial_bench_jobs::files;
+pub use perennial_bench_jobs::{gap_probe, keyed_count, passthrough, running_sums};
 
 /// All jobs of this crate.
 pub fn registry() -> JobRegistry {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use perennial_examples::gap_probe::Line;
+use perennial_bench_jobs::gap_probe::Line;
 use perennial_tests::Report;
 
 use crate::{Bench, SLOTS, median, metadata};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use perennial_examples::gap_probe::Line;
+use perennial_bench_jobs::gap_probe::Line;
 
 /// The file of one probe: one subtask of one stage.
 #[derive(Debug)]

@@ -74,7 +74,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Seen> {
         if index.is_multiple_of(LOOK_EVERY) {
             look(index, &watched);
         }
-        let random = perennial_examples::running_sums::number_of(index);
+        let random = perennial_bench_jobs::running_sums::number_of(index);
         let among = if random % 100 < HOT_RECORDS.load(Relaxed) { hot_keys } else { keys };
         if index < keys { index } else { ((u128::from(random) * u128::from(among)) >> 64) as u64 }
     });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial::prelude::*;
-use perennial_examples::running_sums::number_of;
+use perennial_bench_jobs::running_sums::number_of;
 use perennial_tests::{Cluster, ClusterBuilder, Report, Submission, binary_under_test, send_signal, wait_for};
 use rustix::process::Signal;
 

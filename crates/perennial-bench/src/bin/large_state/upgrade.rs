@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use perennial::prelude::*;
 use perennial_base::unix_ms;
-use perennial_examples::running_sums::number_of;
+use perennial_bench_jobs::running_sums::number_of;
 use perennial_tests::{ClusterBuilder, Report, binary_under_test, wait_for};
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use perennial_connectors::prelude::*;
 const PART_BYTES: u64 = 256 << 10;
 
 /// Writes lines that begin with a key.
-pub(crate) fn write(lines: &DataStream<(u64, u64, u64)>, args: &Args) -> Result<(), JobError> {
+pub fn write(lines: &DataStream<(u64, u64, u64)>, args: &Args) -> Result<(), JobError> {
     let out = args.require("out")?;
     let sink = if args.has("roll") {
         let policy = RollingPolicy::default().with_max_part_bytes(PART_BYTES);

@@ -13,7 +13,7 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobErr
 }
 
 /// Number of keys of the arguments.
-pub(crate) fn keys(args: &Args) -> Result<u64, JobError> {
+pub fn keys(args: &Args) -> Result<u64, JobError> {
     match args.parse_or("keys", 1000)? {
         0 => Err(JobError::Argument { name: "keys".to_owned(), problem: "is 0; at least 1 key is needed".to_owned() }),
         keys => Ok(keys),
@@ -21,7 +21,7 @@ pub(crate) fn keys(args: &Args) -> Result<u64, JobError> {
 }
 
 /// Gives a generated stream the end and the rate of the arguments.
-pub(crate) fn limited<T: Record>(
+pub fn limited<T: Record>(
     mut stream: perennial::Generated<T>,
     args: &Args,
 ) -> Result<perennial::Generated<T>, JobError> {
