@@ -39,7 +39,8 @@ def rust_lines() -> set[str]:
             "API_CRATES": " ".join(PUBLIC_CRATES + REEXPORTED_CRATES),
         }
         # The same packages and features as in .ci/run, so that no dependency is checked again.
-        command = ["cargo", "doc", "--quiet", "--workspace", "--all-features", "--no-deps", "--lib", "--locked"]
+        command = ["cargo", "doc", "--quiet", "--workspace", "--all-features", "--no-deps", "--locked"]
+        command += ["--lib", "--examples"]
         subprocess.run(command, cwd=ROOT, check=True, env=os.environ | wrapper)
         return Api(Path(directory), PUBLIC_CRATES).lines()
 
@@ -48,7 +49,9 @@ def package_lines() -> set[str]:
     lines: set[str] = set()
     for package in json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))["packages"]:
         if package["name"] in PACKAGES_WITH_BINARIES:
-            lines.update(f"binary {target['name']}" for target in package["targets"] if "bin" in target["kind"])
+            # A program with required features is built only for tests.
+            offered = (target for target in package["targets"] if "required-features" not in target)
+            lines.update(f"binary {target['name']}" for target in offered if "bin" in target["kind"])
         if package["name"].replace("-", "_") in PUBLIC_CRATES:
             lines.update(f"feature {package['name']}/{feature}" for feature in package["features"])
     return lines
