@@ -4,6 +4,7 @@
 //! and a new leader needs nothing from the previous one.
 
 mod command;
+#[cfg(feature = "kubernetes")]
 mod kubernetes;
 
 use std::convert::Infallible;
@@ -18,6 +19,7 @@ use perennial_types::{Configuration, format_duration};
 use tracing::{info, warn};
 
 use self::command::ShellCommand;
+#[cfg(feature = "kubernetes")]
 use self::kubernetes::Kubernetes;
 use crate::resource_manager::ResourceManagerHandle;
 
@@ -79,6 +81,12 @@ pub enum ProvisioningError {
     /// Both providers are configured.
     #[error("set only one of resourcemanager.provider.kubernetes-deployment and resourcemanager.provider.command")]
     TwoProviders,
+    /// The Kubernetes provider is configured, but not compiled.
+    #[cfg(not(feature = "kubernetes"))]
+    #[error(
+        "resourcemanager.provider.kubernetes-deployment needs a binary that is built with the feature `kubernetes`"
+    )]
+    KubernetesNotBuilt,
     /// The limits cannot be met.
     #[error(transparent)]
     Limits(#[from] LimitsError),
@@ -93,7 +101,10 @@ pub(crate) struct Provisioning {
 
 #[derive(Debug, Clone)]
 enum ProviderConfig {
-    Kubernetes { deployment: String },
+    #[cfg(feature = "kubernetes")]
+    Kubernetes {
+        deployment: String,
+    },
     Command(ShellCommand),
 }
 
@@ -103,7 +114,10 @@ impl Provisioning {
         let provider = match (config.get(&options::PROVIDER_DEPLOYMENT), config.get(&options::PROVIDER_COMMAND)) {
             (None, None) => return Ok(None),
             (Some(_), Some(_)) => return Err(ProvisioningError::TwoProviders),
+            #[cfg(feature = "kubernetes")]
             (Some(deployment), None) => ProviderConfig::Kubernetes { deployment },
+            #[cfg(not(feature = "kubernetes"))]
+            (Some(_), None) => return Err(ProvisioningError::KubernetesNotBuilt),
             (None, Some(line)) => ProviderConfig::Command(ShellCommand::new(line, config)),
         };
         Ok(Some(Self { policy: Policy::new(config)?, provider }))
@@ -112,6 +126,7 @@ impl Provisioning {
     /// Provisions until the leader's tasks stop.
     pub(crate) fn spawn(&self, tasks: &TaskGroup, resources: ResourceManagerHandle, meta: MetaStore) {
         let provider: Box<dyn Provider> = match self.provider.clone() {
+            #[cfg(feature = "kubernetes")]
             ProviderConfig::Kubernetes { deployment } => Box::new(Kubernetes::new(deployment)),
             ProviderConfig::Command(command) => Box::new(command),
         };
