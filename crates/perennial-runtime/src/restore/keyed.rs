@@ -1,6 +1,5 @@
 //! Keyed state out of a checkpoint. Of each subtask that wrote it come the runs, then the newest file that has all the rest, then the changes since.
 
-#[cfg(test)]
 use std::collections::BTreeMap;
 
 use perennial_state::{
@@ -87,23 +86,37 @@ pub(super) type Stores<K, V> = Vec<(i64, KeyedStore<K, V>)>;
 
 /// A state that lies in several stores. Its values are `(i64, V)` in the files.
 pub(super) struct Parts<'a, K, V> {
-    pub(super) stores: Stores<K, V>,
+    /// In the order in which their parts appear in the files. A tree of stores would be compiled again for each type of state.
+    stores: Vec<Option<KeyedStore<K, V>>>,
+    /// The position of each part in `stores`.
+    positions: BTreeMap<i64, usize>,
     home: &'a StateHome,
 }
 
 impl<'a, K: Key, V: Record> Parts<'a, K, V> {
     pub(super) fn new(home: &'a StateHome) -> Self {
-        Self { stores: Vec::new(), home }
+        Self { stores: Vec::new(), positions: BTreeMap::new(), home }
     }
 
     #[inline(never)]
     fn store(&mut self, part: i64) -> &mut KeyedStore<K, V> {
-        let at = self.stores.binary_search_by_key(&part, |(part, _)| *part).unwrap_or_else(|at| {
-            self.stores.insert(at, (part, KeyedStore::new(self.home)));
-            at
-        });
-        #[expect(clippy::indexing_slicing, reason = "found or inserted at this index")]
-        &mut self.stores[at].1
+        let at = *self.positions.entry(part).or_insert(self.stores.len());
+        if at == self.stores.len() {
+            self.stores.push(None);
+        }
+        #[expect(clippy::indexing_slicing, reason = "each position has a slot")]
+        self.stores[at].get_or_insert_with(|| KeyedStore::new(self.home))
+    }
+
+    #[inline(never)]
+    pub(super) fn into_stores(mut self) -> Stores<K, V> {
+        let mut sorted = Vec::with_capacity(self.stores.len());
+        for (part, at) in &self.positions {
+            if let Some(store) = self.stores.get_mut(*at).and_then(Option::take) {
+                sorted.push((*part, store));
+            }
+        }
+        sorted
     }
 
     pub(super) fn set(&mut self, key: K, (part, value): (i64, V)) -> Read {
@@ -156,7 +169,7 @@ impl StateContext {
     pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<Stores<K, V>, TaskError> {
         let mut parts = Parts::<K, V>::new(&self.home);
         self.restore(name, &mut parts, type_names::<K, (i64, V)>)?;
-        Ok(parts.stores)
+        Ok(parts.into_stores())
     }
 
     /// All entries of its keyed state of this name.

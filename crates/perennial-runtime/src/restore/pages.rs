@@ -111,7 +111,7 @@ impl StateContext {
         self.join_part_values::<K>(name, pages, &mut |key, value| {
             Ok(parts.set(key.clone(), decoded(value).map_err(|error| self.error(error))?)?)
         })?;
-        Ok(parts.stores)
+        Ok(parts.into_stores())
     }
 
     #[inline(never)]
@@ -133,7 +133,7 @@ impl StateContext {
         self.join_subtasks(name, pages, &mut |restore, join| {
             let mut written = Parts::<K, Written>::new(&self.home);
             restore(&mut written)?;
-            for (part, store) in written.stores {
+            for (part, store) in written.into_stores() {
                 store
                     .scan(|key, Written(value)| each(key, &join(&[&part.to_le_bytes(), value.as_slice()].concat())?))?;
             }
