@@ -116,9 +116,12 @@ fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
     process.signal(Signal::INT)?;
     ensure!(process.wait(2 * LIMIT)?.code() == Some(130), "{}", process.log());
     assert_eq!(fs::read_to_string(directory.path().join("calls"))?, "pause jobmanager jm-3\nresume jobmanager jm-3\n");
-    let jobs = cluster.rest("/jobs")?;
-    ensure!(jobs["jobs"].as_array().context("a list")?.iter().all(|job| job["status"] == "CANCELED"), "{jobs}");
-    Ok(())
+    // The command ends when the leader has accepted the cancellations, which may be before the tasks have stopped.
+    wait_for("all jobs to be cancelled", LIMIT, || {
+        let jobs = cluster.rest("/jobs")?;
+        ensure!(jobs["jobs"].as_array().context("a list")?.iter().all(|job| job["status"] == "CANCELED"), "{jobs}");
+        Ok(())
+    })
 }
 
 #[test]
