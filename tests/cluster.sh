@@ -47,8 +47,10 @@ print(*[x.getsockname()[1] for x in s])' $((2 * jobmanagers)))
   for ((number = 1; number <= taskmanagers; number++)); do start taskmanager "tm-$number"; done
   export PERENNIAL_ENDPOINTS=${endpoints:1}
   "$binary" status --wait-healthy 30s >/dev/null
-  # Without what only a debugger reads: an artifact is hashed whenever it is planned or run.
-  strip -o "$dir/perennial" "$binary"
+  # An artifact is hashed whenever it is planned or run, so the small one of the tests' build is preferred.
+  local artifact=${binary%/*}/perennial-test-artifact
+  [[ -x $artifact ]] || artifact=$binary
+  strip -o "$dir/perennial" "$artifact"
 }
 
 # Starts a process of the cluster: its role, its name, and options of its own.
