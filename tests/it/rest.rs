@@ -179,7 +179,8 @@ fn a_job_is_cancelled_with_a_savepoint_and_gone_on_from() -> Result<()> {
     let mut cluster = cluster().jobmanagers(2).taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out").display().to_string();
     let args = ["--keys", "10", "--rate", "1000", "--out", &out];
-    let flags = ["-D", "execution.checkpointing.interval=200ms"];
+    // A checkpoint between the savepoint and the cancellation would commit output, and the next job would refuse to repeat it.
+    let flags = ["-D", "execution.checkpointing.interval=1h"];
     let job = cluster.submit_with("exactly_once", 2, &flags, &args)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let body = json!({ "target-directory": cluster.dir().join("savepoints"), "cancel-job": true });
