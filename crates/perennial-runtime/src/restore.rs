@@ -14,6 +14,7 @@ use perennial_types::{
 };
 
 use crate::{OperatorMeters, TaskError};
+pub(crate) use keyed::Stores;
 
 /// Which operator a state belongs to, and what there is of it to go on from.
 pub struct StateContext {

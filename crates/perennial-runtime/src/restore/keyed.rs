@@ -82,7 +82,7 @@ impl<K: Key, V: Record> Target for KeyedStore<K, V> {
 }
 
 /// The stores of a state with their part numbers, in ascending order.
-pub(super) type Stores<K, V> = Vec<(i64, KeyedStore<K, V>)>;
+pub(crate) type Stores<K, V> = Vec<(i64, KeyedStore<K, V>)>;
 
 /// A state that lies in several stores. Its values are `(i64, V)` in the files.
 pub(super) struct Parts<'a, K, V> {

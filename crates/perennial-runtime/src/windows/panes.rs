@@ -15,6 +15,7 @@ use super::results::{Results, WindowContext, WindowSetup};
 use super::{AggregateFunction, TimeWindow, progress};
 use crate::operators::{Collector, SideOutputs};
 use crate::pacing::{self, Burst, Firing};
+use crate::restore::Stores;
 use crate::{ChainEvent, Output, TaskError, UserError, cancellation};
 
 /// Emptied tables that are kept for the panes to come: one that is filled while another is read, and one for out-of-order records.
@@ -122,7 +123,7 @@ where
 
     #[cold]
     #[inline(never)]
-    fn restore(&mut self, restored: Vec<(i64, KeyedStore<Sel::Key, A::Accumulator>)>) -> Result<(), TaskError> {
+    fn restore(&mut self, restored: Stores<Sel::Key, A::Accumulator>) -> Result<(), TaskError> {
         let Self { windows, aggregate, panes, pages, .. } = self;
         for (start, store) in restored {
             let pane = windows.pane(start);

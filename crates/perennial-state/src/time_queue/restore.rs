@@ -17,6 +17,9 @@ use crate::{KeyedStore, Run, StateFileError};
 /// Time between two looks at runs that are still on their way.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(10);
 
+/// Reports each time at which something is due for one value.
+type Times<'a> = &'a mut dyn FnMut(&mut dyn FnMut(i64));
+
 /// Adds the times of an encoded key and value to a queue.
 type PushEntry<K> = Box<dyn Fn(&mut TimeQueue<K>, &[u8], &[u8]) -> Result<(), StateFileError> + Send>;
 
@@ -45,7 +48,7 @@ impl<K: Key> TimeQueue<K> {
 
     /// Adds a key at each time that `times` reports.
     #[inline(never)]
-    fn push_times(&mut self, key: &K, times: &mut dyn FnMut(&mut dyn FnMut(i64))) -> Result<(), StateFileError> {
+    fn push_times(&mut self, key: &K, times: Times<'_>) -> Result<(), StateFileError> {
         times(&mut |time| self.push(time, key));
         self.tidy()
     }
