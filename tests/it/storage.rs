@@ -96,6 +96,32 @@ fn wait_for_blob_owner(blobs: &Path, trace: &Path) -> Result<()> {
     })
 }
 
+/// The end of the first sync of a path that began after `from`.
+fn synced(trace: &Trace, path: &Path, from: usize, what: &str) -> Result<usize> {
+    let mut calls = trace.calls.iter();
+    let found =
+        calls.find(|call| call.syncs() && call.succeeded() && call.begun > from && call.path() == path.to_str());
+    found.map(|call| call.ended).with_context(|| format!("{what}: {} is not synced", path.display()))
+}
+
+/// Checks that the directory of each file that was created or renamed below `data` was synced afterwards.
+fn check_names_are_synced(trace: &Trace, data: &Path) -> Result<()> {
+    // sled's own files need not survive.
+    let matters = |path: &Path| path.starts_with(data) && !path.starts_with(data.join("meta/state"));
+    let mut made = 0;
+    for call in trace.calls.iter().filter(|call| call.succeeded()) {
+        let Some(path) = call.makes().filter(|path| matters(path)) else { continue };
+        made += 1;
+        // Files that only hold a lock, and files beside their place, which the rename names.
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        if !["lock", "LOCK"].contains(&name) && !name.ends_with(".tmp") {
+            synced(trace, path.parent().context("it has a parent")?, call.ended, &format!("made {name}"))?;
+        }
+    }
+    ensure!(made > 0, "nothing was made; is the trace whole?");
+    Ok(())
+}
+
 /// What a start finds is synced before it is built upon, and the name of everything it makes is synced by its directory.
 #[test]
 #[ignore = "needs strace; tests/run runs it"]
@@ -111,7 +137,12 @@ fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
         let wrapper: Vec<String> = line.split(' ').map(str::to_owned).collect();
         cluster.start_jobmanager_under(0, &wrapper)?;
         cluster.wait_ready()?;
-        wait_for_blob_owner(&data_dir(&cluster)?.join("blobs"), &output)?;
+        let data = data_dir(&cluster)?;
+        wait_for_blob_owner(&data.join("blobs"), &output)?;
+        // The log's marker is rewritten in the background, so the kill may come between a rename and its sync. The trace is read before.
+        wait_for("each new name to be synced", LIMIT, || {
+            check_names_are_synced(&Trace::read(&output)?, &data).with_context(|| format!("start {start}"))
+        })?;
         // The child of strace: killed like that it leaves what a crash leaves.
         let strace = cluster.jobmanager(0)?;
         for pid in perennial_tests::descendants(strace.pid()) {
@@ -119,31 +150,8 @@ fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
         }
         cluster.jobmanager(0)?.wait(LIMIT)?;
 
-        let trace = Trace::read(&output)?;
-        let data = data_dir(&cluster)?;
-        let synced = |path: &Path, from: usize, what: &str| {
-            let found = trace
-                .calls
-                .iter()
-                .find(|call| call.syncs() && call.succeeded() && call.begun > from && call.path() == path.to_str());
-            found
-                .map(|call| call.ended)
-                .with_context(|| format!("start {start}: {what}: {} is not synced", path.display()))
-        };
-        // sled's own files need not survive.
-        let matters = |path: &Path| path.starts_with(&data) && !path.starts_with(data.join("meta/state"));
-        let mut made = 0;
-        for call in trace.calls.iter().filter(|call| call.succeeded()) {
-            let Some(path) = call.makes().filter(|path| matters(path)) else { continue };
-            made += 1;
-            // Files that only hold a lock, and files beside their place, which the rename names.
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if !["lock", "LOCK"].contains(&name) && !name.ends_with(".tmp") {
-                synced(path.parent().context("it has a parent")?, call.ended, &format!("made {name}"))?;
-            }
-        }
-        ensure!(made > 0, "start {start} made nothing; is the trace whole?");
         if start == 2 {
+            let trace = Trace::read(&output)?;
             let first_write = trace.calls.iter().find(|call| {
                 call.writes() && call.path().is_some_and(|path| path.contains("/meta/log/")) && !call.is_socket()
             });
@@ -153,7 +161,7 @@ fn what_a_start_finds_or_makes_is_durable_before_it_serves() -> Result<()> {
                 let found = path.extension().is_some_and(|end| end == "wal")
                     && !trace.calls.iter().any(|call| call.makes() == Some(path.clone()));
                 if found {
-                    let ended = synced(&path, 0, "found")?;
+                    let ended = synced(&trace, &path, 0, "found")?;
                     ensure!(ended < first_write.begun, "{} was written to before it was synced", path.display());
                 }
             }
