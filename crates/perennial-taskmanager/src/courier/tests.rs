@@ -99,7 +99,7 @@ impl BlobGateway for Store {
 }
 
 fn digest_of_bytes(bytes: &[u8]) -> FileDigest {
-    FileDigest::from_bytes(Sha256::digest(bytes).into())
+    FileDigest::from_bytes(Sha256::digest(bytes))
 }
 
 /// The file of an incremental checkpoint, as an executor names it.
