@@ -84,7 +84,7 @@ impl<K: Key, V: Record> Target for KeyedStore<K, V> {
 /// The stores of a state with their part numbers, in ascending order.
 pub(crate) type Stores<K, V> = Vec<(i64, KeyedStore<K, V>)>;
 
-/// A state that lies in several stores. Its values are `(i64, V)` in the files.
+/// A state that is stored in several stores. Its values are `(i64, V)` in the files.
 pub(super) struct Parts<'a, K, V> {
     /// In the order in which their parts appear in the files. A tree of stores would be compiled again for each type of state.
     stores: Vec<Option<KeyedStore<K, V>>>,
@@ -165,7 +165,7 @@ impl StateContext {
         Ok(store)
     }
 
-    /// The same for a state that lies in several stores, and is added by [`SnapshotWriter::keyed_parts`](crate::SnapshotWriter::keyed_parts).
+    /// The same for a state that is stored in several stores, and is added by [`SnapshotWriter::keyed_parts`](crate::SnapshotWriter::keyed_parts).
     pub fn take_parts<K: Key, V: Record>(&mut self, name: &str) -> Result<Stores<K, V>, TaskError> {
         let mut parts = Parts::<K, V>::new(&self.home);
         self.restore(name, &mut parts, type_names::<K, (i64, V)>)?;
