@@ -112,11 +112,11 @@ pub(super) fn write<'a>(
             missing: Vec::from_iter(missing),
         };
         let number = writer.commit(&manifest)?;
-        // Before pruning: an older backup may have the last copy of what is missing.
-        manifest.check_complete()?;
+        let complete = manifest.check_complete();
         if let Err(error) = writer.prune(retained) {
-            warn!(error = error_chain(&error), "the backup is complete, but old backups were not pruned");
+            warn!(error = error_chain(&error), "old backups were not pruned");
         }
+        complete?;
         Ok(Created { location: repository.location_of(number), manifest, copied_bytes })
     })
 }
@@ -188,6 +188,10 @@ impl Writer<'_> {
                     warn!(path, "a file of an earlier backup is damaged")
                 }
                 Err(BackupError::Damaged { .. }) => self.delete(path)?,
+                // It may have moved to an archive storage class. If the whole storage is down, the upload fails too.
+                Err(BackupError::Storage(error)) => {
+                    warn!(path, error = error_chain(&error), "a file of an earlier backup cannot be read")
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -222,13 +226,15 @@ impl Writer<'_> {
 
     /// Manifests go first, so that an interruption leaves no backup without its files.
     fn prune(&self, retained: NonZeroU32) -> Result<(), BackupError> {
-        // Incomplete and damaged backups must not displace good ones.
-        let mut kept = 0;
+        // Incomplete and damaged backups must not displace complete ones, which may have the last copy of a missing file.
+        let (mut complete, mut incomplete) = (0, 0);
         for number in self.repository.numbers()?.into_iter().rev() {
-            if kept == retained.get() {
-                self.delete(&manifest_name(number))?;
-            } else if self.repository.manifest(number).is_ok_and(|manifest| manifest.missing.is_empty()) {
-                kept += 1;
+            match self.repository.manifest(number).map(|manifest| manifest.missing.is_empty()) {
+                _ if complete == retained.get() => self.delete(&manifest_name(number))?,
+                Ok(true) => complete += 1,
+                Ok(false) if incomplete == retained.get() => self.delete(&manifest_name(number))?,
+                Ok(false) => incomplete += 1,
+                Err(_) => {}
             }
         }
         self.collect_garbage(&Existing::read(self.repository)?, &HashSet::new())

@@ -154,9 +154,9 @@ impl Repository {
         verified(Box::new(chunks), file.digest, self.damaged(&file, "has the wrong checksum"))
     }
 
-    /// Checks that a file exists and is not truncated, without reading it.
+    /// Checks that a file exists and is not truncated. It reads the last byte, because an archived object still has a length.
     pub(super) fn check_length(&self, file: &StoredFile) -> Result<(), BackupError> {
-        self.read_range(file, file.bytes..file.bytes).map(drop)
+        self.read_range(file, file.bytes.saturating_sub(1)..file.bytes).map(drop)
     }
 
     fn read_range(&self, file: &StoredFile, range: Range<u64>) -> Result<Vec<u8>, BackupError> {

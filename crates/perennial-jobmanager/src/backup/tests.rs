@@ -205,7 +205,7 @@ fn version_1_is_read_and_a_newer_one_is_refused() {
 }
 
 #[test]
-fn a_lost_file_is_named_and_left_out_and_nothing_is_pruned() {
+fn a_lost_file_is_named_and_left_out_and_no_complete_backup_is_pruned() {
     let (_dir, repository) = repository();
     back_up(&repository, &plan("old"), 1).unwrap();
     let plan = Plan { on_damage: OnDamage::Skip, ..plan("lost one") };
@@ -214,6 +214,53 @@ fn a_lost_file_is_named_and_left_out_and_nothing_is_pruned() {
     assert_eq!([1, 2].map(|number| read(&repository, number).unwrap()), ["old", "one"]);
     back_up(&repository, &self::plan("new"), 2).unwrap();
     assert_eq!(read(&repository, 1).unwrap(), "old", "an incomplete backup does not count as retained");
+}
+
+#[test]
+fn incomplete_backups_do_not_pile_up() {
+    let (_dir, repository) = repository();
+    back_up(&repository, &plan("old"), 2).unwrap();
+    let plan = Plan { on_damage: OnDamage::Skip, ..plan("lost one") };
+    for _ in 0..5 {
+        write(&repository, &plan, &|_| Ok(chunks("one")), None, &Transfer::default()).unwrap_err();
+    }
+    assert_eq!(repository.numbers().unwrap(), [1, 5, 6]);
+}
+
+/// Like objects in an archive storage class, these files have a length but cannot be read.
+struct Archived(Arc<dyn Storage>, Vec<String>);
+
+impl Storage for Archived {
+    fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
+        self.0.put(path, pieces)
+    }
+
+    fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        if self.1.iter().any(|archived| archived == path) && !range.as_ref().is_some_and(Range::is_empty) {
+            return Err(io::Error::other("InvalidObjectState"));
+        }
+        self.0.get(path, range)
+    }
+
+    fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.0.list(path)
+    }
+
+    fn delete_all(&self, path: &str) -> io::Result<()> {
+        self.0.delete_all(path)
+    }
+}
+
+#[test]
+fn the_next_backup_uploads_an_archived_file_again() {
+    let (_dir, mut repository) = repository();
+    back_up(&repository, &plan("one"), 99).unwrap();
+    let archived = repository.files().unwrap().into_iter().map(|file| file.path).collect();
+    repository.storage = Arc::new(Archived(Arc::clone(&repository.storage), archived));
+    for (number, copied_bytes) in [(2, 3), (3, 0)] {
+        assert_eq!(back_up(&repository, &plan("one"), 99).unwrap().copied_bytes, copied_bytes);
+        assert_eq!(read(&repository, number).unwrap(), "one");
+    }
 }
 
 #[test]
