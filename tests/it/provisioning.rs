@@ -112,6 +112,28 @@ fn taskmanagers_follow_a_job_through_a_failover_and_rescales() -> Result<()> {
 }
 
 #[test]
+fn the_script_counts_foreign_taskmanagers_and_replaces_unregistered_ones() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let apply = |count: &str, registered: &str, replace: &str, release: &str| -> Result<Vec<(String, u32)>> {
+        let mut script = Command::new(SCRIPT);
+        script.arg(dir.path()).args(["sh", "-c", "exec sleep 600"]).env("PERENNIAL_SLOTS", "1");
+        script.env("PERENNIAL_TASKMANAGERS", count).env("PERENNIAL_RELEASE", release);
+        script.env("PERENNIAL_REGISTERED", registered).env("PERENNIAL_REPLACE_UNREGISTERED", replace);
+        ensure!(script.status()?.success());
+        let pid = |name: &str| fs::read_to_string(dir.path().join(format!("{name}.pid"))).ok()?.trim().parse().ok();
+        Ok(["tm-1", "tm-2", "tm-3"].into_iter().filter_map(|name| Some((name.to_owned(), pid(name)?))).collect())
+    };
+    let foreign = apply("1", "tm-1", "false", "")?;
+    let started = apply("2", "tm-1", "false", "")?;
+    let kept = apply("2", "tm-1\ntm-2", "true", "")?;
+    let replaced = apply("2", "tm-1", "true", "")?;
+    apply("0", "", "false", "tm-1\ntm-2\ntm-3")?;
+    ensure!(foreign.is_empty() && matches!(&started[..], [(name, _)] if name == "tm-2"), "{foreign:?} {started:?}");
+    ensure!(kept == started && replaced.len() == 1 && replaced != started, "{kept:?} {replaced:?}");
+    Ok(())
+}
+
+#[test]
 fn a_failing_command_is_reported_and_a_job_cannot_replace_it() -> Result<()> {
     let command = "test -e ../fixed || { echo no capacity >&2; exit 1; }";
     let mut cluster = cluster().taskmanagers(0, 2).config(COMMAND, command).start()?;
@@ -165,6 +187,19 @@ fn the_deployment_shrinks_only_when_the_idle_pod_is_sure_to_go() -> Result<()> {
     api.state().is_rolling = false;
     api.wait_until(|state| state.replicas == 1)?;
     ensure!(api.state().deleted.as_deref() == Some("tm-1"));
+    Ok(())
+}
+
+#[test]
+fn the_pod_of_a_lost_taskmanager_is_deleted_by_name() -> Result<()> {
+    let api = ApiServer::start()?;
+    api.state().pods = vec!["tm-1".to_owned(), "tm-2".to_owned()];
+    let mut cluster = on_kubernetes(&api)?;
+    run_on_new_pod(&mut cluster, &api, 0)?;
+    let other = run_on_new_pod(&mut cluster, &api, 1)?;
+    cluster.kill_whole_taskmanager(0)?;
+    api.wait_until(|state| state.pods == ["tm-2"])?;
+    ensure!(cluster.state_and_restarts(&other)? == ("RUNNING".to_owned(), 0));
     Ok(())
 }
 

@@ -24,6 +24,9 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for a needed TaskManager to register, which may include starting a machine and pulling an image.
 pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// Releases at an unchanged count after which the provider is taken to start TaskManagers that nobody needs.
+const SURPLUS_RELEASES_MAX: u32 = 3;
+
 /// The limits and timeouts of provisioning.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy {
@@ -88,6 +91,14 @@ pub struct Target {
     pub release: Vec<TaskManagerId>,
     /// Whether TaskManagers are missing and none has been added for [`REGISTRATION_TIMEOUT`].
     pub is_overdue: bool,
+    /// The lost ones among `release`. They may hang, so a provider has to stop them by name.
+    pub lost: Vec<TaskManagerId>,
+    /// Whether to replace the TaskManagers that are neither `busy` nor `idle`. True once in each [`REGISTRATION_TIMEOUT`] while overdue.
+    pub replaces_unregistered: bool,
+    /// Idle TaskManagers that are still registered long after their release.
+    pub not_stopped: Vec<TaskManagerId>,
+    /// Whether the provider keeps replacing released TaskManagers although the count has not changed.
+    pub is_churning: bool,
 }
 
 /// See the [module](self). Times count from the start of the leadership.
@@ -104,6 +115,10 @@ pub struct Provisioner {
     surplus_since: Option<Duration>,
     /// While TaskManagers are missing: how many are present, and since when.
     shortage: Option<(u32, Duration)>,
+    unregistered_replaced_at: Option<Duration>,
+    not_stopped: BTreeSet<TaskManagerId>,
+    /// Releases of idle TaskManagers since the count last changed, and the time of the last one.
+    surplus_releases: (u32, Duration),
 }
 
 impl Provisioner {
@@ -118,6 +133,9 @@ impl Provisioner {
             lost_at: BTreeMap::new(),
             surplus_since: None,
             shortage: None,
+            unregistered_replaced_at: None,
+            not_stopped: BTreeSet::new(),
+            surplus_releases: (0, Duration::ZERO),
         }
     }
 
@@ -142,24 +160,53 @@ impl Provisioner {
         }
         let lost =
             self.lost_at.iter().filter(|(name, at)| self.has_timed_out(**at, now) && !target.busy.contains(name));
-        target.release.extend(lost.filter(|_| target.may_shrink).map(|(name, _)| name.clone()));
+        target.lost = lost.filter(|_| target.may_shrink).map(|(name, _)| name.clone()).collect();
+        target.release.extend(target.lost.clone());
         for name in &target.release {
             ledger.cordon(name.clone());
             self.released_at.insert(name.clone(), now);
         }
         let present = (target.busy.len() + target.idle.len()) as u32;
+        let count_before = self.count;
         if target.may_shrink {
             target.count = self.next_count(needed, present, !target.release.is_empty(), now);
         }
         let unchanged = self.shortage.filter(|(before, _)| present <= *before);
         self.shortage = (present < needed).then(|| unchanged.unwrap_or((present, now)));
         target.is_overdue = self.shortage.is_some_and(|(_, since)| now.saturating_sub(since) >= REGISTRATION_TIMEOUT);
+        target.replaces_unregistered = target.is_overdue
+            && self.unregistered_replaced_at.is_none_or(|at| now.saturating_sub(at) >= REGISTRATION_TIMEOUT);
+        if target.replaces_unregistered {
+            self.unregistered_replaced_at = Some(now);
+        }
+        self.not_stopped.retain(|name| ledger.is_registered(name) && !target.busy.contains(name));
+        target.not_stopped = self.not_stopped.iter().cloned().collect();
+        target.is_churning = self.count_surplus_releases(&target, count_before, now) >= SURPLUS_RELEASES_MAX;
         target
+    }
+
+    /// A provider that does not count a TaskManager starts another in its place, and again after each release.
+    fn count_surplus_releases(&mut self, target: &Target, count_before: Option<u32>, now: Duration) -> u32 {
+        let (count, last) = self.surplus_releases;
+        let has_ended = now.saturating_sub(last) > self.policy.idle_timeout.saturating_add(REGISTRATION_TIMEOUT);
+        let count = if has_ended { 0 } else { count };
+        self.surplus_releases = match target.release.len() > target.lost.len() {
+            _ if count_before != self.count => (0, now),
+            true => (count + 1, now),
+            false => (count, last),
+        };
+        self.surplus_releases.0
     }
 
     /// The provider has not carried out the last target. Jobs may use the TaskManagers that it released until the next attempt,
     /// unless they `may_be_stopping`. The release of lost ones is always retried.
     pub fn abort(&mut self, ledger: &mut Ledger, target: &Target, may_be_stopping: bool) {
+        if target.replaces_unregistered {
+            self.unregistered_replaced_at = None;
+        }
+        if target.release.len() > target.lost.len() {
+            self.surplus_releases.0 = self.surplus_releases.0.saturating_sub(1);
+        }
         for name in target.release.iter().filter(|name| !may_be_stopping || self.lost_at.contains_key(name)) {
             self.released_at.remove(name);
             ledger.uncordon(name);
@@ -243,7 +290,11 @@ impl Provisioner {
         self.released_at.retain(|name, at| {
             // A new TaskManager may get the same name.
             self.idle_since.remove(name);
-            if self.lost_at.remove(name).is_some() || now.saturating_sub(*at) >= RELEASE_TIMEOUT {
+            let has_timed_out = now.saturating_sub(*at) >= RELEASE_TIMEOUT;
+            if has_timed_out && ledger.is_cordoned(name) {
+                self.not_stopped.insert(name.clone());
+            }
+            if self.lost_at.remove(name).is_some() || has_timed_out {
                 ledger.uncordon(name);
             }
             ledger.is_cordoned(name)

@@ -142,10 +142,12 @@ async fn run(mut provider: Box<dyn Provider>, resources: ResourceManagerHandle, 
     let mut backoff = Backoff::new(PLAN_INTERVAL, RESYNC_INTERVAL);
     let mut applied: Option<(u32, Instant)> = None;
     let mut logged: Option<(String, Instant)> = None;
+    let mut postponed_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(PLAN_INTERVAL).await;
         let Some(target) = resources.plan().await else { return };
-        let unchanged = applied.filter(|(count, _)| *count == target.count && target.release.is_empty());
+        let stops_some = !target.release.is_empty() || target.replaces_unregistered;
+        let unchanged = applied.filter(|(count, _)| *count == target.count && !stops_some);
         if unchanged.is_some_and(|(_, at)| at.elapsed() < RESYNC_INTERVAL) {
             continue;
         }
@@ -155,9 +157,10 @@ async fn run(mut provider: Box<dyn Provider>, resources: ResourceManagerHandle, 
             continue;
         }
         let Outcome { effect, mut status } = provider.apply(&target).await;
-        if target.is_overdue && status.failure().is_none() {
-            let timeout = format_duration(REGISTRATION_TIMEOUT);
-            status = Status::Failing(format!("no new TaskManager has registered for {timeout}: {}", status.text()));
+        postponed_since = (effect == Effect::Nothing).then(|| postponed_since.unwrap_or_else(Instant::now));
+        let postponed = postponed_since.map(|since| since.elapsed()).unwrap_or_default();
+        if let Some(problem) = missed_target(&target, postponed).filter(|_| status.failure().is_none()) {
+            status = Status::Failing(format!("{problem}: {}", status.text()));
         }
         match status.failure() {
             Some(failure)
@@ -181,6 +184,30 @@ async fn run(mut provider: Box<dyn Provider>, resources: ResourceManagerHandle, 
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }
+}
+
+/// Why the target is not reached although the provider reports no failure. `postponed` is how long the provider has not acted.
+fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
+    let timeout = format_duration(REGISTRATION_TIMEOUT);
+    let not_stopped: Vec<&str> = target.not_stopped.iter().map(|name| name.0.as_str()).collect();
+    Some(if target.is_overdue {
+        format!("no new TaskManager has registered for {timeout}")
+    } else if !not_stopped.is_empty() {
+        format!(
+            "the provider has not stopped {} after the release; stop TaskManagers that it did not start",
+            not_stopped.join(", ")
+        )
+    } else if target.is_churning {
+        let busy: Vec<&str> = target.busy.iter().map(|name| name.0.as_str()).collect();
+        format!(
+            "the provider keeps starting TaskManagers that are not needed, so it does not count one of [{}]",
+            busy.join(", ")
+        )
+    } else if postponed >= REGISTRATION_TIMEOUT {
+        format!("a scale-down has waited for {timeout}, for a rollout or for a busy pod that is not ready")
+    } else {
+        return None;
+    })
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ rules:
   # Its conditions say why pods are not created.
   - {apiGroups: [apps], resources: [deployments], resourceNames: [perennial-taskmanager], verbs: [get]}
   - {apiGroups: [apps], resources: [deployments/scale], resourceNames: [perennial-taskmanager], verbs: [patch]}
-  # To set the deletion cost, so that idle pods go first. RBAC cannot restrict this by label.
-  - {apiGroups: [""], resources: [pods], verbs: [patch]}
+  # To set the deletion cost, so that idle pods go first, and to delete pods that hang. RBAC cannot restrict this by label.
+  - {apiGroups: [""], resources: [pods], verbs: [patch, list, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -44,6 +44,12 @@ spec:
           ports:
             - {name: probes, containerPort: 6122}
             - {name: metrics, containerPort: 9249}
+          # The process answers. It does not depend on the JobManagers: their failover must not restart tasks.
+          livenessProbe:
+            httpGet: {path: /livez, port: probes}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           # A JobManager has accepted it.
           readinessProbe:
             httpGet: {path: /readyz, port: probes}

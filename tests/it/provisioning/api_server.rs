@@ -24,6 +24,8 @@ pub(super) struct State {
     pub(super) costs: BTreeMap<String, i32>,
     /// The pod with the lowest cost at the last scale-down.
     pub(super) deleted: Option<String>,
+    /// The pods of the Deployment that have not been deleted by name.
+    pub(super) pods: Vec<String>,
     pub(super) is_forbidden: bool,
     pub(super) exceeds_quota: bool,
     pub(super) are_pods_unready: bool,
@@ -42,7 +44,7 @@ impl State {
                 let quota = json!({"type": "ReplicaFailure", "status": status(self.exceeds_quota), "message": "exceeded quota"});
                 let updated = if self.is_rolling { 0 } else { self.replicas };
                 Some(json!({
-                    "spec": {"replicas": self.replicas},
+                    "spec": {"replicas": self.replicas, "selector": {"matchLabels": {"app": DEPLOYMENT}}},
                     "status": {"replicas": self.replicas, "updatedReplicas": updated, "conditions": [quota]},
                 }))
             }
@@ -58,6 +60,13 @@ impl State {
                 let cost = body.pointer("/metadata/annotations")?.get("controller.kubernetes.io/pod-deletion-cost")?;
                 self.costs.insert((*pod).to_owned(), cost.as_str()?.parse().ok()?);
                 Some(json!({"status": {"conditions": [{"type": "Ready", "status": status(!self.are_pods_unready)}]}}))
+            }
+            ("GET", ["api", "v1", "namespaces", NAMESPACE, "pods"]) => {
+                Some(json!({"items": Vec::from_iter(self.pods.iter().map(|pod| json!({"metadata": {"name": pod}})))}))
+            }
+            ("DELETE", ["api", "v1", "namespaces", NAMESPACE, "pods", pod]) => {
+                self.pods.retain(|name| name != pod);
+                Some(json!({}))
             }
             _ => None,
         }

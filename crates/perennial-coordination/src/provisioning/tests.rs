@@ -200,6 +200,45 @@ fn taskmanagers_that_never_register_are_overdue_until_the_demand_ends() {
     assert!(!world.check(&[(&[End(2)], 2, &[]), (&[Wait(30)], 1, &[])]).target.is_overdue);
 }
 
+#[test]
+fn taskmanagers_that_do_not_register_are_replaced_once_in_each_timeout() {
+    let mut world = World::new(0, 2);
+    for (events, replaces) in [
+        (&[Request(1, 2)][..], false),
+        (&[Wait(180)], true),
+        (&[Abort], true),
+        (&[Wait(179)], false),
+        (&[Wait(1)], true),
+        (&[Register(1, 2), Wait(600)], false),
+    ] {
+        world.step(events);
+        assert_eq!(world.target.replaces_unregistered, replaces, "{events:?}");
+    }
+}
+
+#[test]
+fn a_taskmanager_that_outlives_its_release_is_named_until_it_ends_or_is_used() {
+    for end in [Lose(1), Request(2, 1)] {
+        let mut world = running().check(&[(&[End(1)], 1, &[]), (&[Wait(30)], 0, &[1]), (&[Wait(29)], 0, &[])]);
+        assert_eq!(world.target.not_stopped, []);
+        world.step(&[Wait(1)]);
+        assert_eq!(world.target.not_stopped, [tm(1)]);
+        world.step(&[end]);
+        assert_eq!(world.target.not_stopped, []);
+    }
+}
+
+#[test]
+fn a_provider_that_keeps_replacing_released_taskmanagers_is_noticed() {
+    let mut world = running();
+    for round in 1..=3 {
+        assert!(!world.target.is_churning, "round {round}");
+        world = world.check(&[(&[Lose(2), Register(2, 2)], 1, &[]), (&[Wait(30)], 1, &[2]), (&[Abort], 1, &[2])]);
+    }
+    assert!(world.target.is_churning);
+    assert!(!world.check(&[(&[Lose(2), Wait(300)], 1, &[])]).target.is_churning);
+}
+
 /// A provider, with the numbers of its TaskManagers.
 #[derive(Default)]
 struct Provider(BTreeSet<u32>);

@@ -47,10 +47,13 @@ impl ShellCommand {
 
     async fn run(&self, target: &Target) -> Result<(), CommandError> {
         let release: Vec<&str> = target.release.iter().map(|name| name.0.as_str()).collect();
+        let registered: Vec<&str> = target.busy.iter().chain(&target.idle).map(|name| name.0.as_str()).collect();
         let child = Command::new("/bin/sh")
             .args(["-c", &self.line])
             .env("PERENNIAL_TASKMANAGERS", target.count.to_string())
             .env("PERENNIAL_RELEASE", release.join("\n"))
+            .env("PERENNIAL_REGISTERED", registered.join("\n"))
+            .env("PERENNIAL_REPLACE_UNREGISTERED", target.replaces_unregistered.to_string())
             .env("PERENNIAL_SLOTS", self.slots.to_string())
             // A TaskManager must not tell systemd that the JobManager's service is stopping.
             .env_remove("NOTIFY_SOCKET")

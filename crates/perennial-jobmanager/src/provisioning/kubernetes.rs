@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use kube::api::{GetParams, Patch, PatchParams};
+use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams};
 use kube::config::{InClusterError, KubeConfigOptions, KubeconfigError};
 use kube::core::{Request, request};
 use kube::{Client, Config};
@@ -108,6 +108,9 @@ impl Kubernetes {
                 Err(error) => return Ok(self.failed(Effect::Unknown, &error)),
             }
         }
+        if let Err(error) = delete_hung_pods(&client, &self.deployment, &deployment, target).await {
+            return Ok(self.failed(if is_applied { Effect::Unknown } else { Effect::Nothing }, &error));
+        }
         self.client = Some(client);
         let effect = if is_applied { Effect::Applied } else { Effect::Nothing };
         Ok(Outcome { effect, status: self.status(&deployment, wanted) })
@@ -165,6 +168,49 @@ async fn prepare_scale_down(client: &Client, deployment: &Value, target: &Target
     Ok(true)
 }
 
+/// Deletes the pods whose TaskManagers are lost or overdue. Their ReplicaSet keeps them otherwise, unless the replicas fall.
+async fn delete_hung_pods(client: &Client, name: &str, deployment: &Value, target: &Target) -> Result<(), ApiError> {
+    let labels = deployment.pointer("/spec/selector/matchLabels").and_then(Value::as_object);
+    let Some(labels) = labels.filter(|it| !it.is_empty() && (!target.lost.is_empty() || target.replaces_unregistered))
+    else {
+        return Ok(());
+    };
+    let selector: Vec<String> =
+        labels.iter().map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect();
+    let pods = Request::new(format!("/api/v1/namespaces/{}/pods", client.default_namespace()));
+    let listed = send(client, pods.list(&ListParams::default().labels(&selector.join(",")))?).await?;
+    let listed = listed.get("items").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    for pod in hung_pods(listed, name, target) {
+        match send(client, pods.delete(pod, &DeleteParams::default())?).await {
+            Ok(_) | Err(ApiError::Refused { code: 404, .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn hung_pods<'a>(pods: &'a [Value], deployment: &str, target: &Target) -> Vec<&'a str> {
+    let text = |pod: &'a Value, pointer| pod.pointer(pointer).and_then(Value::as_str);
+    let is_named =
+        |names: &[TaskManagerId], pod| names.iter().any(|name| Some(name.0.as_str()) == text(pod, "/metadata/name"));
+    let registered = [target.busy.as_slice(), &target.idle].concat();
+    // If TaskManagers are not named after their pods, a pod that seems unregistered may be busy.
+    let names_match = pods.iter().filter(|pod| is_named(&registered, pod)).count() == registered.len();
+    let is_overdue = |pod| {
+        target.replaces_unregistered
+            && names_match
+            && !is_named(&registered, pod)
+            && text(pod, "/status/phase") == Some("Running")
+    };
+    // A broad selector matches other pods too. A ReplicaSet is named after its Deployment, followed by a hash.
+    let is_foreign = |pod| {
+        let owner = text(pod, "/metadata/ownerReferences/0/name");
+        owner.is_some_and(|owner| owner.rsplit_once('-').is_none_or(|(name, _)| name != deployment))
+    };
+    let hung = pods.iter().filter(|pod| (is_named(&target.lost, pod) || is_overdue(pod)) && !is_foreign(pod));
+    hung.filter_map(|pod| text(pod, "/metadata/name")).collect()
+}
+
 /// Returns the pod, if it exists.
 async fn set_cost(client: &Client, pod: &TaskManagerId, cost: i32) -> Result<Option<Value>, ApiError> {
     let pods = Request::new(format!("/api/v1/namespaces/{}/pods", client.default_namespace()));
@@ -191,4 +237,32 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a str> {
     let found =
         conditions.find(|condition| field(condition, "type") == kind && field(condition, "status") == "True")?;
     Some(field(found, "message"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pods_that_are_certain_to_have_no_tasks_are_deleted() {
+        let pods = [
+            ("busy", "Running", "workers-5f"),
+            ("lost", "Running", "workers-5f"),
+            ("silent", "Running", "workers-5f"),
+            ("pending", "Pending", "workers-5f"),
+            ("jobmanager", "Running", "workers-jobmanager-7c"),
+        ];
+        let pods = pods.map(|(name, phase, owner)| {
+            json!({"metadata": {"name": name, "ownerReferences": [{"name": owner}]}, "status": {"phase": phase}})
+        });
+        for (busy, replaces_unregistered, expected) in
+            [("busy", false, &["lost"][..]), ("busy", true, &["lost", "silent"]), ("not-a-pod", true, &["lost"])]
+        {
+            let mut target = Target::default();
+            target.busy = vec![TaskManagerId(busy.to_owned())];
+            target.lost = ["lost", "another-deployment"].map(|name| TaskManagerId(name.to_owned())).into();
+            target.replaces_unregistered = replaces_unregistered;
+            assert_eq!(hung_pods(&pods, "workers", &target), expected);
+        }
+    }
 }
