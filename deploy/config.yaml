@@ -220,6 +220,11 @@
 # Takes a string.
 # jobmanager.backup.dir: ~
 
+# If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no job and no provider,
+# and writes no backups or archives.
+# Takes `true` or `false`.
+# jobmanager.backup.drill: false
+
 # Time from the start of one scheduled backup to the start of the next. 0 disables the schedule.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # jobmanager.backup.interval: 1 h

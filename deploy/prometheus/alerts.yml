@@ -25,6 +25,16 @@ groups:
         for: 15m
         annotations:
           summary: The cluster has had the warning {{ $labels.kind }} for 15 minutes. `perennial status` has the details.
+      - alert: BackupsFail
+        expr: max(perennial_health_reasons{kind="backup"}) > 0
+        for: 5m
+        annotations:
+          summary: Scheduled backups keep failing or do not complete. `perennial status` has the error.
+      - alert: TargetIsNotReached
+        expr: max by (kind, deployment) (perennial_actual{kind=~"running-jobs|taskmanagers"} < perennial_desired) >= 0
+        for: 10m
+        annotations:
+          summary: There have been too few {{ $labels.kind }} {{ $labels.deployment }} for 10 minutes.
       - alert: JobIsDown
         expr: max by (job_name) (flink_jobmanager_job_downtime) > 60e3
         annotations:

@@ -29,13 +29,16 @@ fn first_scale_up(cluster: &Cluster, job: &Submission) -> Result<Value> {
 
 /// The sink takes the same number of records at any parallelism.
 #[test]
-fn a_scale_up_that_does_not_help_is_remembered_across_a_failover() -> Result<()> {
+fn a_scale_up_that_does_not_help_is_undone_and_remembered_across_a_failover() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 8).start()?;
     let flags: Vec<&str> = OPTIONS.into_iter().flat_map(|option| ["-D", option]).collect();
     let job = cluster.submit_with("slow_sink", 1, &flags, &["--rate", "200"])?;
     let decision = first_scale_up(&cluster, &job)?;
-    let details = cluster.job(&job)?;
-    ensure!(details.pointer("/vertices/1/parallelism").and_then(Value::as_u64) > Some(1), "{details}");
+    let report = cluster.rest(&format!("/v1/cluster/jobs/{}/autoscaling", job.job))?.to_string();
+    ensure!(
+        report.contains("gained too little from the last scale-up") && report.contains("and was undone"),
+        "{report}"
+    );
 
     let (leader, _) = cluster.leader(LIMIT)?;
     drop(cluster.take_jobmanager(leader)?);

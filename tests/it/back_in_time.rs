@@ -100,7 +100,7 @@ fn a_restored_backup_goes_on_from_the_newest_checkpoint() -> Result<()> {
 }
 
 /// Somebody tries the backup out while its cluster lives. There not a file is touched, and the copy says why its job does not run. When production is
-/// gone for good, one mark is removed, and the copy goes on.
+/// gone for good, an operator says so, and the copy takes over.
 #[test]
 fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
     let shared = tempfile::tempdir()?;
@@ -120,7 +120,7 @@ fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
     copied.wait_ready()?;
     let denied = |copied: &Cluster| -> Result<String> {
         let listed = copied.run_cli(&["list"])?;
-        ensure!(listed.contains("was seen alive") && listed.contains("--fromSavepoint"), "{listed}");
+        ensure!(listed.contains("was seen alive") && listed.contains("perennial backup take-over"), "{listed}");
         Ok(listed)
     };
     wait_for("the copy to say why its job does not run", LIMIT, || denied(&copied))?;
@@ -145,9 +145,7 @@ fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
     // It is gone for good.
     production.kill_whole_taskmanager(0)?;
     production.jobmanager(0)?.kill()?;
-    let mut marks =
-        files(&checkpoints.join(&job.job)).into_iter().filter(|path| path.to_string_lossy().contains("/cluster-"));
-    marks.try_for_each(fs::remove_file)?;
+    copied.run_cli(&["backup", "take-over"])?;
     runs_again(&mut copied, &job, Instant::now())?;
     copied.run_cli(&["cancel", &job.job])?;
     copied.wait_state(&job, "CANCELED", LIMIT)?;

@@ -213,6 +213,11 @@ fn each_leader_writes_scheduled_backups_and_reports_failures() -> Result<()> {
     wait_positive("perennial_backup_failures_total")?;
     let first = index_of(&leader(&cluster)?)?;
     cluster.jobmanager(first)?.wait_said(&["backup failed", "Not a directory"], LIMIT)?;
+    wait_for("the verdict to name the failure", LIMIT, || {
+        let status = String::from_utf8(cluster.cli(&["status"]).output()?.stdout)?;
+        ensure!(status.contains("scheduled backups fail") && status.contains("Not a directory"), "{status}");
+        Ok(())
+    })?;
 
     fs::remove_file(&backups)?;
     wait_positive("perennial_backup_last_success_timestamp_seconds")?;

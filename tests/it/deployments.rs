@@ -7,18 +7,19 @@ use perennial_tests::{Cluster, Process, Submission, verify_exactly_once, wait_fo
 use serde_json::{Value, json};
 
 use crate::bad_input::refused;
+use crate::checkpoints::more;
 use crate::savepoints::path_in;
 use crate::{LIMIT, cluster};
 
 /// At the slow rates of these tests the input outlasts them. The last version reads the rest quickly.
-const COUNT: usize = 100_000;
+pub(crate) const COUNT: usize = 100_000;
 
 const SECRET: &str = "hunter2";
 
 const DEPLOY: [&str; 4] = ["deploy", "job.yaml", "-o", "json"];
 
 /// Another rate makes another version.
-fn job_file(cluster: &Cluster, parallelism: u32, rate: u32) -> String {
+pub(crate) fn job_file(cluster: &Cluster, parallelism: u32, rate: u32) -> String {
     format!(
         "name: counter
 artifact: {}
@@ -33,12 +34,12 @@ options:
     )
 }
 
-fn write(cluster: &Cluster, text: &str) -> Result<()> {
+pub(crate) fn write(cluster: &Cluster, text: &str) -> Result<()> {
     Ok(fs::write(cluster.dir().join("job.yaml"), text)?)
 }
 
 /// Applies a file, which must succeed with this action and revision. Returns the deployment's job.
-fn deploy(cluster: &Cluster, text: &str, action: &str, revision: u64) -> Result<Submission> {
+pub(crate) fn deploy(cluster: &Cluster, text: &str, action: &str, revision: u64) -> Result<Submission> {
     write(cluster, text)?;
     let answer: Value = serde_json::from_str(&cluster.run_cli(&DEPLOY)?)?;
     for (field, expected) in [("action", json!(action)), ("revision", json!(revision)), ("outcome", json!("deployed"))]
@@ -48,12 +49,12 @@ fn deploy(cluster: &Cluster, text: &str, action: &str, revision: u64) -> Result<
     job_in(&answer)
 }
 
-fn job_in(answer: &Value) -> Result<Submission> {
+pub(crate) fn job_in(answer: &Value) -> Result<Submission> {
     let job = answer.get("job").and_then(Value::as_str).with_context(|| format!("no job in {answer}"))?;
     Ok(Submission { job: job.to_owned() })
 }
 
-fn status(cluster: &Cluster) -> Result<Value> {
+pub(crate) fn status(cluster: &Cluster) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.run_cli(&["deployment", "get", "counter", "-o", "json"])?)?)
 }
 
@@ -149,6 +150,107 @@ fn a_submitted_job_becomes_a_deployment_through_its_savepoint() -> Result<()> {
     // The field stays in the file, and must not take the next version back in time.
     deploy(&cluster, &(job_file(&cluster, 2, 201) + &initial), "upgrade", 2)?;
     finish(&mut cluster, 3)
+}
+
+/// The owner of each retained snapshot, oldest first.
+fn retained(cluster: &Cluster) -> Result<Vec<Value>> {
+    let listed: Value = serde_json::from_str(&cluster.run_cli(&["savepoint", "list", "-o", "json"])?)?;
+    let owner = |it: &Value| it.get("owner").cloned().context("no owner");
+    listed.get("snapshots").and_then(Value::as_array).context("no snapshots")?.iter().map(owner).collect()
+}
+
+#[test]
+fn a_change_is_aborted_or_rolled_back_and_a_refused_savepoint_loses_nothing() -> Result<()> {
+    let mut cluster = cluster().taskmanagers(1, 2).start()?;
+    let first = deploy(&cluster, &job_file(&cluster, 2, 200), "start", 1)?;
+    refused(&cluster, &["deployment", "rollback", "counter"], &["does not store an earlier version"])?;
+
+    // It waits for a third slot.
+    write(&cluster, &job_file(&cluster, 3, 201))?;
+    cluster.run_cli(&["deploy", "-d", "job.yaml"])?;
+    cluster.run_cli(&["deployment", "abort", "counter"])?;
+    assert_eq!(cluster.state_and_restarts(&first)?, ("RUNNING".to_owned(), 0));
+    refused(&cluster, &["deployment", "abort", "counter"], &["no change in progress"])?;
+
+    deploy(&cluster, &job_file(&cluster, 2, 202), "upgrade", 3)?;
+    cluster.run_cli(&["deployment", "rollback", "counter"])?;
+    let job = deploy(&cluster, &job_file(&cluster, 2, 200), "unchanged", 4)?;
+    assert_eq!(status(&cluster)?["previous_revisions"], json!([3]));
+
+    let savepoint = path_in(&cluster.run_cli(&["savepoint", &job.job])?)?.display().to_string();
+    let lines = || Ok::<_, anyhow::Error>(verify_exactly_once(&cluster.dir().join("parts"))?.indices.len());
+    more_than(lines()?, lines)?;
+    more_than(lines()?, lines)?;
+    let back = ["deploy", "job.yaml", "--from-savepoint", &savepoint];
+    refused(&cluster, &back, &["revision 5 of counter was rolled back", "accept-inexact-output"])?;
+    finish(&mut cluster, 6)
+}
+
+fn more_than(before: usize, count: impl Fn() -> Result<usize>) -> Result<()> {
+    wait_for("more output", LIMIT, || {
+        ensure!(count()? > before, "no more than {before} lines");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()> {
+    let shared = tempfile::tempdir()?;
+    let directory = shared.path().display().to_string();
+    let mut cluster = cluster().taskmanagers(1, 1).config("execution.checkpointing.dir", &directory).start()?;
+    let artifact = cluster.artifact().display().to_string();
+    let file = |rate: u32, state: &str| {
+        format!(
+            "{{name: counter, artifact: {artifact}, entry: keyed_count, arguments: [--rate, {rate}], upgrade-mode: stateless, \
+             state: {state}, options: {{execution.checkpointing.interval: 100ms}}}}"
+        )
+    };
+    deploy(&cluster, &file(100, "running"), "start", 1)?;
+    deploy(&cluster, &file(101, "running"), "upgrade", 2)?;
+    deploy(&cluster, &file(102, "running"), "upgrade", 3)?;
+    more(&mut cluster, 1)?;
+    let owned = json!({"deployment": "counter"});
+    let wait_retained = |expected: &[Value]| {
+        wait_for("the retained checkpoints", LIMIT, || {
+            let owners = retained(&cluster)?;
+            ensure!(owners == expected, "{owners:?}");
+            Ok(())
+        })
+    };
+    wait_retained(&[owned.clone(), json!("job")])?;
+    deploy(&cluster, &file(102, "suspended"), "suspend", 4)?;
+    wait_retained(&[owned.clone(), owned])?;
+    let locations = cluster.run_cli(&["savepoint", "list", "-o", "name"])?;
+    let respelled = locations.lines().last().context("no checkpoint")?.replace("/chk-", "//chk-");
+    refused(&cluster, &["savepoint", "--dispose", &respelled], &["needs"])?;
+    cluster.run_cli(&["deployment", "delete", "counter"])?;
+    wait_retained(&[])?;
+    wait_for("the files to be deleted", LIMIT, || {
+        let left = crate::checkpoint_files::files(shared.path());
+        ensure!(left.is_empty(), "{left:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_retained_checkpoint_of_a_forgotten_job_is_listed_and_can_be_deleted() -> Result<()> {
+    let shared = tempfile::tempdir()?;
+    let builder = cluster().taskmanagers(1, 1).config("jobstore.expiration-time", "1");
+    let mut cluster = builder.config("execution.checkpointing.dir", &shared.path().display().to_string()).start()?;
+    let retention = "execution.checkpointing.externalized-checkpoint-retention=RETAIN_ON_CANCELLATION";
+    let flags = ["-D", "execution.checkpointing.interval=100ms", "-D", retention];
+    let job = cluster.submit_with("keyed_count", 1, &flags, &["--rate", "100"])?;
+    more(&mut cluster, 1)?;
+    cluster.run_cli(&["cancel", &job.job])?;
+    wait_for("the job to be forgotten", LIMIT, || {
+        ensure!(!cluster.run_cli(&["list", "-a"])?.contains(&job.job), "it is listed");
+        Ok(())
+    })?;
+    assert_eq!(retained(&cluster)?, ["user"]);
+    let location = cluster.run_cli(&["savepoint", "list", "-o", "name"])?;
+    cluster.run_cli(&["savepoint", "--dispose", location.trim()])?;
+    assert!(retained(&cluster)?.is_empty());
+    Ok(())
 }
 
 #[test]

@@ -40,6 +40,7 @@ mod released;
 mod requests;
 mod rescale;
 mod rest;
+mod restores;
 #[cfg(feature = "s3")]
 mod s3;
 mod savepoints;

@@ -124,6 +124,8 @@ fn all_that_is_documented_is_shown_and_the_dashboard_finds_it() -> Result<()> {
     let list = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
     let tls = certificates()?;
     let builder = cluster().jobmanagers(2).taskmanagers(2, 1).config("metrics.reporter.prom.port", &list);
+    let backups = tempfile::tempdir()?;
+    let builder = builder.config("jobmanager.backup.dir", &backups.path().display().to_string());
     let mut cluster = builder.config("security.ssl.dir", &tls.path().display().to_string()).start()?;
     let out = cluster.dir().join("out").display().to_string();
     let options = ["-D", "execution.checkpointing.interval=200ms"];

@@ -99,7 +99,10 @@ impl Generator<'_> {
         // It comes first, because only a leader with a quorum accepts it.
         if kinds.contains(&Kind::Deploy) {
             let rescale = format!("parallelism {}", self.parallelism());
-            groups.push(vec![format!("deploy {}", self.random.one_of(&["upgrade", "upgrade", "broken", &rescale]))]);
+            groups.push(vec![format!(
+                "deploy {}",
+                self.random.one_of(&["upgrade", "upgrade", "broken", "aborted", &rescale])
+            )]);
         }
         for kind in &kinds {
             let fault = self.fault(*kind);

@@ -35,7 +35,7 @@ impl Play<'_> {
         self.scratch.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Replaces the deployment if there is one, because only a new one starts from a savepoint.
+    /// Replaces the deployment if there is one, because only a new one starts from `initial-savepoint`.
     pub(super) fn create_deployment(&mut self, savepoint: Option<&str>) -> Result<(), Stop> {
         let name = self.deployment_name();
         let exists = self.journal.now().deployment.replace(name.clone()).is_some();
@@ -61,6 +61,10 @@ impl Play<'_> {
                 self.rollout.version += 1;
                 format!("deploy version {}", self.rollout.version)
             }
+            Change::Aborted => {
+                self.rollout.version += 1;
+                format!("deploy version {} and abort it", self.rollout.version)
+            }
             Change::Broken => "deploy a broken version".to_owned(),
             Change::Parallelism(parallelism) => {
                 self.load.parallelism = parallelism;
@@ -72,6 +76,10 @@ impl Play<'_> {
         self.rollout.is_disturbed = is_disturbed;
         self.rollout.previous_job = self.journal.now().job;
         self.apply(Some(change), None)?;
+        if change == Change::Aborted {
+            // It fails if the revision is deployed first, which `check_rollout` accepts.
+            _ = self.run(self.perennial().args(["deployment", "abort", &self.deployment_name()]))?;
+        }
         if change == Change::Broken || self.rollout.deployed != (self.rollout.version, self.load.parallelism) {
             self.rollout.revision += 1;
             self.rollout.pending = Some(change);
@@ -125,7 +133,8 @@ impl Play<'_> {
             }
         }
         let expected = if change == Change::Broken { RevisionOutcome::RolledBack } else { RevisionOutcome::Deployed };
-        let is_excused = self.rollout.is_disturbed && last.outcome != RevisionOutcome::Deployed;
+        let is_excused =
+            (self.rollout.is_disturbed || change == Change::Aborted) && last.outcome != RevisionOutcome::Deployed;
         if last.number == number && (last.outcome == expected || is_excused) {
             return Ok(());
         }

@@ -92,6 +92,8 @@ pub(crate) enum Change {
     Upgrade,
     /// A version whose tasks fail when they open.
     Broken,
+    /// An upgrade that `perennial deployment abort` follows at once.
+    Aborted,
     Parallelism(u32),
 }
 
@@ -280,8 +282,11 @@ impl Compiler {
             ["resubmit", "with", "parallelism", count] => Step::Fault(Fault::Resubmit(count.parse()?), None),
             ["deploy", "upgrade"] => Step::Fault(Fault::Deploy(Change::Upgrade), None),
             ["deploy", "broken"] => Step::Fault(Fault::Deploy(Change::Broken), None),
+            ["deploy", "aborted"] => Step::Fault(Fault::Deploy(Change::Aborted), None),
             ["deploy", "parallelism", count] => Step::Fault(Fault::Deploy(Change::Parallelism(count.parse()?)), None),
-            ["deploy", ..] => bail!("expected `deploy upgrade`, `deploy broken` or `deploy parallelism N`"),
+            ["deploy", ..] => {
+                bail!("expected `deploy upgrade`, `deploy broken`, `deploy aborted` or `deploy parallelism N`")
+            }
             ["rate", rate] => Step::Fault(Fault::Rate(rate.parse()?), None),
             ["heal"] => Step::Heal,
             ["start", who] => Step::Start(self.target(who)?),

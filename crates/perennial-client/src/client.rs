@@ -10,11 +10,11 @@ use bytes::Bytes;
 use perennial_base::{Backoff, BoxFuture, Patience};
 use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, PutArtifactError};
 use perennial_rpc::blob::BlobClient;
-use perennial_rpc::dispatcher::query::ClusterHealth;
+use perennial_rpc::dispatcher::query::{ClusterHealth, RetainedSnapshots};
 use perennial_rpc::dispatcher::{
     Answer, ApplyDeployment, CancelJobError, ClusterStatus, DeploymentError, DispatcherClient, DispatcherGateway,
-    DisposeSavepointError, JobSummaries, Query, RequestSnapshotError, RescaleJobError, SubmitJob, SubmitJobError,
-    TakeSnapshot, Unavailable,
+    DisposeSavepointError, JobSummaries, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SubmitJob,
+    SubmitJobError, TakeSnapshot, Unavailable,
 };
 use perennial_rpc::group::{
     ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
@@ -362,6 +362,30 @@ impl DispatcherGateway for Client {
             async move { endpoint.dispatcher.delete_deployment(name).await }
         })
         .await
+    }
+
+    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        self.at_any("roll back", |endpoint| {
+            let roll_back = roll_back.clone();
+            async move { endpoint.dispatcher.roll_back_deployment(roll_back).await }
+        })
+        .await
+    }
+
+    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
+        self.at_any("abort", |endpoint| {
+            let name = name.clone();
+            async move { endpoint.dispatcher.abort_deployment(name, revision).await }
+        })
+        .await
+    }
+
+    async fn take_over_jobs(&self) -> Result<(), GroupError> {
+        self.at_any("take over", |endpoint| async move { endpoint.dispatcher.take_over_jobs().await }).await
+    }
+
+    async fn retained_snapshots(&self) -> Result<Option<RetainedSnapshots>, Unavailable> {
+        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.retained_snapshots().await }).await
     }
 
     async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {

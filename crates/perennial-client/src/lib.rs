@@ -23,9 +23,9 @@ pub use perennial_rpc::artifact::{
 pub use perennial_rpc::dispatcher::{
     Answer, ApplyDeployment, Ask, CancelJobError, ClusterStatus, DeploymentError, DispatcherGateway,
     DisposeSavepointError, ExecutionSummary, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MemberRole,
-    MemberStatus, MemberSummary, Query, RequestSnapshotError, RescaleJobError, SnapshotOperation, SnapshotProgress,
-    SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable,
-    cluster_metrics,
+    MemberStatus, MemberSummary, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotOperation,
+    SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary,
+    Unavailable, cluster_metrics,
 };
 pub use perennial_rpc::group::{
     ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,

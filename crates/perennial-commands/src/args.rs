@@ -29,7 +29,7 @@ pub use cluster::{
     RaftCommand, RecoverCommand, SnapshotCommand, Status, TaskManagersCommand,
 };
 pub use demo::{Demo, DemoCommand};
-pub use deploy::{Deploy, DeploymentCommand};
+pub use deploy::{Change, Deploy, DeploymentCommand, Rollback};
 pub use jobs::{Cancel, Info, JobChoice, JobCommand, List, Rescale, Restore, Run, StandaloneJob};
 pub use snapshots::{SavepointCommand, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
 pub use sql::Sql;
@@ -212,7 +212,7 @@ pub enum ClientCommand {
     Run(Run),
     /// Start, upgrade, rescale or suspend a job to match a file; a version that fails is rolled back
     Deploy(Deploy),
-    /// List, show and delete the deployments that `deploy` has created
+    /// List, show, abort, roll back and delete the deployments that `deploy` has created
     #[command(visible_alias = "deployments")]
     Deployment {
         #[command(subcommand)]
@@ -231,7 +231,7 @@ pub enum ClientCommand {
     Cancel(Cancel),
     /// Change the parallelism of a running job; it continues from a fresh checkpoint
     Rescale(Rescale),
-    /// Take a savepoint of a job, which keeps running, or inspect savepoints and checkpoints
+    /// Take a savepoint of a job, which keeps running, or list and inspect savepoints and checkpoints
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Savepoint {
         #[command(subcommand)]

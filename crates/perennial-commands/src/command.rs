@@ -23,6 +23,7 @@ mod man;
 mod member;
 mod new;
 mod rescale;
+mod retained;
 mod run;
 mod savepoint;
 mod signals;

@@ -164,11 +164,13 @@ impl From<DeploymentError> for Failure {
         let hint = match error {
             DeploymentError::Unavailable(error) => return error.into(),
             DeploymentError::Busy { .. } => {
-                "perennial deployment list shows its phase; run this again when it has ended"
+                "perennial deployment list shows its phase; run this again when it has ended, or end it with perennial \
+                 deployment abort"
             }
             DeploymentError::CannotRestore { .. } => {
-                "nothing was changed; in the job file, `allow-non-restored-state: true` drops the state of removed \
-                 operators, and `upgrade-mode: stateless` drops all state; remove either line afterwards"
+                "nothing was changed; --from-savepoint restores one that `perennial savepoint list` shows. To give up \
+                 state instead, `allow-non-restored-state: true` in the job file drops that of removed operators, and \
+                 `upgrade-mode: stateless` all of it; remove either line afterwards"
             }
             _ => "nothing was changed",
         };

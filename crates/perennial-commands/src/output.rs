@@ -104,6 +104,12 @@ pub fn date(ms: u64) -> String {
     format!("{day:02}.{month:02}.{year} {:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
 }
 
+/// A number of bytes with one decimal, such as `1.5 MiB`.
+pub fn size(bytes: u64) -> String {
+    let unit = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, unit)| bytes >= *unit);
+    unit.map_or_else(|| format!("{bytes} bytes"), |(name, unit)| format!("{:.1} {name}", bytes as f64 / unit as f64))
+}
+
 /// A count with separated thousands: `1,234,567`.
 pub fn thousands(count: u64) -> String {
     let digits = count.to_string();

@@ -15,8 +15,8 @@ mod tests;
 use perennial_types::deployment::record::{Deployment, RestorePoint};
 use perennial_types::{JobId, JobStatus, VertexParallelism};
 
-pub use plan::{action, begin, restore_point, version};
-pub use reconcile::{Observed, RequestState, Step, reconcile, step_failed};
+pub use plan::{action, begin, earlier_version, restore_point, version};
+pub use reconcile::{AbortError, Observed, RequestState, Step, abort, reconcile, step_failed};
 
 /// What the log says of a deployment's latest job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,11 @@ impl JobState {
     /// Whether it has not ended.
     pub fn is_live(&self) -> bool {
         !self.status.is_globally_terminal()
+    }
+
+    /// Whether it was cancelled or stopped, or has reached the end of its input.
+    fn has_ended_without_failure(&self) -> bool {
+        matches!(self.status, JobStatus::Cancelling | JobStatus::Canceled | JobStatus::Finished)
     }
 
     /// Whether its sinks may have committed output, which rules out a rollback.

@@ -426,7 +426,7 @@ impl Job {
     /// What the job waits for, for people; empty when it waits for nothing.
     pub fn waiting_for(&self) -> &str {
         match &self.access {
-            Access::Denied(reason) if self.phase == Phase::Active => reason,
+            Access::Denied(reason) | Access::Awaited(reason) if self.phase == Phase::Active => reason,
             Access::Sought if self.waiting_for.is_empty() && !self.regions.all_running() => SOUGHT,
             _ => &self.waiting_for,
         }

@@ -24,6 +24,7 @@ use self::window::Window;
 use crate::tasks::{self, Task, Vertex};
 use crate::{HUNG_MS, Symptoms, span};
 
+pub use self::record::undoes_scale_up;
 pub use self::settings::AutoscalerSettings;
 
 /// Decisions without a rescale that are remembered.
@@ -39,6 +40,8 @@ pub struct Observation<'a> {
     pub job: Symptoms<'a>,
     /// Its newest rescale, whoever requested it.
     pub rescale: Option<&'a Rescale>,
+    /// The request that undid a scale-up of an earlier job of its deployment. It counts until this job is rescaled.
+    pub undone_scale_up: Option<RequestId>,
     /// Slots that it can get in addition to its own.
     pub available_slots: u32,
     /// When the recent leaderships began, in milliseconds of the Unix epoch.

@@ -3,6 +3,7 @@
 //! States that end by themselves within seconds, such as a deployment or a single restart, give no reason: scripts wait for the
 //! verdict and alerts fire on it.
 
+mod automation;
 mod jobs;
 mod members;
 #[cfg(test)]
@@ -16,6 +17,8 @@ use perennial_rpc::dispatcher::{ClusterStatus, JobSummary, TaskManagerSummary};
 use perennial_types::JobManagerId;
 
 use crate::{Symptoms, first_line, span};
+
+pub use self::automation::{Automation, Backups, with_automation, with_drill};
 
 /// How a member replied when it was asked for its status.
 #[derive(Debug, Clone, PartialEq)]

@@ -22,9 +22,12 @@ use perennial_types::{
 
 use self::tasks::{Task, Vertex};
 
-pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingRequest};
+pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingRequest, undoes_scale_up};
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
-pub use self::health::{Facts, LeaderFacts, Reply, health, with_provisioning, with_rollouts};
+pub use self::health::{
+    Automation, Backups, Facts, LeaderFacts, Reply, health, with_automation, with_drill, with_provisioning,
+    with_rollouts,
+};
 
 /// How long a failure is told of after the job has been restarted.
 const RECENT_MS: u64 = 300_000;

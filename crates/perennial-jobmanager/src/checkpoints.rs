@@ -39,10 +39,10 @@ use perennial_types::{
 use crate::attendance;
 
 pub(crate) use cluster_places::ClusterPlaces;
-pub(crate) use correction::Look;
+pub(crate) use correction::{Look, newest_complete};
 pub(crate) use in_cluster::{InCluster, hide_packs, state_files, stored_files};
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
-pub(crate) use predecessors::{Predecessors, Verdict};
+pub(crate) use predecessors::{Observer, Verdict, answers as predecessor_answers};
 pub(crate) use sample::sample_files;
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
 pub(crate) use sweep::{JobDirectory, clean_up, sweep, sweep_elsewhere};

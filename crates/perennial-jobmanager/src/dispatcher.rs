@@ -13,10 +13,10 @@ use perennial_rpc::dispatcher::query::LeaderChange;
 use perennial_rpc::dispatcher::{
     Answer, ApplyDeployment, CancelJobError, ClusterStatus, DeploymentError, DispatcherClient, DispatcherGateway,
     DisposeSavepointError, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MemberRole, MemberStatus,
-    MemberSummary, Query, RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError,
-    TakeSnapshot, Unavailable, query,
+    MemberSummary, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, Stale, StateAge, SubmitJob,
+    SubmitJobError, TakeSnapshot, Unavailable, query,
 };
-use perennial_rpc::group::Node;
+use perennial_rpc::group::{GroupError, Node};
 use perennial_rpc::taskmanager::{Inquiry, look};
 use perennial_rpc::transport;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
@@ -24,6 +24,7 @@ use perennial_types::planted::Bug;
 use perennial_types::{JobId, JobManagerId, Parallelism, RequestId};
 use tokio::sync::watch;
 
+use crate::backup::ScheduleStatus;
 use crate::blobs::Repair;
 use crate::health::{self, Peers};
 use crate::leader::{Leader, recorded_details, recorded_summary, unreadable};
@@ -53,6 +54,7 @@ pub(crate) struct Local {
     pub(crate) maintenance: watch::Receiver<bool>,
     pub(crate) repair: Repair,
     pub(crate) peers: Peers,
+    pub(crate) backups: watch::Receiver<ScheduleStatus>,
 }
 
 impl Local {
@@ -398,6 +400,40 @@ impl DispatcherGateway for DispatcherHandle {
         .await
     }
 
+    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        let roll_back = &roll_back;
+        self.at_leader(
+            |leader| async move { leader.roll_back_deployment(roll_back.clone()).await },
+            |client| async move { client.roll_back_deployment(roll_back.clone()).await },
+        )
+        .await
+    }
+
+    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
+        let name = &name;
+        self.at_leader(
+            |leader| async move { leader.abort_deployment(name.clone(), revision).await },
+            |client| async move { client.abort_deployment(name.clone(), revision).await },
+        )
+        .await
+    }
+
+    async fn take_over_jobs(&self) -> Result<(), GroupError> {
+        self.at_leader(
+            |leader| async move { leader.take_over_jobs().await },
+            |client| async move { client.take_over_jobs().await },
+        )
+        .await
+    }
+
+    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
+        self.at_leader(
+            |leader| async move { leader.retained_snapshots().await.map(Some) },
+            |client| async move { client.retained_snapshots().await },
+        )
+        .await
+    }
+
     async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         self.at_leader(
             |leader| async move { leader.deployments().await },
@@ -502,6 +538,22 @@ impl DispatcherGateway for LeaderOnly {
 
     async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
         lead_here(&self.role).await?.delete_deployment(name).await
+    }
+
+    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        lead_here(&self.role).await?.roll_back_deployment(roll_back).await
+    }
+
+    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
+        lead_here(&self.role).await?.abort_deployment(name, revision).await
+    }
+
+    async fn take_over_jobs(&self) -> Result<(), GroupError> {
+        lead_here(&self.role).await?.take_over_jobs().await
+    }
+
+    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
+        lead_here(&self.role).await?.retained_snapshots().await.map(Some)
     }
 
     async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {

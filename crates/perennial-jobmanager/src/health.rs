@@ -9,10 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
-use perennial_diagnosis::{Facts, LeaderFacts, Reply, health, with_provisioning, with_rollouts};
+use perennial_diagnosis::{
+    Automation, Facts, LeaderFacts, Reply, health, with_automation, with_drill, with_provisioning, with_rollouts,
+};
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
-use perennial_rpc::dispatcher::{Ask, DispatcherClient, Unavailable};
+use perennial_rpc::dispatcher::{Ask, DispatcherClient, JobSummary, Unavailable};
 use perennial_rpc::transport;
 use perennial_types::JobManagerId;
 use tokio::task::JoinSet;
@@ -21,6 +23,7 @@ use crate::dispatcher::Local;
 use crate::leader::Leader;
 use crate::provisioning::Status;
 use crate::role::{Role, RoleWatch};
+use crate::takeover::{Phase, UNCHECKED};
 
 /// Pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -177,10 +180,25 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     let switching = leader.switching_deployments()?;
     let rollouts =
         switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
-    let verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
-    if leader.settings.provisioning.is_none() {
-        return Ok(verdict);
+    let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
+    let mut requested = None;
+    if leader.settings.provisioning.is_some() {
+        let status = leader.resources.provider_status().await;
+        verdict = with_provisioning(verdict, status.as_ref().and_then(Status::failure));
+        requested = leader.resources.requested_taskmanagers().await;
     }
-    let status = leader.resources.provider_status().await;
-    Ok(with_provisioning(verdict, status.as_ref().and_then(Status::failure)))
+    let schedule = local.backups.borrow().clone();
+    let automation = Automation {
+        deployments: &leader.deployment_statuses()?,
+        taskmanagers: requested.map(|requested| (requested, taskmanagers.len() as u32)),
+        backups: schedule.backups(),
+    };
+    let verdict = with_automation(verdict, &automation);
+    let Phase::Drill(findings) = leader.takeover.phase() else { return Ok(verdict) };
+    let problem = |job: &JobSummary| match findings.get(&job.job) {
+        Some(finding) => finding.clone().err(),
+        None => (!job.status.is_globally_terminal()).then(|| UNCHECKED.to_owned()),
+    };
+    let problems = jobs.iter().filter_map(|job| Some((job.job, job.name.as_str(), problem(job)?)));
+    Ok(with_drill(verdict, &problems.collect::<Vec<_>>()))
 }

@@ -27,7 +27,7 @@ use tracing::{error, info, warn};
 
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
 use crate::attendance::{self, Answering, Attendance};
-use crate::backup::{Leases, Schedule};
+use crate::backup::{Leases, Schedule, ScheduleStatus};
 use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, BlobHandle, BlobStore, Repair};
 use crate::conversation::Attachments;
@@ -140,6 +140,7 @@ impl JobManager {
             let min_free = config.get(&options::JOBMANAGER_DATA_DIR_MIN_FREE_SPACE);
             let room = Room::watch(&tasks, data_dir.clone(), min_free, meta.clone());
             let maintenance = Maintenance::default();
+            let (backup_status, backups) = watch::channel(ScheduleStatus::default());
             let local = Local {
                 this,
                 meta: meta.clone(),
@@ -148,6 +149,7 @@ impl JobManager {
                 maintenance: maintenance.watch(),
                 peers: Peers::spawn(&tasks, meta.clone(), watched.clone()),
                 repair: repair.clone(),
+                backups,
             };
             let artifacts = ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, peers);
             let attendance = Attendance::default();
@@ -201,12 +203,12 @@ impl JobManager {
                 artifacts: artifacts.clone(),
                 blobs: blobs.clone(),
             };
+            schedule.spawn(&tasks, watched.clone(), backup_status);
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {
                 meta: meta.clone(),
                 role: watched.clone(),
                 process,
-                backups: schedule.spawn(&tasks, watched.clone()),
                 blobs: blobs.clone(),
                 artifacts: store,
                 local: local.clone(),

@@ -29,11 +29,12 @@ use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
 use crate::blobs::BlobHandle;
-use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse, Predecessors};
+use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse};
 use crate::masters::{JobMasterHandle, JobView, Mail};
 use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
 use crate::session::Sessions;
 use crate::settings::Checkpointing;
+use crate::takeover::{self, Takeover};
 use statistics::Statistics;
 
 /// Mail waiting for a JobMaster: the reports of a large job's deployment; senders wait when it is full.
@@ -79,8 +80,8 @@ pub(crate) struct About {
     pub(crate) is_found: bool,
     /// Where jobs of this leader keep checkpoints.
     pub(crate) in_use: Arc<InUse>,
-    /// The clusters whose metadata this one began with.
-    pub(crate) predecessors: Arc<Predecessors>,
+    /// Whether jobs from a backup may start.
+    pub(crate) takeover: Takeover,
 }
 
 impl About {
@@ -138,6 +139,8 @@ pub(crate) struct JobMaster {
     statistics: Statistics,
     /// Where checkpoints go, once it is known whose that is.
     claim: storage::Claim,
+    /// The changes of the takeover, while the job waits for it.
+    awaited_takeover: Option<watch::Receiver<takeover::Phase>>,
     roll_calls: roll_call::RollCalls,
     /// Deletes the files of checkpoints that do not count any more; ends with those that are gone. One at a time.
     cleaning: JoinSet<Result<Vec<CheckpointId>, CannotClaim>>,
@@ -195,6 +198,7 @@ impl JobMaster {
             first_checkpoint: None,
             statistics,
             claim: storage::Claim::new(&about),
+            awaited_takeover: None,
             cleaning: JoinSet::new(),
             cleaning_elsewhere: JoinSet::new(),
             roll_calls: roll_call::RollCalls::default(),
@@ -211,12 +215,7 @@ impl JobMaster {
 
     /// Runs the job until it has ended and is cleaned up.
     pub(crate) async fn run(mut self) {
-        let mut events = vec![Event::Start];
-        let has_directory =
-            self.about.checkpointing.when.interval.is_some() || self.job.checkpoints().counter() > CheckpointId(0);
-        if self.about.is_found && has_directory {
-            events.insert(0, self.seek_directory());
-        }
+        let mut events: Vec<Event> = self.admit().into_iter().chain([Event::Start]).collect();
         while !self.closed {
             for event in events {
                 crash_points::before(&event, |checkpoint| self.job.checkpoints().is_requested(checkpoint));
@@ -298,6 +297,7 @@ impl JobMaster {
                 Vec::new()
             }
             news = self.claim.news() => self.on_directory_news(news),
+            Some(Ok(())) = async { Some(self.awaited_takeover.as_mut()?.changed().await) } => Vec::from_iter(self.admit()),
             () = news(self.offers.clone()) => self.read_offer(),
             () = self.pace.due() => Vec::new(),
         }

@@ -12,7 +12,9 @@ mod jobs;
 mod metrics;
 mod recover;
 mod rescale;
+mod retained;
 mod snapshots;
+mod takeover;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, error, info, info_span};
 
 use crate::alignment::GroupWatermarks;
-use crate::checkpoints::{self, ClusterPlaces, InUse, Predecessors};
+use crate::checkpoints::{self, ClusterPlaces, InUse};
 use crate::ended::{EndedJob, EndedJobs};
 use crate::job_master::JobMaster;
 use crate::masters::{JobMasterHandle, Masters};
@@ -38,6 +40,7 @@ use crate::resource_manager::{ResourceManager, ResourceManagerHandle};
 use crate::retention;
 use crate::session::Sessions;
 use crate::settings::Settings;
+use crate::takeover::Takeover;
 
 pub(crate) use answers::{recorded_details, recorded_summary};
 pub(crate) use attach::NotRegistered;
@@ -69,7 +72,9 @@ pub(crate) struct Leader {
     started: Instant,
     /// Where its jobs keep checkpoints.
     in_use: Arc<InUse>,
-    predecessors: Arc<Predecessors>,
+    pub(crate) takeover: Takeover,
+    /// Held while the takeover is completed, which a user and the leader's own task may both begin.
+    completing_takeover: tokio::sync::Mutex<()>,
     /// Whether all members know checkpoints that the cluster keeps itself.
     cluster_places: ClusterPlaces,
     /// When a write with an unknown outcome may last have been tried.
@@ -102,11 +107,12 @@ impl Leader {
         let unverified = deployments::unverified_jobs(&meta.state())?;
         let awaited = recover::awaited(&recovered);
         let expected = awaited.taskmanagers.clone();
-        let this = Self::with_ledger((epoch, cluster, index), meta, settings, ended, ledger, expected);
+        let this = Self::with_ledger((epoch, cluster, index), meta, settings, ended, ledger, expected)?;
         for job in recovered {
             this.take_over(job, &lost, &unverified);
         }
         this.tasks.spawn("deployments", OnError::Report, deployments::supervise(Arc::clone(&this)));
+        this.tasks.spawn("takeover", OnError::Report, takeover::run(Arc::clone(&this)));
         this.record_take_over(awaited);
         this.clean_up_ended();
         info!(%epoch, jobs, elapsed_ms = begun.elapsed().as_millis() as u64, "leading");
@@ -120,7 +126,8 @@ impl Leader {
         ended: EndedJobs,
         ledger: Ledger,
         expected: BTreeSet<TaskManagerId>,
-    ) -> Arc<Self> {
+    ) -> Result<Arc<Self>, ReadError> {
+        let takeover = Takeover::new(meta.state(), settings.is_drill)?;
         let tasks = TaskGroup::new();
         let masters = Arc::new(Masters::default());
         let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline));
@@ -149,7 +156,8 @@ impl Leader {
             epoch,
             cluster,
             in_use,
-            predecessors: Arc::new(Predecessors::new(meta.clone(), settings.places.clone())),
+            takeover,
+            completing_takeover: tokio::sync::Mutex::default(),
             meta,
             settings,
             masters,
@@ -168,7 +176,7 @@ impl Leader {
         });
         tasks.spawn("autoscaler", OnError::Report, autoscale::run(Arc::clone(&this)));
         tasks.spawn("retention", OnError::Report, retention::run(Arc::clone(&this), tasks.token().clone()));
-        this
+        Ok(this)
     }
 
     /// Ends everything this leadership does here. TaskManagers are told nothing.
@@ -203,6 +211,7 @@ impl Leader {
                 this.ended.insert(job, Some(EndedJob::from(&*view)));
             }
             this.job_ended.notify_one();
+            this.token().run_until_cancelled(this.clean_up_late_uploads(job)).await;
             Ok(())
         });
     }

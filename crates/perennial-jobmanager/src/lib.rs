@@ -45,6 +45,7 @@ mod role;
 mod room;
 mod session;
 mod settings;
+mod takeover;
 
 pub use artifacts::ArtifactHandle;
 pub use blobs::BlobHandle;

@@ -44,7 +44,6 @@ pub struct JobManagerMetrics {
     pub(crate) meta: MetaStore,
     pub(crate) role: RoleWatch,
     pub(crate) process: watch::Receiver<ProcessMetrics>,
-    pub(crate) backups: watch::Receiver<ScheduleStatus>,
     pub(crate) blobs: BlobHandle,
     pub(crate) artifacts: Arc<ArtifactStore>,
     pub(crate) local: Local,
@@ -111,7 +110,7 @@ impl JobManagerMetrics {
 
     fn show_backups(&self, all: &mut Exposition) {
         let none = Labels::default();
-        let ScheduleStatus { failures, newest_ms } = *self.backups.borrow();
+        let ScheduleStatus { failures, newest_ms, .. } = *self.local.backups.borrow();
         let help = "Scheduled backups that have failed on this JobManager.";
         all.add_own("backup_failures_total", help, Kind::Counter, &none, MetricValue::count(failures));
         let help = "Unix time of the newest scheduled backup that this JobManager knows; 0 if it knows none.";
@@ -176,12 +175,21 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
         let (labels, is_it) = (none.with("verdict", verdict.as_str()), MetricValue::Flag(health.verdict() == verdict));
         all.add_own("health", "1 for the verdict of perennial status, 0 for the others.", Kind::Gauge, &labels, is_it);
     }
-    for (kind, name, verdict) in ReasonKind::ALL {
+    for (kind, name, verdict) in ReasonKind::rules() {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
         let severity = if verdict == Verdict::Healthy { "warning" } else { verdict.as_str() };
         let labels = none.with_exact("kind", name).with("severity", severity);
         let help = "Reasons and warnings of this kind in the verdict.";
         all.add_own("health_reasons", help, Kind::Gauge, &labels, MetricValue::count(count as u64));
+    }
+    for setpoint in &health.setpoints {
+        let labels = none.with_exact("kind", &setpoint.kind).with_exact("deployment", &setpoint.subject);
+        let help = "The target of a value that the leader controls.";
+        all.add_own("desired", help, Kind::Gauge, &labels, MetricValue::count(setpoint.desired));
+        if let Some(actual) = setpoint.actual {
+            let help = "The current value of what the leader controls.";
+            all.add_own("actual", help, Kind::Gauge, &labels, MetricValue::count(actual));
+        }
     }
     for member in &health.members {
         let labels = none.with_exact("member", &member.name);

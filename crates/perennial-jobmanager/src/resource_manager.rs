@@ -64,6 +64,7 @@ enum Request {
     Abort { target: Target, may_be_stopping: bool },
     Report { status: Status },
     ProviderStatus { answer: oneshot::Sender<Option<Status>> },
+    Requested { answer: oneshot::Sender<Option<u32>> },
 }
 
 /// Reaches the ResourceManager. After the end of its leadership nothing said to it has an effect.
@@ -157,6 +158,13 @@ impl ResourceManagerHandle {
         self.inbox.send(Request::ProviderStatus { answer }).await.ok()?;
         status.await.ok()?
     }
+
+    /// How many TaskManagers the last target asked for.
+    pub(crate) async fn requested_taskmanagers(&self) -> Option<u32> {
+        let (answer, count) = oneshot::channel();
+        self.inbox.send(Request::Requested { answer }).await.ok()?;
+        count.await.ok()?
+    }
 }
 
 /// A registered TaskManager.
@@ -179,6 +187,7 @@ pub(crate) struct ResourceManager {
     /// `None` in a standalone cluster.
     provisioner: Option<Provisioner>,
     provider_status: Option<Status>,
+    requested_taskmanagers: Option<u32>,
     known: BTreeMap<TaskManagerId, Known>,
     /// TaskManagers that run something by the log and have not come to this leader.
     expected: BTreeSet<TaskManagerId>,
@@ -211,6 +220,7 @@ impl ResourceManager {
             heartbeat_timeout: settings.heartbeat_timeout,
             provisioner: settings.provisioning.as_ref().map(|options| Provisioner::new(options.policy, &mut ledger)),
             provider_status: None,
+            requested_taskmanagers: None,
             ledger,
             known,
             expected,
@@ -287,7 +297,9 @@ impl ResourceManager {
             Request::Silences { answer } => _ = answer.send(self.silences()),
             Request::Plan { answer } => {
                 if let Some(provisioner) = &mut self.provisioner {
-                    _ = answer.send(provisioner.plan(&mut self.ledger, self.started.elapsed()));
+                    let target = provisioner.plan(&mut self.ledger, self.started.elapsed());
+                    self.requested_taskmanagers = Some(target.count);
+                    _ = answer.send(target);
                     // A release may have timed out.
                     self.grant();
                 }
@@ -303,6 +315,7 @@ impl ResourceManager {
                 self.grant();
             }
             Request::ProviderStatus { answer } => _ = answer.send(self.provider_status.clone()),
+            Request::Requested { answer } => _ = answer.send(self.requested_taskmanagers),
         }
     }
 

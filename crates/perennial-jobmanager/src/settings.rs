@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) heartbeat_timeout: Duration,
     /// `None` for a standalone cluster.
     pub(crate) provisioning: Option<Provisioning>,
+    /// `jobmanager.backup.drill`.
+    pub(crate) is_drill: bool,
     /// After this a command counts as failed.
     pub(crate) command_deadline: Duration,
     /// Ended jobs that stay listed.
@@ -69,6 +71,7 @@ impl Settings {
         provisioning: Option<Provisioning>,
     ) -> Self {
         let heartbeat_timeout = config.get(&options::HEARTBEAT_TIMEOUT);
+        let is_drill = config.get(&options::JOBMANAGER_BACKUP_DRILL);
         // Other processes take it for the same place.
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         Self {
@@ -79,7 +82,8 @@ impl Settings {
                 reconciliation: heartbeat_timeout,
             },
             heartbeat_timeout,
-            provisioning,
+            provisioning: provisioning.filter(|_| !is_drill),
+            is_drill,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
             job_expiration: config.get(&options::JOBSTORE_EXPIRATION_TIME),

@@ -132,6 +132,11 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
             deployment::store(view, entry, *deployment, submit, retain_checkpoints)
         }
         Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
+        Command::EnableRevisions => raise(view, crate::REVISIONS),
+        Command::RetirePredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
+            None => Ok((Outcome::Ignored, Vec::new())),
+            Some(_) => Ok((Outcome::Done, vec![put::<kv::retired::Retired>(&cluster, &())])),
+        },
         Command::MeetPredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),
             Some(known) => {

@@ -23,7 +23,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
 /// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 4;
+pub const COMMANDS_READ: u32 = 5;
 
 /// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
 pub const CORRECTIONS: u32 = 1;
@@ -37,6 +37,10 @@ pub const PACKED_FILES: u32 = 3;
 
 /// Members of this level understand [`Command::EnableDeployments`], [`Command::StoreDeployment`] and [`Command::RemoveDeployment`].
 pub const DEPLOYMENTS: u32 = 4;
+
+/// Members of this level understand [`Command::EnableRevisions`], [`Command::RetirePredecessor`], and deployments that store earlier
+/// versions or restore a savepoint.
+pub const REVISIONS: u32 = 5;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -295,6 +299,13 @@ pub enum Command {
         /// Without effect unless this is the index of the stored one.
         index: u64,
     },
+    /// Raises the level to [`REVISIONS`]. Older members stop at this entry.
+    EnableRevisions,
+    /// This cluster takes over the jobs of a cluster that it was restored from, for good. Without effect for other clusters.
+    RetirePredecessor {
+        /// The predecessor.
+        cluster: ClusterId,
+    },
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -404,6 +415,8 @@ impl Command {
             Self::EnableDeployments => "EnableDeployments",
             Self::StoreDeployment { .. } => "StoreDeployment",
             Self::RemoveDeployment { .. } => "RemoveDeployment",
+            Self::EnableRevisions => "EnableRevisions",
+            Self::RetirePredecessor { .. } => "RetirePredecessor",
         }
     }
 }

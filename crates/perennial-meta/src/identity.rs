@@ -192,7 +192,8 @@ impl Identity {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Some(format!(
                     "{this} belongs to cluster {ours}, {} to cluster {theirs}; correct `jobmanager.raft.peers`, or give one of \
-                     them another `jobmanager.data-dir`",
+                     them another `jobmanager.data-dir`. After a restore, they have restored different backups: restore the same \
+                     backup-N.manifest into empty data directories on all JobManagers",
                     self.caller(from)
                 ));
             }

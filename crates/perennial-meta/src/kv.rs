@@ -13,6 +13,7 @@
 //! | `05` | [`predecessor`] | cluster | a cluster whose metadata this one began with |
 //! | `06` | [`level`] | – | which commands every member has to read |
 //! | `07` | [`inherited`] | job, submission time | its checkpoint counter in the restored snapshot |
+//! | `08` | [`retired`] | cluster | that its jobs were taken over |
 //! | `10` | [`job`] | job | what changes of a job |
 //! | `11` | [`job_graph`] | job | plan and graph |
 //! | `12` | [`request`] | request | the job it made |
@@ -52,6 +53,7 @@ pub(crate) mod predecessor;
 pub(crate) mod removed_member;
 pub(crate) mod request;
 pub(crate) mod rescale;
+pub(crate) mod retired;
 pub(crate) mod snapshot_requests;
 pub(crate) mod take_over;
 pub(crate) mod upload;

@@ -71,7 +71,7 @@ mod wire;
 
 pub use command::{
     CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, Command, DEPLOYMENTS, DecodeCommandError, Outcome,
-    PACKED_FILES,
+    PACKED_FILES, REVISIONS,
 };
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};

@@ -219,7 +219,7 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
                 let key = kv::predecessor::Predecessors::key(&cluster);
                 put(&key, &kv::predecessor::Predecessors::encode(&predecessor))?;
             }
-            for job in inventory.jobs.iter().filter(|job| !job.head.status.is_globally_terminal()) {
+            for job in &inventory.jobs {
                 let key = kv::inherited::Inherited::key(&(job.head.job, job.head.submitted_ms));
                 put(&key, &kv::inherited::Inherited::encode(&job.checkpoint_head.counter))?;
             }

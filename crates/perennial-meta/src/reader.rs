@@ -56,6 +56,23 @@ impl StateReader {
         Ok(read::<kv::inherited::Inherited>(&Shared(&self.state), &(job, head.submitted_ms))?)
     }
 
+    /// The predecessors whose jobs this cluster has not taken over.
+    pub fn pending_predecessors(&self) -> Result<Vec<Predecessor>, ReadError> {
+        let mut pending = Vec::new();
+        for predecessor in self.predecessors()? {
+            if read::<kv::retired::Retired>(&Shared(&self.state), &predecessor.cluster)?.is_none() {
+                pending.push(predecessor);
+            }
+        }
+        Ok(pending)
+    }
+
+    /// Whether the log still has a job's checkpoints as the restored snapshot had them. Resuming the job raises its counter first.
+    pub fn is_as_restored(&self, job: JobId) -> Result<bool, ReadError> {
+        let Some(restored) = self.inherited(job)? else { return Ok(false) };
+        Ok(self.checkpoint_head(job)?.unwrap_or_default().counter <= restored)
+    }
+
     /// One job.
     pub fn job(&self, job: JobId) -> Result<Option<JobRecord>, ReadError> {
         self.job_head(job)?.map_or(Ok(None), |head| self.with_graph(head))

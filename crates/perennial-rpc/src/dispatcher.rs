@@ -25,10 +25,11 @@ use perennial_types::{
     TaskMetrics, VertexId,
 };
 
+use crate::group::GroupError;
 use crate::taskmanager::Hardware;
 
 pub use client::DispatcherClient;
-pub use deployment::{ApplyDeployment, DeploymentError};
+pub use deployment::{ApplyDeployment, DeploymentError, RollBackDeployment};
 pub use metrics::cluster_metrics;
 pub use query::{Answer, Ask, Query};
 pub use server::DispatcherServer;
@@ -71,6 +72,27 @@ pub trait DispatcherGateway: Send + Sync + 'static {
     /// deployment exists.
     async fn delete_deployment(&self, _name: String) -> Result<bool, DeploymentError> {
         Err(DeploymentError::unsupported_by("this gateway"))
+    }
+
+    /// Like [`apply_deployment`](Self::apply_deployment), with a version that the deployment has stored.
+    async fn roll_back_deployment(&self, _roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        Err(DeploymentError::unsupported_by("this gateway"))
+    }
+
+    /// Ends a revision that is in progress, and restarts the previous version if that was stopped. Resolves once the request is
+    /// committed. Without effect if the revision has ended.
+    async fn abort_deployment(&self, _name: String, _revision: u64) -> Result<(), DeploymentError> {
+        Err(DeploymentError::unsupported_by("this gateway"))
+    }
+
+    /// Declares the cluster that this one was restored from lost for good. Resolves once the inherited jobs may run.
+    async fn take_over_jobs(&self) -> Result<(), GroupError> {
+        Err(GroupError::Refused("this gateway is of an older version".to_owned()))
+    }
+
+    /// All retained checkpoints and savepoints; `None` if the asked member or the leader is of a release that cannot list them.
+    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
+        Ok(None)
     }
 
     /// All deployments, ordered by name. A release without deployments has none.

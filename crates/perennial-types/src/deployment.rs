@@ -139,7 +139,7 @@ pub struct Revision {
     pub action: DeploymentAction,
     /// Its executable.
     pub artifact: ArtifactDigest,
-    /// The highest parallelism in its spec.
+    /// The highest parallelism that it starts with, which may be that of an earlier rescale.
     pub parallelism: u32,
     /// Its result.
     pub outcome: RevisionOutcome,
@@ -189,6 +189,15 @@ pub struct DeploymentStatus {
     pub is_deleting: bool,
     /// The latest revisions, oldest first.
     pub history: Vec<Revision>,
+    /// The highest parallelism in the spec of the deployed revision.
+    #[serde(default)]
+    pub desired_parallelism: Option<u32>,
+    /// The highest parallelism of its job now, unless the job has ended.
+    #[serde(default)]
+    pub parallelism: Option<u32>,
+    /// The revisions that it can be rolled back to, oldest first.
+    #[serde(default)]
+    pub previous_revisions: Vec<u64>,
 }
 
 /// The answer to an applied spec or a dry run.
@@ -203,12 +212,15 @@ pub struct DeploymentPlan {
     pub checked_against: Option<String>,
     /// What happens to each operator's state in it.
     pub operators: Vec<OperatorPlan>,
+    /// The highest parallelism that the job starts with, if it keeps an earlier rescale instead of the spec's parallelism.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_parallelism: Option<u32>,
 }
 
 impl DeploymentPlan {
     /// A plan that restores no state.
     pub fn new(action: DeploymentAction, revision: u64) -> Self {
-        Self { action, revision, checked_against: None, operators: Vec::new() }
+        Self { action, revision, checked_against: None, operators: Vec::new(), kept_parallelism: None }
     }
 }
 

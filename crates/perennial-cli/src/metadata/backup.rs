@@ -1,12 +1,12 @@
-//! `perennial backup create|list|verify|restore`.
+//! `perennial backup create|list|verify|restore|take-over`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::BoxFuture;
-use perennial_client::{ArtifactGateway, Client, GroupGateway};
+use perennial_client::{ArtifactGateway, Client, DispatcherGateway, GroupGateway};
 use perennial_commands::args::{BackupCommand, Format, Global};
-use perennial_commands::output::{self, Progress};
+use perennial_commands::output::{self, Progress, size};
 use perennial_commands::{Exit, Failure, StopSignals, settings};
 use perennial_jobmanager::backup::{
     self, BackupError, Cluster, JobSummary, Manifest, OnDamage, Repository, Target, Transfer,
@@ -50,6 +50,10 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
                 created.location,
                 describe(&created.manifest)
             ))?;
+        }
+        BackupCommand::TakeOver => {
+            settings::client(global, config)?.take_over_jobs().await?;
+            output::line("this cluster has taken over the jobs of the backup; do not start the old cluster again")?;
         }
         BackupCommand::List { directory, output } => list(&directory, output.format, config)?,
         BackupCommand::Verify { backup } => {
@@ -148,11 +152,6 @@ fn bar(verb: &str, (done, total): (u64, u64)) -> String {
     let Some(percent) = done.min(total).saturating_mul(100).checked_div(total) else { return String::new() };
     let filled = "#".repeat(percent as usize * BAR_WIDTH / 100);
     format!("{verb} [{filled:-<BAR_WIDTH$}] {percent:3} % of {}", size(total))
-}
-
-fn size(bytes: u64) -> String {
-    let unit = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, unit)| bytes >= *unit);
-    unit.map_or_else(|| format!("{bytes} bytes"), |(name, unit)| format!("{:.1} {name}", bytes as f64 / unit as f64))
 }
 
 fn describe(manifest: &Manifest) -> String {

@@ -39,7 +39,9 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let tls = RestServer::new(config)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let service = Service::of_this_process()?;
-    let archives = config.get(&options::JOBMANAGER_ARCHIVE_DIR).map(|directory| Places::new(config).open(&directory));
+    let archives =
+        config.get(&options::JOBMANAGER_ARCHIVE_DIR).filter(|_| !config.get(&options::JOBMANAGER_BACKUP_DRILL));
+    let archives = archives.map(|directory| Places::new(config).open(&directory));
     let archives = archives.transpose().context("jobmanager.archive.fs.dir");
     let archives = archives.map_err(|error| Failure::new(Exit::Usage, error))?;
     for problem in settings::unserved_places(config) {

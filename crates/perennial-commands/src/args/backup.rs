@@ -53,4 +53,6 @@ pub enum BackupCommand {
         #[arg(long)]
         skip_damaged: bool,
     },
+    /// In a restored cluster, declare the old cluster permanently lost and start its jobs; this cannot be undone
+    TakeOver,
 }

@@ -12,6 +12,16 @@ pub struct Deploy {
     /// YAML file with the job's name, artifact, arguments, parallelism and options
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
+    #[command(flatten)]
+    pub change: Change,
+}
+
+/// Options of the commands that create a revision.
+#[derive(Debug, Args)]
+pub struct Change {
+    /// Start from this savepoint or checkpoint instead of the latest state, which is restored if the job fails
+    #[arg(long, value_name = "PATH")]
+    pub from_savepoint: Option<String>,
     /// Return when the change is accepted, without waiting for its outcome
     #[arg(short, long)]
     pub detached: bool,
@@ -38,6 +48,14 @@ pub enum DeploymentCommand {
         #[command(flatten)]
         output: Output,
     },
+    /// End the change in progress; the previous version keeps running, or restarts from its last checkpoint
+    Abort {
+        /// Name of the deployment
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// Deploy an earlier version again, with the latest state or from a savepoint
+    Rollback(Rollback),
     /// Cancel a deployment's job and remove the deployment. By default its checkpoints are deleted too; to keep its
     /// state, `stop` the job first
     Delete {
@@ -45,4 +63,23 @@ pub enum DeploymentCommand {
         #[arg(value_name = "NAME")]
         name: String,
     },
+}
+
+/// Options of `deployment rollback`.
+#[derive(Debug, Args)]
+pub struct Rollback {
+    /// Name of the deployment
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Revision of the version, as `deployment get` lists it. By default the version before the current one
+    #[arg(long, value_name = "N")]
+    pub to_revision: Option<u64>,
+    /// Drop the state of operators that the version does not have, instead of refusing it
+    #[arg(long)]
+    pub allow_non_restored_state: bool,
+    /// Let exactly-once sinks write again what they have committed since the savepoint
+    #[arg(long, requires = "from_savepoint")]
+    pub accept_inexact_output: bool,
+    #[command(flatten)]
+    pub change: Change,
 }

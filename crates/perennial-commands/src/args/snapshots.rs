@@ -12,7 +12,7 @@ pub struct TakeSavepoint {
     /// Job name, id or unique id prefix
     #[arg(value_name = "JOB", required_unless_present = "dispose")]
     pub job: Option<JobName>,
-    /// Delete the savepoint in this directory instead
+    /// Delete the savepoint or retained checkpoint at this location instead
     #[arg(short = 'd', long, value_name = "PATH", conflicts_with_all = ["job", "directory", "detached", "trigger_id"])]
     pub dispose: Option<String>,
     /// Directory or URI for the savepoint. By default, execution.checkpointing.savepoint-dir, else cluster storage
@@ -86,6 +86,11 @@ pub enum SavepointType {
 /// Commands about savepoints.
 #[derive(Debug, Subcommand)]
 pub enum SavepointCommand {
+    /// List the retained checkpoints and savepoints of the cluster, with their sizes and owners
+    List {
+        #[command(flatten)]
+        output: Output,
+    },
     /// Copy a savepoint or checkpoint to a directory of this machine
     Get {
         /// Source location, such as cluster:/JOB/savepoint-1

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use perennial_client::{
-    ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, SubmitError, SubmitJobError, query,
+    ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, RollBackDeployment, SubmitError,
+    SubmitJobError, query,
 };
 use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase, UpgradeMode};
 use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings};
@@ -15,9 +16,9 @@ use tokio::time::{Instant, sleep};
 
 use super::deployment::{POLL, find};
 use super::kept;
-use super::run::{bring, connect_during, with_upload_progress};
+use super::run::{bring, connect_during, location, with_upload_progress};
 use super::signals::StopSignals;
-use crate::args::{Deploy, Global};
+use crate::args::{Change, Deploy, Global, Rollback};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
@@ -43,17 +44,44 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     let scratch = tempfile::tempdir().context("no temporary directory")?;
     let prepared = connect_during(&client, Box::pin(spec::prepare(&file, scratch.path(), config))).await?;
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
-    request.dry_run = options.dry_run;
+    request.dry_run = options.change.dry_run;
+    request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
     let plan = apply(&client, request, &prepared.artifact, config).await?;
     drop(scratch);
+    report(&client, file.name, plan, &options.change).await
+}
 
-    let mut answer = Answer { name: file.name, plan, outcome: None, reason: None, job: None, savepoint: None };
+/// `perennial deployment rollback`.
+pub(super) async fn roll_back(client: &Client, options: Rollback) -> Result<Exit, Failure> {
+    find(client, &options.name).await?;
+    let mut request = RollBackDeployment::new(&options.name);
+    request.revision = options.to_revision;
+    request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
+    request.allow_non_restored_state = options.allow_non_restored_state;
+    request.accept_inexact_output = options.accept_inexact_output;
+    request.dry_run = options.change.dry_run;
+    let plan = client.roll_back_deployment(request).await.map_err(|error| match error {
+        DeploymentError::CannotRestore { .. } => Failure::new(Exit::Refused, error).hint(
+            "nothing was changed; --from-savepoint restores one that `perennial savepoint list` shows, and \
+             --allow-non-restored-state drops the state of operators that the version does not have",
+        ),
+        error => error.into(),
+    })?;
+    report(client, options.name, plan, &options.change).await
+}
+
+/// Waits for the outcome of an accepted change, and prints it.
+async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &Change) -> Result<Exit, Failure> {
+    if let Some(kept) = plan.kept_parallelism {
+        eprintln!("note: the job keeps the parallelism {kept} of an earlier rescale; `perennial rescale` changes it");
+    }
+    let mut answer = Answer { name, plan, outcome: None, reason: None, job: None, savepoint: None };
     let details = format!("perennial deployment get {} shows its revisions", answer.name);
     if !options.dry_run {
         let continues = format!("the change continues without this command; {details}");
         let mut signals = StopSignals::listen()?;
         tokio::select! {
-            followed = follow(&client, &mut answer, options.detached) => {
+            followed = follow(client, &mut answer, options.detached) => {
                 followed.map_err(|failure| if failure.is_unavailable() { failure.hint(&continues) } else { failure })?;
             }
             _ = signals.next() => {
@@ -73,14 +101,14 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     Err(Failure::new(Exit::Failed, error).hint(details))
 }
 
-/// Uploads the artifact and the initial savepoint if the cluster lacks them, and waits for an earlier change to end.
+/// Uploads the artifact and the savepoint if the cluster lacks them, and waits for an earlier change to end.
 async fn apply(
     client: &Client,
     mut request: ApplyDeployment,
     artifact: &Artifact,
     config: &Configuration,
 ) -> Result<DeploymentPlan, Failure> {
-    let mut savepoint = request.spec.initial_savepoint.clone();
+    let mut savepoint = savepoint_of(&mut request).clone();
     let mut is_uploaded = false;
     let mut busy_since: Option<Instant> = None;
     loop {
@@ -103,8 +131,9 @@ async fn apply(
                     }
                     error => Failure::from(error),
                 })?;
-                eprintln!("uploaded a copy of the initial savepoint, because the JobManagers cannot read it");
-                request.spec.initial_savepoint = Some(uploaded.path);
+                let initial = if request.from_savepoint.is_some() { "" } else { "initial " };
+                eprintln!("uploaded a copy of the {initial}savepoint, because the JobManagers cannot read it");
+                *savepoint_of(&mut request) = Some(uploaded.path);
             }
             Err(busy @ DeploymentError::Busy { .. }) if may_wait => {
                 if busy_since.is_none() {
@@ -124,8 +153,16 @@ async fn apply(
     }
 }
 
+/// The savepoint that a request may start from.
+fn savepoint_of(request: &mut ApplyDeployment) -> &mut Option<String> {
+    if request.from_savepoint.is_some() { &mut request.from_savepoint } else { &mut request.spec.initial_savepoint }
+}
+
 /// Points out that the job's state is not what the user may expect.
 fn note_on_state(request: &ApplyDeployment, plan: &DeploymentPlan) -> Option<&'static str> {
+    if request.from_savepoint.is_some() {
+        return None;
+    }
     let starts_job = matches!(plan.action, DeploymentAction::Start | DeploymentAction::Upgrade);
     let initial = &request.spec.initial_savepoint;
     if starts_job && plan.checked_against.is_none() {

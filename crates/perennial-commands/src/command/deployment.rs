@@ -1,4 +1,4 @@
-//! `perennial deployment`: lists, shows and deletes what `perennial deploy` has created.
+//! `perennial deployment`: lists, shows, aborts, rolls back and deletes what `perennial deploy` has created.
 
 use std::time::{Duration, Instant};
 
@@ -6,8 +6,9 @@ use anyhow::anyhow;
 use perennial_client::{Client, DispatcherGateway};
 use perennial_types::Configuration;
 use perennial_types::config::options;
-use perennial_types::deployment::DeploymentStatus;
+use perennial_types::deployment::{DeploymentStatus, RevisionOutcome};
 
+use super::deploy;
 use crate::args::{DeploymentCommand, Global};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -25,9 +26,15 @@ pub(crate) async fn run(command: DeploymentCommand, global: &Global, config: &Co
         DeploymentCommand::Get { name, output } => {
             let status = find(&client, &name).await?;
             output::show(output.format, [&name], &status, || {
-                format!("{}\n\n{}", overview(std::slice::from_ref(&status)), history(&status))
+                let previous: Vec<String> = status.previous_revisions.iter().map(u64::to_string).collect();
+                let previous =
+                    (!previous.is_empty()).then(|| format!("Revisions to roll back to: {}", previous.join(", ")));
+                let parts = [overview(std::slice::from_ref(&status)), history(&status)].into_iter().chain(previous);
+                parts.collect::<Vec<_>>().join("\n\n")
             })?;
         }
+        DeploymentCommand::Abort { name } => abort(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
+        DeploymentCommand::Rollback(options) => return deploy::roll_back(&client, options).await,
         DeploymentCommand::Delete { name } => delete(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
     }
     Ok(Exit::Done)
@@ -38,6 +45,31 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<DeploymentStatus
         Failure::new(Exit::NotFound, anyhow!("deployment `{name}` does not exist"))
             .hint("perennial deployment list shows the deployments")
     })
+}
+
+async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+    let roll_back = format!("perennial deployment rollback {name} returns to the previous version");
+    let status = find(client, name).await?;
+    let Some(number) = status.history.last().filter(|_| status.phase.is_some()).map(|last| last.number) else {
+        return Err(Failure::new(Exit::Refused, anyhow!("deployment {name} has no change in progress")).hint(roll_back));
+    };
+    client.abort_deployment(name.to_owned(), number).await?;
+    let start = Instant::now();
+    loop {
+        let revision = find(client, name).await?.history.into_iter().find(|revision| revision.number == number);
+        match revision.map(|revision| revision.outcome) {
+            Some(RevisionOutcome::InProgress) if start.elapsed() > timeout => {
+                let error = anyhow!("revision {number} of {name} is still being rolled back");
+                return Err(Failure::new(Exit::TimedOut, error).hint("the rollback continues without this command"));
+            }
+            Some(RevisionOutcome::InProgress) => tokio::time::sleep(POLL).await,
+            Some(RevisionOutcome::Deployed) => {
+                let error = anyhow!("revision {number} of {name} was deployed before it could be aborted");
+                return Err(Failure::new(Exit::Failed, error).hint(roll_back));
+            }
+            _ => return output::line(format_args!("Aborted revision {number} of {name}.")),
+        }
+    }
 }
 
 async fn delete(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
@@ -62,9 +94,21 @@ fn overview(all: &[DeploymentStatus]) -> String {
             format!("{}: {progress}", last.action)
         });
         let state = if status.is_deleting { "deleting".to_owned() } else { status.state.to_string() };
-        [status.name.clone(), cell(status.revision), state, cell(status.job), cell(status.job_status), cell(change)]
+        let parallelism = match status.parallelism.zip(status.desired_parallelism) {
+            Some((actual, desired)) if actual != desired => format!("{actual} (file: {desired})"),
+            _ => cell(status.parallelism),
+        };
+        [
+            status.name.clone(),
+            cell(status.revision),
+            state,
+            cell(status.job),
+            cell(status.job_status),
+            cell(change),
+            parallelism,
+        ]
     });
-    output::table(["NAME", "REVISION", "DESIRED", "JOB", "STATUS", "LAST CHANGE"], rows)
+    output::table(["NAME", "REVISION", "DESIRED", "JOB", "STATUS", "LAST CHANGE", "PARALLELISM"], rows)
 }
 
 fn history(status: &DeploymentStatus) -> String {

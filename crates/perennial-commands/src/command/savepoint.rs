@@ -11,24 +11,31 @@ use perennial_state::{
 use perennial_types::{CheckpointMetadata, Configuration, Home, OperatorId, SnapshotKind, error_chain};
 use serde::Serialize;
 
-use super::kept;
 use super::run::{location, prepare};
+use super::{kept, retained};
 use crate::args::{Format, Global, JobChoice, SavepointCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
 pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let (SavepointCommand::Inspect { path, .. }
-    | SavepointCommand::Check { path, .. }
-    | SavepointCommand::Get { path, .. }) = &command;
-    let places = match Home::of(path) {
-        Home::Cluster => kept::places(config, settings::client(global, config)?),
-        Home::Storage => Places::new(config),
+    let places = |path: &str| -> Result<Places, Failure> {
+        Ok(match Home::of(path) {
+            Home::Cluster => kept::places(config, settings::client(global, config)?),
+            Home::Storage => Places::new(config),
+        })
     };
     match command {
-        SavepointCommand::Get { path, directory } => blocking(move || get(&places, &path, &directory)).await,
-        SavepointCommand::Inspect { path, output } => blocking(move || inspect(&places, &path, output.format)).await,
+        SavepointCommand::List { output } => retained::list(&settings::client(global, config)?, output.format).await,
+        SavepointCommand::Get { path, directory } => {
+            let places = places(&path)?;
+            blocking(move || get(&places, &path, &directory)).await
+        }
+        SavepointCommand::Inspect { path, output } => {
+            let places = places(&path)?;
+            blocking(move || inspect(&places, &path, output.format)).await
+        }
         SavepointCommand::Check { path, allow_non_restored, choice, output } => {
+            let places = places(&path)?;
             let found = blocking(move || read(&places, &path)).await?;
             check(found, allow_non_restored, &choice, output.format, global, config).await
         }

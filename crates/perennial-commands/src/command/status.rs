@@ -163,6 +163,7 @@ fn answer(seen: &Seen) -> serde_json::Value {
         "verdict": seen.summary(),
         "health": health.verdict(),
         "reasons": health.reasons,
+        "setpoints": health.setpoints,
         "cluster": cluster.cluster,
         "from": cluster.from,
         "epoch": cluster.epoch,
@@ -234,6 +235,14 @@ fn tables(seen: &Seen) -> String {
         });
         let table = output::table(["TASKMANAGER", "HOST", "PID", "FREE/SLOTS", "HEARTBEAT"], rows);
         parts.push(format!("\n{table}"));
+    }
+    if !health.setpoints.is_empty() {
+        let rows = health.setpoints.iter().map(|setpoint| {
+            let deployment = if setpoint.subject.is_empty() { "-" } else { &setpoint.subject };
+            let actual = setpoint.actual.map_or_else(|| "-".to_owned(), |actual| actual.to_string());
+            [setpoint.kind.clone(), deployment.to_owned(), setpoint.desired.to_string(), actual]
+        });
+        parts.push(format!("\n{}", output::table(["TARGET", "DEPLOYMENT", "DESIRED", "ACTUAL"], rows)));
     }
     let refused = taskmanagers.iter().filter(|taskmanager| taskmanager.stale_commands > 0);
     let refused: Vec<String> = refused.map(|one| format!("{} by {}", one.stale_commands, one.id)).collect();

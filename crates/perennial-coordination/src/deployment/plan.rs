@@ -10,12 +10,13 @@ use super::{JobState, latest_state};
 /// Revisions in a deployment's history.
 pub(super) const HISTORY_MAX: usize = 64;
 
-/// What applying a spec does; `None` if it has to wait for another change.
+/// What applying a version does; `None` if it has to wait for another change.
 ///
 /// It is compared with the stored spec and not with the running job, so that an unchanged file does not undo a rescale.
-pub fn action(deployment: &Deployment, job: Option<&JobState>, spec: &DeploymentSpec) -> Option<DeploymentAction> {
+pub fn action(deployment: &Deployment, job: Option<&JobState>, target: &Version) -> Option<DeploymentAction> {
+    let spec = &target.spec;
     let is_same = |other: &DeploymentSpec| {
-        other.artifact == spec.artifact && other.plan == spec.plan && other.state == spec.state
+        is_same_program(other, spec) && other.state == spec.state && target.savepoint.is_none()
     };
     if deployment.is_deleting {
         return None;
@@ -35,11 +36,17 @@ pub fn action(deployment: &Deployment, job: Option<&JobState>, spec: &Deployment
         Some(_) if job.is_some_and(|job| job.is_stopped) => DeploymentAction::Start,
         Some(_) if is_unchanged => DeploymentAction::Unchanged,
         Some(JobStatus::Finished) => DeploymentAction::Start,
+        Some(_) if target.savepoint.is_some() => DeploymentAction::Upgrade,
         Some(_) if current.is_some_and(|current| differs_only_in_parallelism(current, spec)) => {
             DeploymentAction::Rescale
         }
         Some(_) => DeploymentAction::Upgrade,
     })
+}
+
+/// Whether two specs run the same artifact with the same arguments and options.
+pub(super) fn is_same_program(one: &DeploymentSpec, other: &DeploymentSpec) -> bool {
+    one.artifact == other.artifact && one.plan == other.plan
 }
 
 /// Chaining and exchanges depend on the parallelism, and a rescale can change neither.
@@ -53,13 +60,37 @@ fn differs_only_in_parallelism(old: &DeploymentSpec, new: &DeploymentSpec) -> bo
     shape(old) == shape(new) && old.graph.edges == new.graph.edges
 }
 
-/// The next version. If the spec does not change the parallelism, it keeps what the job has been rescaled to.
-pub fn version(deployment: &Deployment, job: Option<&JobState>, spec: DeploymentSpec) -> Version {
+/// The next version. If the spec does not change the parallelism, it keeps what the job has been rescaled to, up to `kept_max`.
+/// With `None` it has the spec's parallelism.
+pub fn version(
+    deployment: &Deployment,
+    job: Option<&JobState>,
+    spec: DeploymentSpec,
+    kept_max: Option<u32>,
+) -> Version {
     let planned = spec.graph.parallelism();
     let current = current(deployment, job).filter(|current| current.spec.graph.parallelism() == planned);
-    let rescaled = current.map(|current| Parallelism::Vertices(current.parallelism.into_iter().collect()));
+    let rescaled = current.zip(kept_max).map(|(current, max)| {
+        let limit = |vertex| planned.iter().find(|(id, _)| *id == vertex).map_or(max, |(_, own)| max.max(*own));
+        Parallelism::Vertices(current.parallelism.into_iter().map(|(id, count)| (id, count.min(limit(id)))).collect())
+    });
     let parallelism = rescaled.and_then(|rescaled| spec.graph.at_parallelism(&rescaled).ok()).unwrap_or(planned);
-    Version { revision: deployment.history.last().map_or(1, |last| last.number + 1), spec, parallelism }
+    Version {
+        revision: deployment.history.last().map_or(1, |last| last.number + 1),
+        spec,
+        parallelism,
+        savepoint: None,
+    }
+}
+
+/// The stored version of a revision; by default the one that was deployed before the current version.
+pub fn earlier_version(deployment: &Deployment, revision: Option<u64>) -> Option<&Version> {
+    match revision {
+        None => deployment.previous.last(),
+        Some(number) => {
+            deployment.previous.iter().chain(&deployment.current).find(|version| version.revision == number)
+        }
+    }
 }
 
 /// The deployed version, at the parallelism that its job has now.
@@ -72,8 +103,12 @@ fn current(deployment: &Deployment, job: Option<&JobState>) -> Option<Version> {
     Some(current)
 }
 
-/// What a spec would start from now.
-pub fn restore_point(deployment: &Deployment, job: Option<&JobState>, spec: &DeploymentSpec) -> Option<RestorePoint> {
+/// What a version would start from now.
+pub fn restore_point(deployment: &Deployment, job: Option<&JobState>, version: &Version) -> Option<RestorePoint> {
+    let spec = &version.spec;
+    if let Some(location) = version.savepoint.clone() {
+        return Some(RestorePoint { location, job: None });
+    }
     if !deployment.has_run {
         return spec.initial_savepoint.clone().map(|location| RestorePoint { location, job: None });
     }
@@ -84,7 +119,7 @@ pub fn restore_point(deployment: &Deployment, job: Option<&JobState>, spec: &Dep
 pub fn begin(mut deployment: Deployment, job: Option<&JobState>, revision: Revision, rollout: Rollout) -> Deployment {
     deployment.current = current(&deployment, job);
     if !deployment.has_run {
-        deployment.restore = restore_point(&deployment, job, &rollout.target.spec);
+        deployment.restore = restore_point(&deployment, job, &rollout.target);
     }
     let deployed = deployment.current.as_ref().map(|current| current.revision);
     if deployment.history.len() >= HISTORY_MAX

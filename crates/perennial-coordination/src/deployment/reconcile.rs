@@ -8,6 +8,7 @@ use perennial_types::deployment::{
 };
 use perennial_types::{JobId, JobStatus, RequestId, SnapshotKind, VertexParallelism, format_duration};
 
+use super::plan::is_same_program;
 use super::{JobState, latest_state, restore_point};
 
 /// Restarts after which a new version is rolled back whatever their cause: a kill for lack of memory looks like any other loss.
@@ -15,6 +16,9 @@ const RESTARTS_MAX: u32 = 3;
 
 /// How long a version without checkpoints must not fail.
 const PROBATION: Duration = Duration::from_secs(3);
+
+/// Earlier versions that a deployment stores. Each pins its artifact, and is rewritten with every step.
+pub(super) const PREVIOUS_MAX: usize = 3;
 
 /// The inputs of a decision, besides the deployment.
 #[derive(Debug, Clone)]
@@ -87,9 +91,14 @@ pub enum Step {
 pub fn reconcile(deployment: &Deployment, observed: &Observed) -> Step {
     let job = observed.job.as_ref();
     if deployment.is_deleting {
-        return job
-            .filter(|job| job.is_live())
-            .map_or(Step::Remove, |job| Step::Cancel { job: job.id, successor: None });
+        return match job.filter(|job| job.is_live()) {
+            Some(job) => Step::Cancel { job: job.id, successor: None },
+            // Unpinning a job discards its checkpoints, unless its options retain them.
+            None if deployment.pinned_jobs().next().is_some() => {
+                store(Deployment { job: None, restore: None, superseded: None, ..deployment.clone() })
+            }
+            None => Step::Remove,
+        };
     }
     if let Some(rollout) = &deployment.rollout {
         return Decision { deployment, rollout, observed }.step();
@@ -129,6 +138,33 @@ pub fn step_failed(
     }
 }
 
+/// Why a revision cannot be aborted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AbortError {
+    /// The job carries out the rescale, not the deployment.
+    #[error("a rescale cannot be aborted; it fails by itself if it gets no slots within slot.request.timeout")]
+    Rescaling,
+    /// The job is already being cancelled.
+    #[error("the job is already being suspended; deploy it with `state: running` to resume it")]
+    Suspending,
+}
+
+/// The deployment after a user has aborted a revision; `None` if that revision has ended or is already being rolled back.
+pub fn abort(deployment: &Deployment, observed: &Observed, revision: u64) -> Result<Option<Deployment>, AbortError> {
+    const REASON: &str = "a user has aborted it";
+    let rollout = deployment.rollout.as_ref().filter(|it| it.target.revision == revision && !deployment.is_deleting);
+    let Some(rollout) = rollout else { return Ok(None) };
+    let decision = Decision { deployment, rollout, observed };
+    Ok(match rollout.phase {
+        RolloutPhase::Rescaling => return Err(AbortError::Rescaling),
+        RolloutPhase::Switching if !decision.should_run() => return Err(AbortError::Suspending),
+        RolloutPhase::RollingBack => None,
+        RolloutPhase::Verifying if decision.has_target_committed() => None,
+        RolloutPhase::Switching | RolloutPhase::Verifying => Some(decision.roll_back(REASON)),
+        _ => Some(decision.failed(REASON)),
+    })
+}
+
 struct Decision<'a> {
     deployment: &'a Deployment,
     rollout: &'a Rollout,
@@ -144,6 +180,9 @@ impl Decision<'_> {
         }
         match (phase, self.live_job()) {
             (RolloutPhase::Verifying, _) => self.verify(),
+            _ if self.is_interrupted() => {
+                store(self.failed("the job was stopped or cancelled, or finished, during the change"))
+            }
             (RolloutPhase::Switching | RolloutPhase::RollingBack, Some(job)) => {
                 Step::Cancel { job: job.id, successor: self.should_run().then_some(self.rollout.next_job) }
             }
@@ -159,6 +198,23 @@ impl Decision<'_> {
         }
     }
 
+    /// Whether the job that an upgrade replaces has ended for another reason than the upgrade or a failure. Neither the new version nor a
+    /// rollback may start it again.
+    fn is_interrupted(&self) -> bool {
+        let Some(job) = self.observed.job.as_ref().filter(|_| self.is_upgrade()) else { return false };
+        match self.rollout.phase {
+            RolloutPhase::Preparing | RolloutPhase::Savepoint | RolloutPhase::Checkpoint => {
+                job.has_ended_without_failure()
+            }
+            RolloutPhase::Switching => job.is_stopped && !job.is_live(),
+            _ => false,
+        }
+    }
+
+    fn is_upgrade(&self) -> bool {
+        self.deployment.history.last().is_some_and(|last| last.action == DeploymentAction::Upgrade)
+    }
+
     fn rescale(&self, job: &JobState) -> Step {
         match &self.observed.request {
             RequestState::Absent => {
@@ -167,9 +223,14 @@ impl Decision<'_> {
             // A rescale has its own timeouts, but never ends in a job that keeps failing.
             RequestState::Pending => Step::Wait,
             RequestState::Reshaped if !self.has_timed_out() => Step::Wait,
-            RequestState::Reshaped | RequestState::Completed(_) => {
-                store(revise(self.deployed(), |revision| revision.job = Some(job.id)))
+            RequestState::Reshaped => {
+                let timeout = format_duration(self.timeout());
+                store(self.failed(&format!(
+                    "the job did not run at the new parallelism within {timeout}; it was {}",
+                    job.status
+                )))
             }
+            RequestState::Completed(_) => store(revise(self.deployed(), |revision| revision.job = Some(job.id))),
             RequestState::Failed(reason) => store(self.failed(reason)),
         }
     }
@@ -224,7 +285,7 @@ impl Decision<'_> {
     }
 
     fn switch(&self) -> Step {
-        let needs_state = self.deployment.has_run && self.rollout.target.spec.upgrade_mode != UpgradeMode::Stateless;
+        let needs_state = self.deployment.has_run && self.continues_state();
         if needs_state && latest_state(self.deployment, self.observed.job.as_ref()).is_none() {
             return store(self.failed("the job has no checkpoint; the upgrade mode stateless starts without one"));
         }
@@ -236,7 +297,7 @@ impl Decision<'_> {
             return store(self.deployed());
         }
         let Rollout { target, next_job, .. } = self.rollout;
-        let restore = restore_point(self.deployment, self.observed.job.as_ref(), &target.spec);
+        let restore = restore_point(self.deployment, self.observed.job.as_ref(), target);
         let next = revise(self.enter(RolloutPhase::Verifying), |revision| revision.job = Some(*next_job));
         self.submit(next, target, restore.map(|restore| restore.location))
     }
@@ -275,8 +336,8 @@ impl Decision<'_> {
             let next = revise(self.verified(), |revision| revision.job = Some(self.rollout.next_job));
             return self.submit(next, &self.rollout.target, restore);
         }
-        let was_running = self.deployment.history.last().is_some_and(|last| last.action == DeploymentAction::Upgrade);
-        match self.deployment.current.as_ref().filter(|_| was_running) {
+        let was_stopped = job.is_some_and(|job| job.is_stopped);
+        match self.deployment.current.as_ref().filter(|_| self.is_upgrade() && !was_stopped) {
             Some(previous) => self.submit(self.conclude(RevisionOutcome::RolledBack), previous, restore),
             None => store(self.conclude(RevisionOutcome::Failed)),
         }
@@ -315,11 +376,24 @@ impl Decision<'_> {
 
     fn deployed(&self) -> Deployment {
         let next = revise(self.conclude(RevisionOutcome::Deployed), |revision| revision.reason = None);
-        Deployment { current: Some(self.rollout.target.clone()), ..next }
+        let current = Version { savepoint: None, ..self.rollout.target.clone() };
+        let mut previous = next.previous.clone();
+        previous.extend(next.current.clone());
+        previous.retain(|version| !is_same_program(&version.spec, &current.spec));
+        previous.drain(..previous.len().saturating_sub(PREVIOUS_MAX));
+        Deployment { current: Some(current), previous, ..next }
     }
 
     fn verified(&self) -> Deployment {
-        Deployment { has_run: true, restore: None, ..self.deployed() }
+        let discontinued = self.deployment.restore.as_ref().filter(|_| !self.continues_state());
+        let superseded = discontinued.and_then(|restore| restore.job).or(self.deployment.superseded);
+        Deployment { has_run: true, restore: None, superseded, ..self.deployed() }
+    }
+
+    /// Whether the new version starts from the latest state.
+    fn continues_state(&self) -> bool {
+        let target = &self.rollout.target;
+        target.savepoint.is_none() && target.spec.upgrade_mode != UpgradeMode::Stateless
     }
 
     fn has_target_committed(&self) -> bool {

@@ -204,7 +204,86 @@ fn a_deployment_is_removed_after_its_job_has_ended() {
     world.deployment.is_deleting = true;
     assert!(matches!(world.decide(), Step::Cancel { successor: None, .. }));
     world.play(&[Ends]);
-    assert_eq!(world.decide(), Step::Remove);
+    assert_eq!((world.decide(), world.deployment.pinned_jobs().count()), (Step::Remove, 0));
+}
+
+#[test]
+fn a_job_that_a_user_ends_during_an_upgrade_stays_ended() {
+    let rows: [&[Event]; 4] =
+        [&[Stopped], &[Cancelled, Prepared, Ends], &[Prepared, Stopped, RequestFails], &[Prepared, Cancelled, Ends]];
+    for events in rows {
+        let mut world = running();
+        world.apply(&spec(2, 2, LastState));
+        world.play(events);
+        world.play(&[Seconds(1000)]);
+        assert_eq!(result(&world), (Failed, String::new()), "{events:?}");
+    }
+}
+
+#[test]
+fn a_rescale_fails_if_the_job_does_not_run_afterwards() {
+    let mut world = running();
+    world.apply(&spec(1, 3, LastState));
+    world.play(&[Fails, Reshaped, Seconds(300)]);
+    assert_eq!(result(&world).0, Failed);
+}
+
+#[test]
+fn an_aborted_upgrade_leaves_the_previous_version_running() {
+    let rows: [(&[Event], _, _); 4] = [
+        (&[], Failed, ""),
+        (&[Prepared], Failed, ""),
+        (&[Prepared, RequestCompletes], RolledBack, "1 from chk-1"),
+        (&[Prepared, RequestCompletes, Ends, Runs], RolledBack, "2 from chk-1, 1 from chk-1"),
+    ];
+    for (events, outcome, submitted) in rows {
+        let mut world = running();
+        world.apply(&spec(2, 2, LastState));
+        world.play(events);
+        world.abort();
+        world.play(&[Ends]);
+        assert_eq!(result(&world), (outcome, submitted.to_owned()), "{events:?}");
+        assert!(world.job.unwrap().is_live());
+    }
+}
+
+#[test]
+fn a_savepoint_is_restored_as_a_revision_that_can_be_rolled_back() {
+    for (event, outcome, submitted) in
+        [(Checkpoints, Deployed, "1 from saved"), (Fails, RolledBack, "1 from saved, 1 from chk-1")]
+    {
+        let mut world = running();
+        let old = world.deployment.job;
+        assert_eq!(world.apply_from(&spec(1, 2, LastState), Some("saved")), Some(Upgrade));
+        world.play(&[Prepared, RequestCompletes, Ends, event, Ends]);
+        assert_eq!(result(&world), (outcome, submitted.to_owned()));
+        assert!(world.deployment.pinned_jobs().any(|job| Some(job) == old), "the newer state is not retained");
+        assert_eq!(world.apply(&spec(1, 2, LastState)), Some(Unchanged));
+    }
+}
+
+#[test]
+fn only_the_last_superseded_state_and_the_last_versions_are_retained() {
+    let mut world = running();
+    for artifact in [2, 3, 4, 5, 3] {
+        let old = world.deployment.job;
+        world.apply(&spec(artifact, 2, Stateless));
+        world.settle();
+        assert_eq!(world.deployment.superseded, old);
+    }
+    let artifact = |revision| Some(earlier_version(&world.deployment, revision)?.spec.artifact.as_bytes()[0]);
+    let revisions = [None, Some(1), Some(2), Some(3), Some(4), Some(6)];
+    assert_eq!(revisions.map(artifact), [Some(5), None, Some(2), None, Some(4), Some(3)]);
+}
+
+#[test]
+fn a_rescale_is_kept_only_within_the_limit() {
+    let mut world = running();
+    world.job.as_mut().unwrap().parallelism[0].1 = 7;
+    for (kept_max, expected) in [(Some(9), 7), (Some(3), 3), (Some(1), 2), (None, 2)] {
+        let next = version(&world.deployment, world.job.as_ref(), spec(2, 2, LastState), kept_max);
+        assert_eq!(next.parallelism[0].1, expected, "{kept_max:?}");
+    }
 }
 
 #[test]
@@ -216,6 +295,54 @@ fn the_history_is_bounded_and_keeps_the_deployed_revision() {
     }
     let numbers: Vec<u64> = world.deployment.history.iter().map(|revision| revision.number).collect();
     assert_eq!((numbers.len(), numbers.first(), numbers.last()), (plan::HISTORY_MAX, Some(&1), Some(&101)));
+}
+
+/// Users deploy, abort, roll back, restore savepoints, stop and cancel in any order. [`World::perform`] checks the invariants.
+#[test]
+fn no_sequence_of_user_actions_loses_state_or_restarts_a_stopped_job() {
+    let events = vec![
+        Runs,
+        Runs,
+        Checkpoints,
+        Checkpoints,
+        Ends,
+        Ends,
+        Prepared,
+        Prepared,
+        RequestCompletes,
+        RequestCompletes,
+        RequestFails,
+        Fails,
+        LosesMachine,
+        Stopped,
+        Cancelled,
+        LeaderLost,
+        Seconds(200),
+    ];
+    let modes = prop::sample::select(vec![LastState, LastState, Savepoint, Stateless]);
+    let round = (0..24, 1u8..7, 1u32..3, modes, prop::sample::select(events));
+    let check = |rounds: Vec<(i32, u8, u32, UpgradeMode, Event)>| {
+        let mut world = World::default();
+        for (action, artifact, parallelism, mode, event) in rounds {
+            let spec = spec(artifact, parallelism, mode);
+            let earlier = earlier_version(&world.deployment, None).map(|version| version.spec.clone());
+            match (action, earlier) {
+                (0..=2, _) => _ = world.apply(&spec),
+                (3, _) => _ = world.apply(&suspended(spec)),
+                (4, _) if world.deployment.has_run => _ = world.apply_from(&spec, Some("saved")),
+                (5, Some(earlier)) => _ = world.apply(&earlier),
+                (6, _) => world.abort(),
+                _ => {}
+            }
+            world.happen(event);
+            let step = world.decide();
+            world.perform(step);
+        }
+        world.settle();
+        prop_assert!(world.deployment.history.iter().all(|revision| revision.outcome != InProgress));
+        Ok(())
+    };
+    TestRunner::deterministic().run(&prop::collection::vec(round, 1..300), check).unwrap();
 }
 
 /// An event falls between each decision and its step, and the leader may be lost before or after the step.

@@ -30,6 +30,9 @@ pub enum Directory {
     Ours(Option<CheckpointRecord>),
     /// It belongs to another cluster, for this reason: the job must not run.
     Denied(String),
+    /// The job comes from a backup and must not start yet, for this reason. Tasks that already run are not stopped: an older release
+    /// has started them in this cluster.
+    Awaited(String),
     /// Checkpoints go to another one from now on. The newest one stays where it is until there is another.
     Moved,
 }
@@ -40,6 +43,7 @@ pub(super) enum Access {
     Sought,
     Granted,
     Denied(String),
+    Awaited(String),
 }
 
 impl Job {
@@ -60,6 +64,7 @@ impl Job {
                 self.coordinate(checkpoint::Event::Started, out);
                 self.touched.extend(self.regions.all());
             }
+            Directory::Awaited(reason) => self.access = Access::Awaited(reason),
             Directory::Moved => self.coordinate(checkpoint::Event::Moved, out),
             Directory::Denied(reason) => {
                 let was_denied = matches!(self.access, Access::Denied(_));

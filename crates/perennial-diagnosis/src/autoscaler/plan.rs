@@ -36,7 +36,7 @@ pub(super) struct Change {
 
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The most overloaded group first.
+    /// Changes of overloaded groups, the most overloaded first. They scale up, or undo a scale-up.
     pub(super) up: Vec<Change>,
     /// By group.
     pub(super) down: BTreeMap<usize, Change>,
@@ -114,7 +114,8 @@ impl<'a> Planner<'a> {
             if plan.blocked.is_some() && average.busy <= upper {
                 continue;
             }
-            match self.check_scale_up(group, busiest).and_then(|()| self.scale_up(group, busiest, &graph)) {
+            let undo = self.check_scale_up(busiest).and_then(|()| self.review_last_rescale(group, busiest));
+            match undo.and_then(|undo| undo.map_or_else(|| self.scale_up(group, busiest, &graph), Ok)) {
                 Ok(change) => {
                     graph.set_parallelism(&change.parallelism);
                     plan.up.push(change);
@@ -126,7 +127,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Fails if more subtasks would not help.
-    fn check_scale_up(&self, group: &[Member<'_>], busiest: &Member<'_>) -> Result<(), Hold> {
+    fn check_scale_up(&self, busiest: &Member<'_>) -> Result<(), Hold> {
         let job = &self.observation.job;
         let vertex = busiest.vertex;
         if busiest.loads.average.rate <= 0.0 {
@@ -139,31 +140,55 @@ impl<'a> Planner<'a> {
         if is_partitioned && let Some(skew) = vertex.busiest().and_then(|task| slow::skew(vertex, task)) {
             return Err(Hold::new("skewed-key", format!("{} {}", skew.cause, skew.next_step)));
         }
-        let Some(rescale) = self.observation.rescale else { return Ok(()) };
-        let Some(last) = Record::decode(rescale.request, job.graph).filter(|last| last.to > last.from) else {
-            return Ok(());
-        };
+        Ok(())
+    }
+
+    /// Returns the change that undoes the last scale-up if that did not help. Fails while an undone or failed one prevents the next.
+    fn review_last_rescale(&self, group: &[Member<'_>], busiest: &Member<'_>) -> Result<Option<Change>, Hold> {
+        let Observation { job, rescale, undone_scale_up, .. } = self.observation;
+        let request = rescale.map(|rescale| rescale.request).or(*undone_scale_up);
+        let last = request.and_then(|request| Record::decode(request, job.graph));
+        let Some(last) = last.filter(|last| last.is_undo || last.to > last.from) else { return Ok(None) };
         let elapsed_ms = job.now_ms.abs_diff(last.at_ms);
-        if let Some(error) = rescale.given_up.as_ref().filter(|_| elapsed_ms < FAILED_BACKOFF_MS) {
+        let given_up = rescale.and_then(|rescale| rescale.given_up.as_ref());
+        if let Some(error) = given_up.filter(|_| !last.is_undo && elapsed_ms < FAILED_BACKOFF_MS) {
             return Err(Hold::new("failed", format!("The last scale-up was given up: {error}")));
         }
-        if let Some(threshold) = self.settings.effectiveness_min
-            && let Some(scaled) = group.iter().find(|member| member.index == last.vertex)
-            && busiest.parallelism() == last.to
-            && elapsed_ms < INEFFECTIVE_BACKOFF_MS
-        {
-            let capacity = Load { busy: busiest.loads.average.busy, ..scaled.loads.average }.capacity();
-            let expected = last.capacity / scaled.speedup(last.from);
-            if capacity - last.capacity < (expected - last.capacity) * threshold {
-                let Record { from, to, capacity: before, .. } = last;
-                let reason = format!(
-                    "Scaling {} from {from} to {to} did not help: its capacity went from {before:.0} to {capacity:.0} records/s.",
-                    scaled.vertex.name()
-                );
-                return Err(Hold::new("ineffective", reason));
-            }
+        let threshold = self.settings.effectiveness_min.filter(|_| elapsed_ms < INEFFECTIVE_BACKOFF_MS);
+        let Some((threshold, scaled)) = threshold.zip(group.iter().find(|member| member.index == last.vertex)) else {
+            return Ok(None);
+        };
+        let load = Load { busy: busiest.loads.average.busy, ..scaled.loads.average };
+        let capacity = load.capacity();
+        let ineffective = |from, to, outcome: &str| {
+            let name = scaled.vertex.name();
+            Hold::new("ineffective", format!("Scaling {name} from {from} to {to} did not help{outcome}."))
+        };
+        if last.is_undo {
+            // Records may have become more expensive after the scale-up, which then only seemed not to help.
+            let expected = capacity * scaled.speedup(last.from);
+            let had_helped =
+                expected > capacity && last.capacity - capacity >= (expected - capacity) * threshold.midpoint(1.0);
+            let applies = scaled.parallelism() >= last.to && !had_helped;
+            return if applies { Err(ineffective(last.to, last.from, ", and was undone")) } else { Ok(None) };
         }
-        Ok(())
+        let expected = last.capacity / scaled.speedup(last.from);
+        if busiest.parallelism() != last.to || capacity - last.capacity >= (expected - last.capacity) * threshold {
+            return Ok(None);
+        }
+        let to = last.from.max(self.settings.parallelism_min);
+        if to >= scaled.parallelism() {
+            let outcome = format!(": its capacity went from {:.0} to {capacity:.0} records/s", last.capacity);
+            return Err(ineffective(last.from, last.to, &outcome));
+        }
+        let before = |member: &Member<'_>| {
+            let earlier = rescale.and_then(|it| it.before.iter().find(|(vertex, _)| *vertex == member.vertex.about.id));
+            earlier.map_or(0, |(_, parallelism)| *parallelism)
+        };
+        Ok(Some(Change {
+            record: Record { is_undo: true, ..self.record(scaled, load, to) },
+            parallelism: changes(group, |member| member.parallelism().min(to.max(before(member)))),
+        }))
     }
 
     /// `graph` includes the scale-ups of other groups.
@@ -240,6 +265,7 @@ impl<'a> Planner<'a> {
             to,
             required: load.arrival + load.catch_up,
             capacity: load.capacity(),
+            is_undo: false,
         }
     }
 }

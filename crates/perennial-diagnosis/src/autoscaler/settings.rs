@@ -59,6 +59,11 @@ impl AutoscalerSettings {
         }
     }
 
+    /// The highest parallelism that it scales a vertex to.
+    pub fn parallelism_max(&self) -> u32 {
+        self.parallelism_max
+    }
+
     /// The task age at which the first metrics window is complete.
     pub(super) fn first_decision_ms(&self) -> u64 {
         self.stabilization_ms.saturating_add(self.window_ms)

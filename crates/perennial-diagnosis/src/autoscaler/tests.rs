@@ -138,7 +138,7 @@ fn a_job_is_not_scaled_up_where_that_cannot_help() {
                 0,
                 "no-splits",
             ),
-            ("a slow server", |it| it.has_slow_server = true, [7, 7], 1, "ineffective"),
+            ("a slow server", |it| it.has_slow_server = true, [2, 2], 2, "ineffective"),
             ("three slots", |it| it.slots = 3, [3, 3], 1, "no-slots"),
             ("slots that never come", |it| it.gives_up = true, [2, 2], 1, "failed"),
             ("the option", |it| it.settings.parallelism_max = 3, [3, 3], 1, "max-parallelism"),
@@ -155,6 +155,32 @@ fn a_job_is_not_scaled_up_where_that_cannot_help() {
             ("a restart", |it| it.job.summary.status = JobStatus::Restarting, [2, 2], 0, "waiting"),
         ],
     );
+}
+
+#[test]
+fn an_ineffective_scale_up_is_undone_every_time_and_remembered_by_the_next_version() {
+    let mut model = Model::new();
+    (model.rate, model.has_slow_server) = (4000.0, true);
+    for hour in 1..=3 {
+        model.run(600);
+        model.deploy();
+        model.run(2400);
+        assert_eq!((model.parallelism(), model.requests.len()), ([2, 2], 2 * hour));
+        assert_eq!(model.report().current.unwrap().kind, "ineffective");
+        model.run(700);
+    }
+}
+
+#[test]
+fn a_scale_up_that_only_seemed_not_to_help_is_repeated() {
+    let mut model = Model::new();
+    model.rate = 2400.0;
+    model.run(300);
+    assert_eq!(model.parallelism(), [4, 4]);
+    model.cost_ms[1] *= 2.5;
+    model.run(900);
+    assert!(model.requests.iter().copied().any(undoes_scale_up));
+    assert!(model.parallelism()[1] > 4 && model.backlog < model.rate, "{:#?}", model.report());
 }
 
 #[test]
@@ -208,8 +234,17 @@ fn a_restart_begins_the_stabilization_and_the_window_again() {
 
 #[test]
 fn the_layout_of_a_request_id_is_frozen_and_a_new_leader_reads_it() {
-    let record = Record { at_ms: 0x1234_5678 * 1000, vertex: 1, from: 2, to: 4, required: 2400.0, capacity: 2000.0 };
+    let record = Record {
+        at_ms: 0x1234_5678 * 1000,
+        vertex: 1,
+        from: 2,
+        to: 4,
+        required: 2400.0,
+        capacity: 2000.0,
+        is_undo: false,
+    };
     assert_eq!(record.encode().to_string(), "a50100011234567800020004451644fa");
+    assert_eq!(Record { is_undo: true, ..record }.encode().to_string(), "a50200011234567800020004451644fa");
     let model = Model::new();
     let requests = [RequestId::from_bytes([0; 16]), record.encode(), RequestId::from_bytes([0xff; 16])];
     let reason = "Parallelism 2 to 4: `Count` has to process about 2400 records/s, 120 % of its capacity.";

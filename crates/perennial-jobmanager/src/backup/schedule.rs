@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, unix_ms};
+use perennial_diagnosis::Backups;
 use perennial_meta::MetaStore;
 use perennial_rpc::artifact::ArtifactGateway;
 use perennial_rpc::blob::BlobGateway;
@@ -21,12 +22,25 @@ use crate::{ArtifactHandle, BlobHandle, GroupHandle};
 /// Longest wait after a failed backup.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// What the metrics show.
-#[derive(Debug, Clone, Copy, Default)]
+/// What the metrics and the health verdict show.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ScheduleStatus {
     pub(crate) failures: u64,
     /// Time of the newest backup that this member knows; 0 if it knows none.
     pub(crate) newest_ms: u64,
+    /// The interval, and since when this member has been leading; `None` before it has led a schedule.
+    scheduled: Option<(Duration, Instant)>,
+    /// Failures under this leadership since the last success, and the last error.
+    recent_failures: (u32, String),
+}
+
+impl ScheduleStatus {
+    pub(crate) fn backups(&self) -> Option<Backups<'_>> {
+        let (interval, since) = self.scheduled?;
+        let age = (self.newest_ms > 0).then(|| Duration::from_millis(unix_ms().saturating_sub(self.newest_ms)));
+        let (failures, error) = &self.recent_failures;
+        Some(Backups { interval, age, scheduled_for: since.elapsed(), failures: *failures, error })
+    }
 }
 
 pub(crate) struct Schedule {
@@ -53,11 +67,11 @@ impl Cluster for Schedule {
 
 impl Schedule {
     /// Writes backups whenever this member leads, if the options ask for them.
-    pub(crate) fn spawn(self, tasks: &TaskGroup, mut role: RoleWatch) -> watch::Receiver<ScheduleStatus> {
-        let (status, watched) = watch::channel(ScheduleStatus::default());
+    pub(crate) fn spawn(self, tasks: &TaskGroup, mut role: RoleWatch, status: watch::Sender<ScheduleStatus>) {
         let interval = self.config.get(&options::JOBMANAGER_BACKUP_INTERVAL);
         let directory = self.config.get(&options::JOBMANAGER_BACKUP_DIR);
-        let Some(directory) = directory.filter(|_| !interval.is_zero()) else { return watched };
+        let is_drill = self.config.get(&options::JOBMANAGER_BACKUP_DRILL);
+        let Some(directory) = directory.filter(|_| !interval.is_zero() && !is_drill) else { return };
         let token = tasks.token().clone();
         let this = Arc::new(self);
         tasks.spawn("backup-schedule", OnError::Report, async move {
@@ -73,10 +87,13 @@ impl Schedule {
             token.run_until_cancelled(follow).await;
             Ok::<(), Infallible>(())
         });
-        watched
     }
 
     async fn run(self: &Arc<Self>, directory: &str, interval: Duration, status: &watch::Sender<ScheduleStatus>) {
+        status.send_modify(|status| {
+            status.scheduled = Some((interval, Instant::now()));
+            status.recent_failures = Default::default();
+        });
         // A new leader continues the schedule. Otherwise frequent elections would postpone backups, or prune the older ones early.
         if let Some(newest_ms) = self.newest_ms(directory.to_owned()).await {
             status.send_modify(|status| status.newest_ms = newest_ms);
@@ -87,15 +104,21 @@ impl Schedule {
             let began = Instant::now();
             let pause = match self.back_up(directory).await {
                 Ok(Created { location, manifest, copied_bytes }) => {
-                    status.send_modify(|status| status.newest_ms = manifest.created_ms);
+                    status.send_modify(|status| {
+                        status.newest_ms = manifest.created_ms;
+                        status.recent_failures = Default::default();
+                    });
                     let elapsed_ms = began.elapsed().as_millis();
                     info!(location, bytes = manifest.bytes(), copied_bytes, elapsed_ms, "backup completed");
                     interval.saturating_sub(began.elapsed())
                 }
                 Err(error) => {
-                    status.send_modify(|status| status.failures += 1);
+                    status.send_modify(|status| {
+                        status.failures += 1;
+                        status.recent_failures = (status.recent_failures.0.saturating_add(1), error_chain(&error));
+                    });
                     error!(directory, error = error_chain(&error), "backup failed");
-                    // Incomplete backups are not pruned, so quick retries would pile them up.
+                    // A quick retry would only write another incomplete backup.
                     if matches!(error, BackupError::Incomplete(_)) { interval } else { interval.min(RETRY) }
                 }
             };

@@ -112,6 +112,17 @@ impl Look {
     }
 }
 
+/// The location of the newest complete checkpoint in a job's directory, whatever the log says. Blocks.
+pub(crate) fn newest_complete(places: &Places, job: JobId, path: &str) -> Result<Option<String>, CannotClaim> {
+    let (path, none) = (path.to_owned(), CheckpointId(0));
+    let look =
+        Look { job, path, submitted_ms: 0, retained: 1, first: none, logged: none, told: none, is_inherited: true };
+    Ok(match look.correction(places)? {
+        Some(Command::CorrectCheckpoints { mut found, .. }) => found.pop().map(|newest| newest.location),
+        _ => None,
+    })
+}
+
 /// Of which checkpoint a directory is, by its name.
 fn number(name: &str) -> Option<CheckpointId> {
     name.strip_prefix("chk-")?.parse().ok().map(CheckpointId)

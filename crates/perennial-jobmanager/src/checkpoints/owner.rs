@@ -15,7 +15,6 @@
 //! ([`super::predecessors`]). Should that one come back, it finds the new mark and stops.
 
 use std::io;
-use std::time::Duration;
 
 use perennial_state::{Places, Storage};
 use perennial_types::{CLUSTER_MARK as MARK, ClusterId, Home};
@@ -29,19 +28,9 @@ pub(crate) enum CannotClaim {
          execution.checkpointing.dir, or remove {directory}/{MARK}{owner} if that cluster is no more"
     )]
     Other { directory: String, owner: ClusterId, this: ClusterId },
-    /// It is that of a cluster whose metadata this one began with, and which lives or lived a moment ago.
-    #[error(
-        "the checkpoints at {directory} belong to cluster {owner}, from whose metadata this cluster was restored; {}",
-        remedy(.directory, *.owner, *.silent)
-    )]
-    Predecessor {
-        /// Which directory.
-        directory: String,
-        /// Whose it is.
-        owner: ClusterId,
-        /// The job runs here if that cluster stays silent for so long; none when it was seen alive.
-        silent: Option<Duration>,
-    },
+    /// It is that of a cluster whose metadata this one began with, and whose jobs are not taken over yet.
+    #[error("{obstacle}")]
+    Predecessor { obstacle: String },
     /// The log is out of date, and a checkpoint that may be the newest cannot be read. An older one would repeat output.
     #[error(
         "the checkpoint at {location} cannot be read: {cause}; fix the storage, or move that checkpoint away to resume from an \
@@ -51,23 +40,6 @@ pub(crate) enum CannotClaim {
     /// It cannot be reached, or takes no files.
     #[error(transparent)]
     Storage(#[from] io::Error),
-}
-
-fn remedy(directory: &str, owner: ClusterId, silent: Option<Duration>) -> String {
-    match silent {
-        Some(rest) => {
-            let rest = perennial_types::format_duration(Duration::from_secs(rest.as_secs().max(1)));
-            format!("the job runs here if nothing is heard of that cluster for another {rest}")
-        }
-        None if Home::of(directory) == Home::Cluster => {
-            "that cluster was seen alive, so the job does not run here; to try it out, cancel it and start it anew"
-                .to_owned()
-        }
-        None => format!(
-            "that cluster was seen alive, so the job does not run here; to try it out, cancel it and start it anew from a checkpoint there: perennial \
-             run --fromSavepoint {directory}/chk-N; if that cluster is gone for good, remove {directory}/{MARK}{owner}"
-        ),
-    }
 }
 
 impl CannotClaim {

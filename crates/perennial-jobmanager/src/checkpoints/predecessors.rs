@@ -13,22 +13,17 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use perennial_base::boxed;
-use perennial_meta::{CORRECTIONS, Command, MetaStore, Predecessor};
+use perennial_meta::Predecessor;
 use perennial_state::Places;
 use perennial_types::ClusterId;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tracing::{info, warn};
 
 use super::sign;
 use crate::attendance;
 
 /// Time a member of the other cluster has to answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
-
-/// Answers count for so long: many jobs ask at once.
-const ANSWERS_COUNT: Duration = Duration::from_millis(500);
 
 /// Silence after which a cluster is gone whose members are not there either: two signs are missing.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -70,13 +65,6 @@ pub(crate) enum Verdict {
     Silent(Duration),
 }
 
-impl Verdict {
-    /// For how long the cluster has to stay silent to count as gone; none when it was seen alive.
-    pub(crate) fn silent(self) -> Option<Duration> {
-        if let Self::Silent(rest) = self { Some(rest) } else { None }
-    }
-}
-
 /// Decides from the newest answers, and from how long the trace has not changed. `interval` is that of the job's checkpoints,
 /// `period` that of the cluster's heartbeat file, if it has one.
 fn judge(answers: &[Answer], period: Option<Duration>, unchanged: Duration, interval: Duration) -> Verdict {
@@ -96,101 +84,88 @@ fn judge(answers: &[Answer], period: Option<Duration>, unchanged: Duration, inte
     }
 }
 
-/// What this leader has seen of one cluster.
-#[derive(Debug, Default)]
-struct Seen {
-    answers: Vec<Answer>,
-    asked: Option<Instant>,
-    /// By directory what lies there, and since when it has not changed.
-    traces: BTreeMap<String, (Trace, Instant)>,
+/// The verdict that waits longest. A cluster is gone only if every trace of it has been silent for long enough.
+fn most_cautious(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
+    let rest = |verdict: &Verdict| match verdict {
+        Verdict::Lives => Duration::MAX,
+        Verdict::Silent(rest) => *rest,
+        Verdict::Gone => Duration::ZERO,
+    };
+    verdicts.into_iter().max_by_key(rest).unwrap_or(Verdict::Gone)
 }
 
-/// Watches the clusters whose metadata this one began with.
-pub(crate) struct Predecessors {
-    meta: MetaStore,
-    places: Places,
-    seen: Mutex<BTreeMap<ClusterId, Seen>>,
+/// Watches one predecessor.
+#[derive(Debug)]
+pub(crate) struct Observer {
+    since: Instant,
+    has_seen_it_alive: bool,
+    /// For each job directory, what the predecessor had left there at the first look, and when that was.
+    traces: BTreeMap<String, (Option<Trace>, Instant)>,
 }
 
-impl Predecessors {
-    pub(crate) fn new(meta: MetaStore, places: Places) -> Self {
-        Self { meta, places, seen: Mutex::default() }
+impl Observer {
+    pub(crate) fn new() -> Self {
+        Self { since: Instant::now(), has_seen_it_alive: false, traces: BTreeMap::new() }
     }
 
-    /// Whether this cluster began with the metadata of another one.
-    pub(crate) fn exist(&self) -> bool {
-        self.meta.state().predecessors().is_ok_and(|all| !all.is_empty())
+    /// Whether a look has found the predecessor alive, which the log may not have yet.
+    pub(crate) fn has_seen_it_alive(&self) -> bool {
+        self.has_seen_it_alive
     }
 
-    /// The first of those clusters that lives, or may live, of all that may run a job whose checkpoints each cluster keeps itself.
-    pub(crate) async fn alive(&self, directory: &str) -> io::Result<Option<(ClusterId, Verdict)>> {
-        for known in self.meta.state().predecessors().map_err(io::Error::other)? {
-            // Its checkpoints cannot be seen from here, so waiting for the next one would only delay the recovery.
-            match self.look(known.cluster, directory, Duration::ZERO).await? {
-                None | Some(Verdict::Gone) => {}
-                Some(verdict) => return Ok(Some((known.cluster, verdict))),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Looks whether the cluster lives whose mark is in the directory of a job; `None` when this one has nothing to do with it.
+    /// Asks the predecessor's members, and reads the external directories of its jobs, each given with the job's checkpoint interval.
     pub(crate) async fn look(
-        &self,
-        owner: ClusterId,
-        directory: &str,
-        interval: Duration,
-    ) -> io::Result<Option<Verdict>> {
-        let known = self.meta.state().predecessors().map_err(io::Error::other)?;
-        let Some(known) = known.into_iter().find(|known| known.cluster == owner) else { return Ok(None) };
-        if known.was_met {
-            // It may be down for an upgrade. Only a person knows that it will not come back.
-            return Ok(Some(Verdict::Lives));
+        &mut self,
+        places: &Places,
+        known: &Predecessor,
+        directories: &BTreeMap<String, Duration>,
+    ) -> io::Result<Verdict> {
+        let answers = ask(known).await;
+        if answers.contains(&Answer::Lives) {
+            self.has_seen_it_alive = true;
+            return Ok(Verdict::Lives);
         }
-        let (places, at) = (self.places.clone(), directory.to_owned());
-        let trace =
-            perennial_base::spawn_blocking(move || trace(&places, owner, &at)).await.map_err(io::Error::other)??;
-        let mut all = self.seen.lock().await;
-        let seen = all.entry(owner).or_default();
-        if seen.asked.is_none_or(|asked| asked.elapsed() >= ANSWERS_COUNT) {
-            (seen.answers, seen.asked) = (ask(&known).await, Some(Instant::now()));
+        let mut verdicts = Vec::new();
+        let mut has_sign = false;
+        for (directory, interval) in directories {
+            let (places, owner, at) = (places.clone(), known.cluster, directory.clone());
+            let reading = perennial_base::spawn_blocking(move || trace(&places, owner, &at));
+            let trace = reading.await.map_err(io::Error::other)??;
+            let (before, since) =
+                self.traces.entry(directory.clone()).or_insert_with(|| (trace.clone(), Instant::now()));
+            has_sign |= matches!(trace, Some(Trace::Sign(_)));
+            verdicts.extend(match &trace {
+                _ if *before != trace => Some(Verdict::Lives),
+                Some(Trace::Sign(content)) => {
+                    Some(judge(&answers, Some(sign::period_of(content)), since.elapsed(), *interval))
+                }
+                Some(Trace::Names(_)) => Some(judge(&answers, None, since.elapsed(), *interval)),
+                None => None,
+            });
         }
-        let period = if let Trace::Sign(content) = &trace { Some(sign::period_of(content)) } else { None };
-        let (before, since) =
-            seen.traces.entry(directory.to_owned()).or_insert_with(|| (trace.clone(), Instant::now()));
-        let verdict = match *before == trace {
-            true => judge(&seen.answers, period, since.elapsed(), interval),
-            false => Verdict::Lives,
-        };
-        drop(all);
-        match verdict {
-            Verdict::Lives => self.remember(owner).await,
-            Verdict::Gone => info!(cluster = %owner, directory, "the cluster that this one was restored from is gone"),
-            Verdict::Silent(_) => {}
+        if !has_sign {
+            verdicts.push(judge(&answers, None, self.since.elapsed(), Duration::ZERO));
         }
-        Ok(Some(verdict))
-    }
-
-    /// A cluster that was seen alive is left alone from now on, also by the leaders to come.
-    async fn remember(&self, cluster: ClusterId) {
-        info!(%cluster, "the cluster that this one was restored from lives: its jobs do not run here");
-        if super::outdated_member(&self.meta, CORRECTIONS).await.is_none()
-            && let Err(error) = self.meta.write(Command::MeetPredecessor { cluster }).await
-        {
-            warn!(%error, "it is not recorded that the other cluster lives");
-        }
+        let verdict = most_cautious(verdicts);
+        self.has_seen_it_alive |= verdict == Verdict::Lives;
+        Ok(verdict)
     }
 }
 
-/// What a cluster leaves in the storage of a job. Blocks.
-fn trace(places: &Places, owner: ClusterId, directory: &str) -> io::Result<Trace> {
+/// Whether a member of a predecessor answers right now.
+pub(crate) async fn answers(known: &Predecessor) -> bool {
+    ask(known).await.contains(&Answer::Lives)
+}
+
+/// What a cluster has left in the storage of a job, if anything. Blocks.
+fn trace(places: &Places, owner: ClusterId, directory: &str) -> io::Result<Option<Trace>> {
     let all = directory.rsplit_once('/').map_or(directory, |(all, _)| all);
     match places.open(all)?.get(&sign::name(owner), None) {
-        Ok(bytes) => Ok(Trace::Sign(bytes)),
+        Ok(bytes) => Ok(Some(Trace::Sign(bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let mut names = places.open(directory)?.list("")?;
             names.sort();
-            Ok(Trace::Names(names))
+            Ok(names.contains(&sign::name(owner)).then_some(Trace::Names(names)))
         }
         Err(error) => Err(error),
     }
@@ -241,6 +216,9 @@ mod tests {
             let verdict = judge(answers, is_signed.then_some(sign::PERIOD), s(unchanged), s(interval));
             assert_eq!(verdict, expected, "{answers:?} {is_signed} {unchanged} {interval}");
         }
+        let (short, long) = (Verdict::Silent(s(1)), Verdict::Silent(s(9)));
+        assert_eq!(most_cautious([Verdict::Gone, long, short]), long);
+        assert_eq!(most_cautious([Verdict::Lives, long]), Verdict::Lives);
         // A rare heartbeat is not taken for silence.
         assert_eq!(judge(&[Gone], Some(s(60)), s(60), s(1)), Verdict::Silent(s(90)));
         assert_eq!(judge(&[Unknown], Some(s(60)), s(60), s(1)), Verdict::Silent(s(180)));

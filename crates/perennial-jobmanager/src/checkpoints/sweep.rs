@@ -60,6 +60,10 @@ fn discarded(state: &StateReader, at: &JobDirectory, are_here: bool) -> Vec<Disc
 /// Deletes what is left of a job that has ended, but for the checkpoints that the log has retained. Doing it again does no harm.
 /// Blocks.
 pub(crate) fn clean_up(state: &StateReader, at: &JobDirectory) {
+    // The cluster that the backup came from may still use these files, or have replaced them with newer ones.
+    if state.is_as_restored(at.job) != Ok(false) {
+        return;
+    }
     let is_own = if at.path.is_empty() { Ok(false) } else { owner::check(&at.places, &at.path, at.cluster) };
     if is_own.as_ref().is_err_and(CannotClaim::is_taken) {
         // What is known here of its checkpoints, also of those elsewhere, is the other cluster's.

@@ -1,7 +1,6 @@
 //! How a job comes to the directory of its checkpoints: whose it is, the mark, and what the log has to learn from it.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_coordination::checkpoint::CheckpointRecord;
@@ -10,7 +9,8 @@ use perennial_types::{CheckpointId, Home};
 use tracing::warn;
 
 use super::record;
-use crate::checkpoints::{self, CannotClaim, JobDirectory, Look, Predecessors, Verdict};
+use crate::checkpoints::{self, CannotClaim, JobDirectory, Look};
+use crate::takeover::Takeover;
 
 /// Pause before it is asked again whether all members can read the correction of the log.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -19,9 +19,7 @@ const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Claiming {
     pub(super) at: JobDirectory,
     pub(super) meta: MetaStore,
-    pub(super) predecessors: Arc<Predecessors>,
-    /// Between two checkpoints of the job.
-    pub(super) interval: Duration,
+    pub(super) takeover: Takeover,
     pub(super) submitted_ms: u64,
     pub(super) retained: u32,
     /// The newest checkpoint that a TaskManager of the job was told of.
@@ -43,8 +41,9 @@ impl Claiming {
         let head = state.checkpoint_head(job).map_err(io::Error::other)?.unwrap_or_default();
         let (logged, first) = (head.counter, head.restored.map_or(CheckpointId(0), |restored| restored.checkpoint));
         // An earlier attempt may have replaced the mark and then failed. A correction raises the counter.
-        let is_uncorrected = state.inherited(job).map_err(io::Error::other)?.is_some_and(|counter| logged <= counter);
-        let is_inherited = is_inherited || (is_uncorrected && !self.moves);
+        let is_uncorrected = state.is_as_restored(job).map_err(io::Error::other)?;
+        let is_last = !self.moves || Home::of(&self.at.path) == Home::Cluster;
+        let is_inherited = is_inherited || (is_uncorrected && is_last);
         let (path, told) = (self.at.path.clone(), self.told);
         let (submitted_ms, retained) = (self.submitted_ms, self.retained);
         let look = Look { job, path, submitted_ms, retained, first, logged, told, is_inherited };
@@ -72,36 +71,19 @@ impl Claiming {
     /// Marks the directory as this cluster's, if need be in place of one that is gone: then it is inherited.
     async fn mark(&self) -> Result<bool, CannotClaim> {
         let (places, path, this) = (self.at.places.clone(), self.at.path.clone(), self.at.cluster);
-        if Home::of(&path) == Home::Cluster {
-            return self.succeed().await;
-        }
         let (directory, owner) = match blocking(move || checkpoints::claim(&places, &path, this)).await? {
             Err(CannotClaim::Other { directory, owner, .. }) => (directory, owner),
             claimed => return claimed.map(|()| false),
         };
-        let silent = match self.predecessors.look(owner, &directory, self.interval).await? {
-            Some(Verdict::Gone) => {
-                let places = self.at.places.clone();
-                blocking(move || checkpoints::take_over(&places, &directory, owner, this)).await??;
-                return Ok(true);
-            }
-            Some(verdict) => verdict.silent(),
-            None => return Err(CannotClaim::Other { directory, owner, this }),
-        };
-        Err(CannotClaim::Predecessor { directory, owner, silent })
-    }
-
-    /// What the cluster keeps itself has no mark. If its metadata was another cluster's, that one has the same jobs and may run them. Returns whether
-    /// it was.
-    async fn succeed(&self) -> Result<bool, CannotClaim> {
-        if !self.corrects || !self.predecessors.exist() {
-            return Ok(false);
+        if self.meta.state().predecessors().map_err(io::Error::other)?.iter().all(|known| known.cluster != owner) {
+            return Err(CannotClaim::Other { directory, owner, this });
         }
-        let directory = self.at.path.clone();
-        match self.predecessors.alive(&directory).await? {
-            Some((owner, verdict)) => Err(CannotClaim::Predecessor { directory, owner, silent: verdict.silent() }),
-            None => Ok(true),
+        if let Some(obstacle) = self.takeover.obstacle() {
+            return Err(CannotClaim::Predecessor { obstacle });
         }
+        let places = self.at.places.clone();
+        blocking(move || checkpoints::take_over(&places, &directory, owner, this)).await??;
+        Ok(true)
     }
 }
 

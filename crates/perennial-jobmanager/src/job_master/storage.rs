@@ -101,6 +101,24 @@ impl JobMaster {
         }
     }
 
+    /// The first step towards running: a job from a backup waits for the takeover, and any job that this leader has found in the log
+    /// has its directory checked. Called again at each change of the takeover while the job waits.
+    pub(super) fn admit(&mut self) -> Option<Event> {
+        // Subscribed first, so that no later change is missed.
+        let changes = self.about.takeover.subscribe();
+        if let Some(obstacle) = self.about.takeover.obstacle_for(self.about.job) {
+            self.awaited_takeover = Some(changes);
+            return Some(Event::Directory(Directory::Awaited(obstacle)));
+        }
+        let has_waited = self.awaited_takeover.take().is_some();
+        let has_directory =
+            self.about.checkpointing.when.interval.is_some() || self.job.checkpoints().counter() > CheckpointId(0);
+        if self.about.is_found && has_directory {
+            return Some(self.seek_directory());
+        }
+        has_waited.then_some(Event::Directory(Directory::Ours(None)))
+    }
+
     /// Looks at the directory before anything runs: of a job that this leader has not been given by a user, but found.
     pub(super) fn seek_directory(&mut self) -> Event {
         self.claim.is_sought = true;
@@ -114,8 +132,7 @@ impl JobMaster {
             let claiming = Claiming {
                 at: self.job_directory(),
                 meta: self.meta.clone(),
-                predecessors: Arc::clone(&self.about.predecessors),
-                interval: self.about.checkpointing.when.interval.unwrap_or_default(),
+                takeover: self.about.takeover.clone(),
                 submitted_ms: self.about.submitted_ms,
                 retained: self.about.checkpointing.retained,
                 told: self.claim.told,
@@ -128,7 +145,9 @@ impl JobMaster {
 
     /// Has the cluster keep the next checkpoint itself, as soon as it can.
     pub(super) fn hand_to_cluster(&mut self) -> Option<Event> {
-        let is_free = self.claim.is_settled() && self.job.checkpoints().pending().next().is_none();
+        let is_free = self.claim.is_settled()
+            && self.awaited_takeover.is_none()
+            && self.job.checkpoints().pending().next().is_none();
         if Home::of(&self.claim.directory) == Home::Cluster || !is_free || !self.about.is_for_cluster(&self.sessions) {
             return None;
         }
@@ -150,8 +169,10 @@ impl JobMaster {
     /// A TaskManager was told of this checkpoint. If no leader here has given the number, the log went back in time.
     pub(super) fn heard_of_checkpoint(&mut self, told: CheckpointId) -> Option<Event> {
         self.claim.told = self.claim.told.max(told);
-        let is_news =
-            self.claim.told > self.job.checkpoints().counter() && !self.claim.is_sought && !self.claim.is_taken;
+        let is_news = self.awaited_takeover.is_none()
+            && self.claim.told > self.job.checkpoints().counter()
+            && !self.claim.is_sought
+            && !self.claim.is_taken;
         is_news.then(|| self.seek_directory())
     }
 
@@ -192,15 +213,15 @@ impl JobMaster {
         events
     }
 
-    /// The storage is not reached. The job runs, and its checkpoints fail. But in a cluster that was restored its directory may be that of a living
-    /// one: there nothing is begun before it is known.
+    /// The storage is not reached. The job runs, and its checkpoints fail. A job from a backup waits instead, because its directory may
+    /// have newer checkpoints than the log.
     fn do_without_directory(&mut self, why: &str) -> Vec<Event> {
         if !self.claim.is_sought {
             return Vec::new();
         }
         let directory = self.job_directory().path;
         warn!(directory, why, "the directory of its checkpoints is not reached");
-        if self.about.predecessors.exist() {
+        if self.meta.state().is_as_restored(self.about.job) != Ok(false) {
             self.claim.due = Some(Instant::now() + LOOK_AGAIN);
             return Vec::new();
         }
@@ -311,7 +332,7 @@ impl JobMaster {
     ///
     /// What lies elsewhere is deleted beside that: a storage that does not answer any more must not fill up the one that is used.
     pub(super) fn sweep_checkpoints(&mut self) {
-        if self.claim.is_taken || self.claim.is_sought {
+        if self.claim.is_taken || self.claim.is_sought || self.awaited_takeover.is_some() {
             return;
         }
         if self.cleaning.is_empty() && self.claim.held.is_some() {

@@ -225,8 +225,12 @@ impl Leader {
             }
         }
         if held.len() > free {
+            let remedy = match self.settings.provisioning {
+                Some(_) => "raise slotmanager.number-of-slots.min, so that the provider keeps spare slots",
+                None => "start another TaskManager first",
+            };
             return Err(GroupError::Refused(format!(
-                "jobs hold {} slots of TaskManager {taskmanager}, and {free} are free elsewhere; start another TaskManager first",
+                "jobs hold {} slots of TaskManager {taskmanager}, and {free} are free elsewhere; {remedy}",
                 held.len()
             )));
         }

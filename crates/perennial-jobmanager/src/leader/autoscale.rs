@@ -9,6 +9,7 @@ use perennial_base::unix_ms;
 use perennial_diagnosis::{Autoscaler, Observation, ScalingRequest};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::dispatcher::query::Autoscaling;
+use perennial_types::deployment::record::Deployment;
 use perennial_types::{JobId, Parallelism};
 use tracing::{info, warn};
 
@@ -81,9 +82,11 @@ impl Leader {
         let available_slots = self.available_slots().await;
         let leaderships = self.meta.state().leaderships().unwrap_or_default();
         let elections_ms: Vec<u64> = leaderships.iter().map(|leadership| leadership.at_ms).collect();
+        let deployments = self.meta.state().deployments().unwrap_or_default();
         // One rescale per period, so that two jobs do not count on the same slots.
-        let first =
-            jobs.iter().find_map(|handle| Some((handle, self.evaluate_load(handle, available_slots, &elections_ms)?)));
+        let first = jobs.iter().find_map(|handle| {
+            Some((handle, self.evaluate_load(handle, available_slots, &elections_ms, &deployments)?))
+        });
         let Some((handle, ScalingRequest { id, parallelism, reason })) = first else { return };
         let job = handle.about.job;
         match self.rescale(job, id, Parallelism::Vertices(parallelism)).await {
@@ -100,6 +103,7 @@ impl Leader {
         handle: &JobMasterHandle,
         available_slots: u32,
         elections_ms: &[u64],
+        deployments: &[Deployment],
     ) -> Option<ScalingRequest> {
         let rescale = self.meta.state().rescale(handle.about.job).ok()?.map(|(rescale, _)| rescale);
         let view = Arc::clone(&handle.view.borrow());
@@ -108,7 +112,10 @@ impl Leader {
             return None;
         }
         let job = view.symptoms(&view.summary, unix_ms());
-        let observation = Observation { job, rescale: rescale.as_ref(), available_slots, elections_ms };
+        let deployment = deployments.iter().find(|deployment| deployment.job == Some(handle.about.job));
+        let undone_scale_up = deployment.and_then(|deployment| deployment.undone_scale_up);
+        let observation =
+            Observation { job, rescale: rescale.as_ref(), undone_scale_up, available_slots, elections_ms };
         self.autoscalers.with(handle, |autoscaler| autoscaler.observe(&observation))?
     }
 }

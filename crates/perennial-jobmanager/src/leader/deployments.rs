@@ -3,6 +3,7 @@
 mod observe;
 mod reconciler;
 mod standby;
+mod successor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +12,17 @@ use perennial_base::{boxed, spawn_blocking, unix_ms};
 use perennial_coordination::checkpoint::{OperatorFit, Values};
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::validate;
-use perennial_meta::{Command, DEPLOYMENTS, Outcome, ReadError};
-use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, RequestSnapshotError, SubmitJob, Unavailable};
+use perennial_diagnosis::undoes_scale_up;
+use perennial_meta::{Command, DEPLOYMENTS, Outcome, REVISIONS, ReadError};
+use perennial_rpc::dispatcher::{
+    ApplyDeployment, DeploymentError, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
+};
 use perennial_state::check_files;
-use perennial_types::deployment::record::{Deployment, Rollout, Version};
+use perennial_types::config::options;
+use perennial_types::deployment::record::{Deployment, Rollout, Version, highest};
 use perennial_types::deployment::{
-    DeploymentAction, DeploymentPlan, DeploymentStatus, OperatorPlan, Revision, RolloutPhase, StateFit, UpgradeMode,
-    is_valid_name,
+    DeploymentAction, DeploymentPlan, DeploymentSpec, DeploymentState, DeploymentStatus, OperatorPlan, Revision,
+    RolloutPhase, StateFit, UpgradeMode, is_valid_name,
 };
 use perennial_types::{ClaimMode, JobId, Parallelism, RequestId, RestoreSettings};
 
@@ -25,10 +30,11 @@ use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
 use crate::checkpoints::{self, CannotStart};
 use crate::job_master::crash_points;
-use crate::settings::checkpointing;
+use crate::settings::{autoscaling, checkpointing};
 
 pub(super) use observe::unverified_jobs;
 pub(super) use reconciler::supervise;
+pub(super) use successor::{FollowError, OnUnreadable};
 
 /// Attempts at a request whose inputs change while it is checked.
 const ATTEMPTS: usize = 5;
@@ -60,7 +66,7 @@ impl Leader {
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
-            this.check_members().await?;
+            this.check_members(if apply.from_savepoint.is_some() { REVISIONS } else { DEPLOYMENTS }).await?;
             for _ in 0..ATTEMPTS {
                 let (plan, next) = this.plan_deployment(&apply).await?;
                 let Some(next) = next.filter(|_| !apply.dry_run) else { return Ok(plan) };
@@ -69,6 +75,69 @@ impl Leader {
                 }
             }
             Err(DeploymentError::Busy { name: apply.name })
+        }))
+        .await
+    }
+
+    /// Applies a stored version again.
+    pub(crate) async fn roll_back_deployment(
+        self: &Arc<Self>,
+        roll_back: RollBackDeployment,
+    ) -> Result<DeploymentPlan, DeploymentError> {
+        self.meta.read_barrier().await.map_err(unwritten)?;
+        self.check_members(REVISIONS).await?;
+        let name = roll_back.name;
+        let known = self.meta.state().deployment(&name).map_err(unreadable)?;
+        let known = known.ok_or_else(|| refused(format!("deployment {name} does not exist")))?;
+        if let Some(revision) = known.history.iter().find(|revision| revision.request == roll_back.request) {
+            return Ok(DeploymentPlan::new(revision.action, revision.number));
+        }
+        if known.rollout.is_some() {
+            return Err(DeploymentError::Busy { name });
+        }
+        let Some(earlier) = deployment::earlier_version(&known, roll_back.revision) else {
+            let stored: Vec<String> =
+                known.previous.iter().chain(&known.current).map(|it| it.revision.to_string()).collect();
+            let wanted =
+                roll_back.revision.map_or_else(|| "an earlier version".to_owned(), |it| format!("revision {it}"));
+            return Err(refused(format!(
+                "deployment {name} does not store {wanted}; its stored revisions are [{}]. Deploy the file of that version instead",
+                stored.join(", ")
+            )));
+        };
+        // What the version was once allowed to drop or repeat does not apply to the state of today.
+        let mut spec = earlier.spec.clone();
+        spec.state = DeploymentState::Running;
+        spec.allow_non_restored_state = roll_back.allow_non_restored_state;
+        if self.checkpoint_interval(&spec).is_some() {
+            spec.upgrade_mode = UpgradeMode::LastState;
+        }
+        let inexact = options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key;
+        spec.plan.config.remove(inexact);
+        spec.plan.config.extend(roll_back.accept_inexact_output.then(|| (inexact.to_owned(), true.to_string())));
+        let mut apply = ApplyDeployment::new(name, spec);
+        (apply.request, apply.from_savepoint, apply.dry_run) =
+            (roll_back.request, roll_back.from_savepoint, roll_back.dry_run);
+        self.apply_deployment(apply).await
+    }
+
+    /// Ends a revision that is in progress.
+    pub(crate) async fn abort_deployment(self: &Arc<Self>, name: String, revision: u64) -> Result<(), DeploymentError> {
+        let this = Arc::clone(self);
+        to_the_end(boxed(async move {
+            this.meta.read_barrier().await.map_err(unwritten)?;
+            let state = this.meta.state();
+            for _ in 0..ATTEMPTS {
+                let Some(known) = state.deployment(&name).map_err(unreadable)? else { return Ok(()) };
+                let observed = observe::all(&state, &known, false).map_err(unreadable)?;
+                let Some(next) = deployment::abort(&known, &observed, revision).map_err(refused)? else {
+                    return Ok(());
+                };
+                if this.store_deployment(Box::new(next), None, true).await? {
+                    return Ok(());
+                }
+            }
+            Err(Unavailable::Store { reason: format!("deployment {name} keeps changing") }.into())
         }))
         .await
     }
@@ -92,10 +161,17 @@ impl Leader {
     /// All deployments, ordered by name.
     pub(crate) async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         self.meta.read_barrier().await.map_err(unwritten)?;
+        self.deployment_statuses()
+    }
+
+    /// The same as far as this member has applied the log.
+    pub(crate) fn deployment_statuses(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         let state = self.meta.state();
         let status = |deployment: Deployment| {
-            let head = deployment.job.map(|job| state.job_head(job)).transpose()?.flatten();
-            Ok(deployment.into_status(head.map(|head| head.status)))
+            let record = deployment.job.map(|job| state.job(job)).transpose()?.flatten();
+            let live = record.as_ref().filter(|record| !record.status.is_globally_terminal());
+            let parallelism = live.map(|record| highest(&record.graph.parallelism()));
+            Ok(deployment.into_status(record.map(|record| record.status), parallelism))
         };
         state.deployments().and_then(|all| all.into_iter().map(status).collect()).map_err(unreadable)
     }
@@ -109,26 +185,28 @@ impl Leader {
         Ok(self.meta.state().deployments().map_err(unreadable)?.into_iter().filter_map(switching).collect())
     }
 
-    /// The name of each deployment that has state, with the location of that state.
+    /// The name of each deployment that has state, with the location of that state, and of a savepoint that it is about to restore.
     pub(super) fn deployment_states(&self) -> Result<Vec<(String, String)>, ReadError> {
         let state = self.meta.state();
         let mut states = Vec::new();
         for known in state.deployments()? {
             let latest = deployment::latest_state(&known, observe::job(&state, &known)?.as_ref());
-            states.extend(latest.map(|latest| (known.name, latest.location)));
+            let wanted = known.rollout.and_then(|rollout| rollout.target.savepoint);
+            let locations = latest.map(|latest| latest.location).into_iter().chain(wanted);
+            states.extend(locations.map(|location| (known.name.clone(), location)));
         }
         Ok(states)
     }
 
-    async fn check_members(&self) -> Result<(), DeploymentError> {
+    async fn check_members(&self, level: u32) -> Result<(), DeploymentError> {
         self.cluster_places.known().await;
-        if self.meta.state().level().map_err(unreadable)? >= DEPLOYMENTS {
+        if self.meta.state().level().map_err(unreadable)? >= level {
             return Ok(());
         }
-        if let Some(member) = checkpoints::outdated_member(&self.meta, DEPLOYMENTS).await {
+        if let Some(member) = checkpoints::outdated_member(&self.meta, level).await {
             return Err(DeploymentError::Unsupported { reason: format!("{member} is of an older version") });
         }
-        let reason = "not every JobManager has confirmed that it supports deployments; is one down?".to_owned();
+        let reason = "not every JobManager has confirmed that it supports this change; is one down?".to_owned();
         Err(Unavailable::Store { reason }.into())
     }
 
@@ -137,22 +215,26 @@ impl Leader {
         self: &Arc<Self>,
         apply: &ApplyDeployment,
     ) -> Result<(DeploymentPlan, Option<Box<Deployment>>), DeploymentError> {
-        let ApplyDeployment { request, name, spec, .. } = apply;
+        let ApplyDeployment { request, name, spec, from_savepoint, .. } = apply;
         if !is_valid_name(name) {
             return Err(refused(
                 "a deployment's name has 1 to 63 letters, digits, `-`, `_` or `.`, and starts with a letter or digit",
             ));
         }
+        if from_savepoint.is_some() && spec.state != DeploymentState::Running {
+            return Err(refused("only a deployment with `state: running` can restore a savepoint"));
+        }
         let state = self.meta.state();
         let known = state.deployment(name).map_err(unreadable)?;
-        let known = known.unwrap_or_else(|| Deployment { name: name.clone(), ..Deployment::default() });
+        let mut known = known.unwrap_or_else(|| Deployment { name: name.clone(), ..Deployment::default() });
         if let Some(revision) = known.history.iter().find(|revision| revision.request == *request) {
             return Ok((DeploymentPlan::new(revision.action, revision.number), None));
         }
         let job = observe::job(&state, &known).map_err(unreadable)?;
         let job = job.as_ref();
-        let target = deployment::version(&known, job, spec.clone());
-        let action = match deployment::action(&known, job, spec) {
+        let mut target = deployment::version(&known, job, spec.clone(), self.kept_parallelism_max(&known, spec));
+        target.savepoint.clone_from(from_savepoint);
+        let action = match deployment::action(&known, job, &target) {
             None => return Err(DeploymentError::Busy { name: name.clone() }),
             Some(action @ DeploymentAction::Unchanged) => {
                 let same = known.rollout.map(|rollout| rollout.target).or(known.current);
@@ -168,18 +250,55 @@ impl Leader {
             plan.checked_against = Some(location);
             plan.operators = fits.into_iter().map(operator_plan).collect();
         }
-        let revision = Revision::new(target.revision, *request, unix_ms(), action, spec);
+        let is_kept = target.parallelism != spec.graph.parallelism();
+        plan.kept_parallelism = is_kept.then(|| highest(&target.parallelism));
+        if let Some((last, _)) = job.map(|job| state.rescale(job.id)).transpose().map_err(unreadable)?.flatten() {
+            known.undone_scale_up = Some(last.request).filter(|request| undoes_scale_up(*request));
+        }
+        let (revision, rollout) = self.new_revision(*request, action, target, checkpoint_interval);
+        Ok((plan, Some(Box::new(deployment::begin(known, job, revision, rollout)))))
+    }
+
+    fn new_revision(
+        &self,
+        request: RequestId,
+        action: DeploymentAction,
+        target: Version,
+        checkpoint_interval: Option<Duration>,
+    ) -> (Revision, Rollout) {
+        let mut revision = Revision::new(target.revision, request, unix_ms(), action, &target.spec);
+        revision.parallelism = highest(&target.parallelism);
         let rollout = Rollout {
             target,
             checkpoint_interval,
-            phase: if is_rescale { RolloutPhase::Rescaling } else { RolloutPhase::Preparing },
+            phase: if action == DeploymentAction::Rescale { RolloutPhase::Rescaling } else { RolloutPhase::Preparing },
             since_ms: revision.at_ms,
             next_job: JobId::random(),
             request: RequestId::random(),
             checkpoint_request: RequestId::random(),
             cluster: self.cluster,
         };
-        Ok((plan, Some(Box::new(deployment::begin(known, job, revision, rollout)))))
+        (revision, rollout)
+    }
+
+    /// How much of an earlier rescale a new spec keeps: up to its autoscaler's limit, and nothing if it turns the autoscaler off.
+    fn kept_parallelism_max(&self, known: &Deployment, spec: &DeploymentSpec) -> Option<u32> {
+        let autoscaler =
+            |spec: &DeploymentSpec| autoscaling(&self.effective_config(&spec.plan, &spec.graph), &spec.plan.config);
+        match autoscaler(spec) {
+            Some(settings) => Some(settings.parallelism_max()),
+            None if known.current.as_ref().is_some_and(|current| autoscaler(&current.spec).is_some()) => None,
+            None => Some(u32::MAX),
+        }
+    }
+
+    fn checkpoint_interval(&self, spec: &DeploymentSpec) -> Option<Duration> {
+        checkpointing(&self.effective_config(&spec.plan, &spec.graph), &self.settings.checkpoint_dir).when.interval
+    }
+
+    /// Whether all members store earlier versions and superseded jobs.
+    fn stores_revisions(&self) -> bool {
+        self.meta.state().level().is_ok_and(|level| level >= REVISIONS)
     }
 
     fn can_rescale(&self, job: Option<&JobState>, target: &Version) -> Result<bool, Unavailable> {
@@ -205,8 +324,7 @@ impl Leader {
         if version.spec.timeout.is_zero() {
             return Err(refused("the timeout must be greater than 0"));
         }
-        let config = self.effective_config(&submit.plan, &submit.graph);
-        let interval = checkpointing(&config, &self.settings.checkpoint_dir).when.interval;
+        let interval = self.checkpoint_interval(&version.spec);
         if interval.is_none() && mode != UpgradeMode::Stateless {
             return Err(refused(format!(
                 "the upgrade mode {mode} needs checkpoints; set execution.checkpointing.interval, or use the mode stateless"
@@ -230,7 +348,7 @@ impl Leader {
     ) -> Result<Option<(String, Vec<OperatorFit>)>, FitError> {
         let latest = || -> Result<_, Unavailable> {
             let job = observe::job(&self.meta.state(), known).map_err(unreadable)?;
-            Ok(deployment::restore_point(known, job.as_ref(), &version.spec).map(|restore| restore.location))
+            Ok(deployment::restore_point(known, job.as_ref(), version).map(|restore| restore.location))
         };
         for attempt in 0..ATTEMPTS {
             // Over a slow link, reading every file may take longer than a running job keeps a checkpoint. The submission checks all.
@@ -255,10 +373,15 @@ impl Leader {
     /// Returns false if the deployment has changed since it was read.
     async fn store_deployment(
         &self,
-        deployment: Box<Deployment>,
+        mut deployment: Box<Deployment>,
         submit: Option<Box<Command>>,
-        retain_checkpoints: bool,
+        mut retain_checkpoints: bool,
     ) -> Result<bool, DeploymentError> {
+        if !self.stores_revisions() {
+            // The superseded job cannot stay pinned, so its checkpoint becomes the user's.
+            retain_checkpoints |= deployment.superseded.is_some();
+            deployment.remove_newer_fields();
+        }
         let phase = deployment.rollout.as_ref().map_or_else(|| "done".to_owned(), |rollout| rollout.phase.to_string());
         let written = self.write(Command::StoreDeployment { deployment, submit, retain_checkpoints }).await;
         self.deployment_changed.notify_one();

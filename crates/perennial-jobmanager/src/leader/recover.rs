@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::CheckpointRecord;
@@ -14,8 +15,8 @@ use perennial_meta::{ArtifactRecord, Command, DesiredState, JobRecord, MetaStore
 use perennial_state::Places;
 use perennial_types::config::options;
 use perennial_types::{
-    AllocationId, ExceptionEntry, ExceptionKind, JobException, JobExceptions, JobGraph, JobId, JobStatus, PlanRequest,
-    Rescale,
+    AllocationId, ExceptionEntry, ExceptionKind, Home, JobException, JobExceptions, JobGraph, JobId, JobStatus,
+    PlanRequest, Rescale, local_path,
 };
 use tracing::{error, warn};
 
@@ -25,6 +26,9 @@ use super::history::Awaited;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
 use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
+
+/// Time for an object store to complete the requests that an executor had sent when it ended.
+const LATE_UPLOADS: Duration = Duration::from_secs(10);
 
 /// A job as a new leader finds it.
 pub(super) struct Found {
@@ -109,6 +113,12 @@ impl Leader {
         config
     }
 
+    /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
+    pub(super) fn external_directory(&self, plan: &PlanRequest, graph: &JobGraph) -> Option<String> {
+        let named = self.effective_config(plan, graph).remove(options::CHECKPOINTING_DIR.key)?;
+        (Home::of(&named) == Home::Storage).then(|| named.trim_end_matches('/').to_owned())
+    }
+
     /// Gives a job of the log its JobMaster, or ends it with the reason why it cannot have one. `lost` are promises that hold no slot.
     /// `unverified` are jobs that are rolled back unless they complete a checkpoint.
     pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>, unverified: &[JobId]) {
@@ -128,6 +138,10 @@ impl Leader {
         let (None, Some(artifact), Ok((checkpoints, recorded))) = (&problem, artifact, checkpoints) else {
             let problem = problem.unwrap_or_default();
             error!(%job_id, problem, "job cannot be taken over");
+            // A job that has ended would no longer count against the drill.
+            if self.takeover.is_drill() {
+                return self.takeover.report(job_id, Err(problem));
+            }
             let this = Arc::clone(self);
             self.tasks.spawn("end-job", perennial_base::OnError::Report, async move {
                 this.end_unstarted(job_id, &problem).await;
@@ -205,7 +219,7 @@ impl Leader {
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,
             in_use: Arc::clone(&self.in_use),
-            predecessors: Arc::clone(&self.predecessors),
+            takeover: self.takeover.clone(),
         };
         let (meta, resources, sessions) = (self.meta.clone(), self.resources.clone(), Arc::clone(&self.sessions));
         let (master, handle) = JobMaster::new(about, job, places, meta, resources, sessions);
@@ -217,17 +231,7 @@ impl Leader {
         let this = Arc::clone(self);
         self.tasks.spawn("clean-up", perennial_base::OnError::Report, async move {
             let cleaning = perennial_base::spawn_blocking(move || {
-                let state = this.meta.state();
-                for head in state.job_heads()?.into_iter().filter(|head| head.status.is_globally_terminal()) {
-                    if let Some(checkpoints) = state.checkpoint_head(head.job)? {
-                        let (job, cluster, path) = (head.job, this.cluster, checkpoints.directory);
-                        checkpoints::clean_up(
-                            &state,
-                            &JobDirectory { job, cluster, path, places: this.settings.places.clone() },
-                        );
-                    }
-                }
-                Ok::<(), ReadError>(())
+                this.meta.state().job_heads()?.into_iter().try_for_each(|head| this.clean_up_if_ended(head.job))
             });
             match cleaning.await {
                 Ok(Ok(())) => {}
@@ -236,6 +240,34 @@ impl Leader {
             }
             Ok::<(), std::convert::Infallible>(())
         });
+    }
+
+    /// Repeats the cleanup of a job's checkpoints in an object store, which may complete an upload after its sender has ended.
+    pub(super) async fn clean_up_late_uploads(self: &Arc<Self>, job: JobId) {
+        let head = self.meta.state().checkpoint_head(job).ok().flatten().unwrap_or_default();
+        if head.directory.is_empty()
+            || Home::of(&head.directory) == Home::Cluster
+            || local_path(&head.directory).is_ok()
+        {
+            return;
+        }
+        tokio::time::sleep(LATE_UPLOADS).await;
+        let this = Arc::clone(self);
+        if let Ok(Err(error)) = perennial_base::spawn_blocking(move || this.clean_up_if_ended(job)).await {
+            warn!(job_id = %job, %error, "late uploads of an ended job were not deleted");
+        }
+    }
+
+    /// Blocks.
+    fn clean_up_if_ended(&self, job: JobId) -> Result<(), ReadError> {
+        let state = self.meta.state();
+        if state.job_head(job)?.is_some_and(|head| head.status.is_globally_terminal())
+            && let Some(head) = state.checkpoint_head(job)?
+        {
+            let places = self.settings.places.clone();
+            checkpoints::clean_up(&state, &JobDirectory { job, cluster: self.cluster, path: head.directory, places });
+        }
+        Ok(())
     }
 
     /// Makes sure that a job of the log has its JobMaster and that the JobMaster knows what the user wants.

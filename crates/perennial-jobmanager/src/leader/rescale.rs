@@ -71,6 +71,13 @@ impl Leader {
         let mut graph = record.graph.clone();
         graph.set_parallelism(&plan);
         validate(&graph).map_err(|error| refused(error.to_string()))?;
+        let slots = graph.slots_needed();
+        let is_growing = slots > record.graph.slots_needed();
+        if self.settings.provisioning.as_ref().is_some_and(|it| is_growing && slots > it.policy.headroom(0)) {
+            return Err(refused(format!(
+                "the job would need {slots} slots, which exceeds slotmanager.number-of-slots.max"
+            )));
+        }
         let config = self.effective_config(&record.plan, &record.graph);
         let checkpoints = checkpointing(&config, &self.settings.checkpoint_dir);
         // One that has not begun has nothing to lose.

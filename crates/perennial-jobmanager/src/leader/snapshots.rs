@@ -10,12 +10,12 @@ use perennial_rpc::dispatcher::{
     DisposeSavepointError, RequestSnapshotError, SnapshotOperation, SnapshotProgress, SnapshotStatus, TakeSnapshot,
     Unavailable,
 };
-use perennial_state::{METADATA_FILE, MetadataError, Places, read_metadata};
+use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, read_metadata};
 use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, SnapshotRequest, local_path};
 
 use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
-use crate::checkpoints::{self, open_requests, recovered};
+use crate::checkpoints::{self, CannotClaim, open_requests, recovered};
 use crate::masters::Mail;
 
 impl Leader {
@@ -59,6 +59,11 @@ impl Leader {
         job: JobId,
         wanted: Option<String>,
     ) -> Result<String, RequestSnapshotError> {
+        if self.takeover.is_drill() {
+            return Err(RequestSnapshotError::InvalidDirectory {
+                reason: "a restore drill writes no savepoints".to_owned(),
+            });
+        }
         self.catch_up(job).await.map_err(unreadable)?;
         // The JobMaster of a job that has ended may be there for a moment still.
         let head = self.meta.state().job_head(job).map_err(unreadable)?;
@@ -100,6 +105,9 @@ impl Leader {
     /// Deletes a savepoint that no job here goes on from.
     pub(crate) async fn dispose_savepoint(self: &Arc<Self>, path: String) -> Result<(), DisposeSavepointError> {
         self.meta.read_barrier().await.map_err(unwritten)?;
+        if self.takeover.is_drill() {
+            return Err(DisposeSavepointError::Refused { reason: "a restore drill deletes nothing".to_owned() });
+        }
         let location = savepoint_at(&path);
         let deployments = self.deployment_states().map_err(unreadable)?;
         if let Some((name, _)) = deployments.iter().find(|(_, needed)| savepoint_at(needed) == location) {
@@ -122,10 +130,65 @@ impl Leader {
             return self.dispose_kept(location).await;
         }
         let refused = |reason: String| DisposeSavepointError::Refused { reason };
-        let places = self.settings.places.clone();
-        perennial_base::spawn_blocking(move || delete_savepoint(&places, &location))
+        let this = Arc::clone(self);
+        perennial_base::spawn_blocking(move || this.delete_external(&location))
             .await
             .map_err(|panic| refused(panic.to_string()))?
+    }
+
+    /// Deletes a savepoint in external storage, or a checkpoint that a job of this cluster has retained there. Blocks.
+    fn delete_external(&self, location: &str) -> Result<(), DisposeSavepointError> {
+        let refused = |reason: String| DisposeSavepointError::Refused { reason };
+        let places = &self.settings.places;
+        let deleted = match read_metadata(places, location) {
+            Ok(found) if found.metadata.kind.is_savepoint() => delete_savepoint(places, location),
+            Ok(found) if self.has_retained(found.metadata.job, location)? => {
+                // By job and number, because one directory has many spellings.
+                let suffix = format!("/{}/chk-{}", found.metadata.job, found.metadata.checkpoint);
+                let needed = self.needed_locations(None).map_err(unreadable)?;
+                if needed.iter().any(|needed| savepoint_at(needed).ends_with(&suffix)) {
+                    return Err(refused(format!("a deployment or a job needs {location} to resume")));
+                }
+                delete_checkpoint(places, location)
+            }
+            Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, which its job deletes itself"))),
+            Err(error @ MetadataError::Missing { .. }) => {
+                return Err(DisposeSavepointError::Missing { reason: error.to_string() });
+            }
+            // It cannot be restored, but can still be deleted.
+            Err(MetadataError::Damaged { .. }) => delete_savepoint(places, location),
+            Err(error) => return Err(refused(error.to_string())),
+        };
+        deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
+    }
+
+    /// Whether a checkpoint's job has ended, and its directory is this cluster's or that of a cluster whose jobs it has taken over. Blocks.
+    fn has_retained(&self, job: JobId, location: &str) -> Result<bool, Unavailable> {
+        let state = self.meta.state();
+        let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
+        let directory = location.rsplit_once('/').map_or(location, |(directory, _)| directory);
+        let is_own = match checkpoints::check(&self.settings.places, directory, self.cluster) {
+            Err(CannotClaim::Other { owner, .. }) if self.takeover.obstacle().is_none() => {
+                state.predecessors().map_err(unreadable)?.iter().any(|known| known.cluster == owner)
+            }
+            checked => checked.unwrap_or(false),
+        };
+        Ok(has_ended && is_own)
+    }
+
+    /// The states of all deployments but one, and the snapshots that running jobs have started from and have not replaced yet.
+    pub(super) fn needed_locations(&self, except: Option<&str>) -> Result<Vec<String>, ReadError> {
+        let state = self.meta.state();
+        let others = self.deployment_states()?.into_iter().filter(|(name, _)| Some(name.as_str()) != except);
+        let mut needed: Vec<String> = others.map(|(_, location)| location).collect();
+        for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
+            let Some(from) = state.checkpoint_head(head.job)?.and_then(|head| head.restored) else { continue };
+            if !state.checkpoints(head.job)?.iter().any(|own| own.id > from.checkpoint && own.kind.is_recovery_point())
+            {
+                needed.push(from.location);
+            }
+        }
+        Ok(needed)
     }
 
     /// Forgets a savepoint that the cluster keeps, or what a job that has ended has left there.
@@ -192,27 +255,15 @@ fn probe(places: &Places, directory: &str) -> std::io::Result<()> {
 }
 
 /// A savepoint's directory, by whatever name: that of its metadata, as a path or as a URI.
-fn savepoint_at(path: &str) -> String {
+pub(super) fn savepoint_at(path: &str) -> String {
     let path = local_path(path).unwrap_or(path).trim_end_matches('/');
     path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned()
 }
 
 /// Deletes a savepoint, its metadata first: what is half gone is none any more. Blocks.
-fn delete_savepoint(places: &Places, location: &str) -> Result<(), DisposeSavepointError> {
-    let refused = |reason: String| DisposeSavepointError::Refused { reason };
-    match read_metadata(places, location) {
-        Ok(found) if found.metadata.kind.is_savepoint() => {}
-        Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, which its job deletes itself"))),
-        Err(error @ MetadataError::Missing { .. }) => {
-            return Err(DisposeSavepointError::Missing { reason: error.to_string() });
-        }
-        // It cannot be used, and is one all the same.
-        Err(MetadataError::Damaged { .. }) => {}
-        Err(error) => return Err(refused(error.to_string())),
-    }
-    let storage = places.open(location);
-    let deleted = storage.and_then(|storage| storage.delete_all(METADATA_FILE).and_then(|()| storage.delete_all("")));
-    deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
+fn delete_savepoint(places: &Places, location: &str) -> std::io::Result<()> {
+    let storage = places.open(location)?;
+    storage.delete_all(METADATA_FILE).and_then(|()| storage.delete_all(""))
 }
 
 /// The status that every later read of the job confirms. Reads are answered from the JobMaster's view, which follows the log with a delay.

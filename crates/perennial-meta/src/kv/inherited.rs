@@ -1,4 +1,5 @@
-//! A job that had not ended in the snapshot that this cluster was restored from. Only a restore writes these keys.
+//! A job of the snapshot that this cluster was restored from. Only a restore writes these keys; up to release 0.1.3, only for
+//! jobs that had not ended.
 //!
 //! Key: `07`, job (16 bytes), time of submission (8 bytes), because a later job may reuse the id. Value: `01`, then the job's
 //! checkpoint counter in the snapshot.

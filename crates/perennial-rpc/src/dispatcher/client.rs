@@ -14,10 +14,11 @@ use super::convert::{exceptions_from_json, statistics_from_json};
 use super::deployment::{self, ApplyDeployment, DeploymentError};
 use super::{
     Answer, CancelJobError, ClusterStatus, DispatcherGateway, DisposeSavepointError, JobDetails, JobSummaries,
-    JobSummary, LeadershipSummary, Query, RequestSnapshotError, RescaleJobError, SnapshotOperation, Stale, SubmitJob,
-    SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable, query,
+    JobSummary, LeadershipSummary, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotOperation,
+    Stale, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable, query,
 };
 use crate::WireError;
+use crate::group::GroupError;
 use crate::group::Node;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::client::Caller;
@@ -194,21 +195,31 @@ impl DispatcherClient {
         change: &str,
         arguments: impl Serialize,
     ) -> Result<T, DeploymentError> {
-        use pb::get_answer_response::Result as Answer;
         let asked = serde_json::to_vec(&arguments).map_err(|error| self.unreachable(error))?;
         let request = pb::GetAnswerRequest { question: change.to_owned(), asked: asked.into() };
+        let result = self.json_if_supported(self.client.change_deployment(request)).await?;
+        result.unwrap_or_else(|| Err(DeploymentError::unsupported_by(&self.endpoint)))
+    }
+
+    /// The JSON response to a call; `None` if the member's release does not know the call.
+    async fn json_if_supported<T: DeserializeOwned>(
+        &self,
+        call: impl Future<Output = Result<Response<pb::GetAnswerResponse>, Status>> + Send,
+    ) -> Result<Option<T>, Unavailable> {
+        use pb::get_answer_response::Result as Answer;
         let call = async {
-            match self.client.change_deployment(request).await {
+            match call.await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
                 response => response.map(|response| response.map(Some)),
             }
         };
-        match self.answer(call).await?.ok_or_else(|| DeploymentError::unsupported_by(&self.endpoint))?.result {
-            Some(Answer::Answer(json)) => serde_json::from_slice(&json).map_err(|error| self.unreachable(error))?,
-            Some(Answer::Unavailable(error)) => {
-                Err(Unavailable::try_from(error).unwrap_or_else(self.not_understood()).into())
+        let Some(response) = self.answer(call).await? else { return Ok(None) };
+        match response.result {
+            Some(Answer::Answer(json)) => {
+                serde_json::from_slice(&json).map(Some).map_err(|error| self.unreachable(error))
             }
-            None => Err(self.unreachable(WireError::missing("change_deployment.result")).into()),
+            Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
+            None => Err(self.unreachable(WireError::missing("get_answer.result"))),
         }
     }
 
@@ -250,7 +261,28 @@ impl DispatcherGateway for DispatcherClient {
     }
 
     async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        self.change_deployment(deployment::APPLY, apply).await
+        let change = if apply.from_savepoint.is_some() { deployment::APPLY_FROM_SAVEPOINT } else { deployment::APPLY };
+        self.change_deployment(change, apply).await
+    }
+
+    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        self.change_deployment(deployment::ROLL_BACK, roll_back).await
+    }
+
+    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
+        self.change_deployment(deployment::ABORT, (name, revision)).await
+    }
+
+    async fn take_over_jobs(&self) -> Result<(), GroupError> {
+        let call = self.client.take_over_jobs(pb::GetAnswerRequest::default());
+        let refusal = self.json_if_supported(call).await?;
+        let outdated = || Some(format!("{} is of an older version", self.endpoint));
+        refusal.unwrap_or_else(outdated).map_or(Ok(()), |reason| Err(GroupError::Refused(reason)))
+    }
+
+    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
+        let json = self.get_answer(query::RETAINED_SNAPSHOTS, b"null".to_vec(), true).await?;
+        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
     }
 
     async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {

@@ -12,6 +12,10 @@ pub(super) const LIST: &str = "Deployments";
 /// Names of the changes.
 pub(super) const APPLY: &str = "Apply";
 pub(super) const DELETE: &str = "Delete";
+pub(super) const ROLL_BACK: &str = "RollBack";
+pub(super) const ABORT: &str = "Abort";
+/// [`APPLY`] with a savepoint, which an older release would ignore.
+pub(super) const APPLY_FROM_SAVEPOINT: &str = "ApplyFromSavepoint";
 
 /// A desired state to apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,12 +29,50 @@ pub struct ApplyDeployment {
     pub spec: DeploymentSpec,
     /// Whether to check and plan only.
     pub dry_run: bool,
+    /// A savepoint or checkpoint to start from instead of the latest state. If the version fails, the latest state is restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_savepoint: Option<String>,
 }
 
 impl ApplyDeployment {
     /// A request with a new id.
     pub fn new(name: impl Into<String>, spec: DeploymentSpec) -> Self {
-        Self { request: RequestId::random(), name: name.into(), spec, dry_run: false }
+        Self { request: RequestId::random(), name: name.into(), spec, dry_run: false, from_savepoint: None }
+    }
+}
+
+/// Deploys an earlier version again, as a new revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RollBackDeployment {
+    /// The same id again finds the same revision.
+    pub request: RequestId,
+    /// Name of the deployment.
+    pub name: String,
+    /// The revision of the version; by default the one before the current version.
+    pub revision: Option<u64>,
+    /// A savepoint or checkpoint to start from instead of the latest state.
+    pub from_savepoint: Option<String>,
+    /// Whether state without an operator in that version is dropped.
+    pub allow_non_restored_state: bool,
+    /// Whether exactly-once sinks may write again what they have committed since the savepoint.
+    pub accept_inexact_output: bool,
+    /// Whether to check and plan only.
+    pub dry_run: bool,
+}
+
+impl RollBackDeployment {
+    /// A request with a new id, for the previous version with the latest state.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self {
+            request: RequestId::random(),
+            name: name.into(),
+            revision: None,
+            from_savepoint: None,
+            allow_non_restored_state: false,
+            accept_inexact_output: false,
+            dry_run: false,
+        }
     }
 }
 

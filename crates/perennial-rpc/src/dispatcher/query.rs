@@ -11,6 +11,7 @@ mod history;
 mod leaders;
 mod load;
 mod overview;
+mod retained;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -30,12 +31,16 @@ use crate::taskmanager::{Finding, Inquiry};
 pub use activity::{JobActivity, RunningTask};
 pub use autoscaling::{Autoscaling, ScalingDecision};
 pub use explain::{Cause, Explanation};
-pub use health::{ClusterHealth, MemberHealth, Reason, ReasonKind, Verdict};
+pub use health::{ClusterHealth, MemberHealth, Reason, ReasonKind, Setpoint, Verdict};
 pub use history::CheckpointHistory;
 pub use leaders::LeaderChange;
 pub use load::{Load, StateSize};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
+pub use retained::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 pub use stored::{StoredAt, StoredFiles};
+
+/// The name of [`DispatcherGateway::retained_snapshots`] on the wire.
+pub(super) const RETAINED_SNAPSHOTS: &str = "RetainedSnapshots";
 
 /// The name of [`DispatcherGateway::autoscaling`] on the wire.
 pub(super) const AUTOSCALING: &str = "Autoscaling";

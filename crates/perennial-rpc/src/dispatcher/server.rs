@@ -11,6 +11,7 @@ use super::convert::{exceptions_to_json, statistics_to_json};
 use super::rescale::parallelism;
 use super::{Ask, DispatcherGateway, Query, SubmitJob, TakeSnapshot, deployment, query};
 use crate::WireError;
+use crate::group::GroupError;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::server::Answers;
 use crate::transport::{HeldBack, malformed};
@@ -97,7 +98,7 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         let pb::GetAnswerRequest { question, asked } = request.into_inner();
         let invalid = |error: serde_json::Error| Status::invalid_argument(error.to_string());
         let response = match question.as_str() {
-            deployment::APPLY => {
+            deployment::APPLY | deployment::APPLY_FROM_SAVEPOINT => {
                 let apply = serde_json::from_slice(&asked).map_err(invalid)?;
                 deployment::response(self.gateway.apply_deployment(apply).await)
             }
@@ -105,9 +106,29 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
                 let name = serde_json::from_slice(&asked).map_err(invalid)?;
                 deployment::response(self.gateway.delete_deployment(name).await)
             }
+            deployment::ROLL_BACK => {
+                let roll_back = serde_json::from_slice(&asked).map_err(invalid)?;
+                deployment::response(self.gateway.roll_back_deployment(roll_back).await)
+            }
+            deployment::ABORT => {
+                let (name, revision) = serde_json::from_slice(&asked).map_err(invalid)?;
+                deployment::response(self.gateway.abort_deployment(name, revision).await)
+            }
             _ => return Err(Status::unimplemented("unknown change of a deployment")),
         };
         response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn take_over_jobs(
+        &self,
+        _: Request<pb::GetAnswerRequest>,
+    ) -> Result<Response<pb::GetAnswerResponse>, Status> {
+        let refusal = match self.gateway.take_over_jobs().await {
+            Ok(()) => Ok(None),
+            Err(GroupError::Unavailable(error)) => Err(error),
+            Err(refusal) => Ok(Some(refusal.to_string())),
+        };
+        deployment::answer(refusal).map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsResponse>, Status> {
@@ -258,6 +279,10 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         let pb::GetAnswerRequest { question, asked } = request.into_inner();
         if question == deployment::LIST {
             let response = deployment::answer(self.gateway.deployments().await);
+            return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
+        }
+        if question == query::RETAINED_SNAPSHOTS {
+            let response = deployment::answer(self.gateway.retained_snapshots().await);
             return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
         }
         if question == query::AUTOSCALING {

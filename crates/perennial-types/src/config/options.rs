@@ -61,6 +61,9 @@ options! {
     JOBMANAGER_BACKUP_RESTORE_FROM: Option<String> = "jobmanager.backup.restore-from", "",
         "Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for \
          its newest backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.";
+    JOBMANAGER_BACKUP_DRILL: bool = "jobmanager.backup.drill", "false",
+        "If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no job and no provider, \
+         and writes no backups or archives.";
     JOBMANAGER_RAFT_HEARTBEAT_INTERVAL: Duration = "jobmanager.raft.heartbeat-interval", "50 ms",
         "Interval between the leader's heartbeats to the other JobManagers.";
     JOBMANAGER_RAFT_ELECTION_TIMEOUT_MIN: Duration = "jobmanager.raft.election-timeout.min", "150 ms",

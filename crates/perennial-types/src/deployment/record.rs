@@ -28,6 +28,15 @@ pub struct Deployment {
     pub is_deleting: bool,
     /// The latest revisions, oldest first.
     pub history: Vec<Revision>,
+    /// Versions that were deployed before the current one, oldest first. A user can return to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous: Vec<Version>,
+    /// The last job whose state no version continued. Its checkpoint is retained, so that the change can be undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<JobId>,
+    /// The request with which the autoscaler has undone a scale-up of an earlier job. It encodes the decision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone_scale_up: Option<RequestId>,
 }
 
 /// A spec that can be started.
@@ -39,6 +48,9 @@ pub struct Version {
     pub spec: DeploymentSpec,
     /// The parallelism to start with. It differs from the spec's if a user or the autoscaler has rescaled the job.
     pub parallelism: VertexParallelism,
+    /// The savepoint to start from instead of the latest state. Only the target of a rollout has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub savepoint: Option<String>,
 }
 
 /// A change in progress.
@@ -83,18 +95,26 @@ impl Version {
 impl Deployment {
     /// The jobs whose records and checkpoints it needs, also after they have ended.
     pub fn pinned_jobs(&self) -> impl Iterator<Item = JobId> {
-        self.job.into_iter().chain(self.restore.as_ref().and_then(|restore| restore.job))
+        self.job.into_iter().chain(self.restore.as_ref().and_then(|restore| restore.job)).chain(self.superseded)
     }
 
     /// The artifacts that it may have to start.
     pub fn pinned_artifacts(&self) -> impl Iterator<Item = ArtifactDigest> {
         let target = self.rollout.as_ref().map(|rollout| &rollout.target);
-        self.current.iter().chain(target).map(|version| version.spec.artifact)
+        self.current.iter().chain(target).chain(&self.previous).map(|version| version.spec.artifact)
     }
 
-    /// What users see of it.
-    pub fn into_status(self, job_status: Option<JobStatus>) -> DeploymentStatus {
+    /// Removes the fields that release 0.1.3 does not know. Its members would drop them, and pin other jobs and artifacts.
+    pub fn remove_newer_fields(&mut self) {
+        (self.previous, self.superseded, self.undone_scale_up) = (Vec::new(), None, None);
+    }
+
+    /// What users see of it. `parallelism` is that of its job, unless the job has ended.
+    pub fn into_status(self, job_status: Option<JobStatus>, parallelism: Option<u32>) -> DeploymentStatus {
         DeploymentStatus {
+            parallelism,
+            desired_parallelism: self.current.as_ref().map(|current| highest(&current.spec.graph.parallelism())),
+            previous_revisions: self.previous.iter().map(|version| version.revision).collect(),
             name: self.name,
             revision: self.current.as_ref().map(|current| current.revision),
             state: self.current.map(|current| current.spec.state).unwrap_or_default(),
@@ -105,6 +125,11 @@ impl Deployment {
             history: self.history,
         }
     }
+}
+
+/// The parallelism of the widest vertex.
+pub fn highest(parallelism: &VertexParallelism) -> u32 {
+    parallelism.iter().map(|(_, count)| *count).max().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -63,6 +63,7 @@ pub(super) const GRPC: &[(&str, Role, &[&str])] = &[
     ("Dispatcher", Viewer, &["GetSnapshot", "Inspect", "ListJobs", "ListLeaderships", "ListTaskManagers", "WatchJob"]),
     ("Dispatcher", Submitter, &["CancelJob", "DisposeSavepoint", "RequestSnapshot", "RescaleJob", "SubmitJob"]),
     ("Dispatcher", Submitter, &["ChangeDeployment"]),
+    ("Dispatcher", Operator, &["TakeOverJobs"]),
     // Artifacts and job state may contain secrets, so viewers cannot read them.
     ("Artifacts", Submitter, &["GetArtifact", "HasArtifact", "PutArtifact", "PutPiece"]),
     ("Blobs", Submitter, &["ClaimBlobs", "GetBlob", "ListBlobs", "PutBlob"]),

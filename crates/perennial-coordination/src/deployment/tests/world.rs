@@ -6,7 +6,10 @@ use perennial_types::deployment::record::{Deployment, Rollout};
 use perennial_types::deployment::{DeploymentAction, DeploymentSpec, Revision, RolloutPhase, UpgradeMode};
 use perennial_types::{ArtifactDigest, ClusterId, JobId, JobStatus, RequestId};
 
-use crate::deployment::{JobState, Observed, RequestState, Step, action, begin, reconcile, step_failed, version};
+use crate::deployment::reconcile::PREVIOUS_MAX;
+use crate::deployment::{
+    JobState, Observed, RequestState, Step, abort, action, begin, reconcile, step_failed, version,
+};
 
 /// What happens between the leader's steps.
 #[derive(Debug, Clone, Copy)]
@@ -16,6 +19,12 @@ pub(super) enum Event {
     Fails,
     LosesMachine,
     Finishes,
+    /// A user stops the job with a savepoint.
+    Stopped,
+    /// A user cancels the job.
+    Cancelled,
+    /// A rescale has changed the graph.
+    Reshaped,
     /// A cancellation takes effect.
     Ends,
     RequestCompletes,
@@ -35,6 +44,8 @@ pub(super) struct World {
     committed: Option<(String, JobId)>,
     request: Option<(RequestId, RequestState)>,
     prepared: Option<JobId>,
+    /// Whether a user has stopped the job since the last accepted change.
+    pub(super) is_stopped_by_user: bool,
     checkpoints: u32,
     now_ms: u64,
     ids: u128,
@@ -47,9 +58,23 @@ impl World {
     }
 
     pub(super) fn apply(&mut self, spec: &DeploymentSpec) -> Option<DeploymentAction> {
-        let action = action(&self.deployment, self.job.as_ref(), spec)?;
+        self.apply_from(spec, None)
+    }
+
+    pub(super) fn abort(&mut self) {
+        let observed = self.observe();
+        let revision = self.deployment.history.last().map_or(0, |last| last.number);
+        if let Ok(Some(next)) = abort(&self.deployment, &observed, revision) {
+            self.perform(Step::Store(Box::new(next)));
+        }
+    }
+
+    pub(super) fn apply_from(&mut self, spec: &DeploymentSpec, savepoint: Option<&str>) -> Option<DeploymentAction> {
+        let mut target = version(&self.deployment, self.job.as_ref(), spec.clone(), Some(u32::MAX));
+        target.savepoint = savepoint.map(str::to_owned);
+        let action = action(&self.deployment, self.job.as_ref(), &target)?;
         if action != DeploymentAction::Unchanged {
-            let target = version(&self.deployment, self.job.as_ref(), spec.clone());
+            self.is_stopped_by_user = false;
             let revision = Revision::new(target.revision, RequestId::from_bytes(self.id()), self.now_ms, action, spec);
             let rollout = Rollout {
                 target,
@@ -81,6 +106,7 @@ impl World {
             (Event::RequestFails, Some((_, state @ RequestState::Pending)), _) => {
                 *state = RequestState::Failed("disk full".to_owned());
             }
+            (Event::Reshaped, Some((_, state @ RequestState::Pending)), _) => *state = RequestState::Reshaped,
             // Also while the job is being cancelled, as in the log.
             (Event::Checkpoints, _, Some(job)) => {
                 self.checkpoints += 1;
@@ -90,6 +116,14 @@ impl World {
             (Event::Ends, _, Some(job)) if job.status == JobStatus::Cancelling => job.status = JobStatus::Canceled,
             (_, _, Some(job)) if job.status == JobStatus::Cancelling => {}
             (Event::Runs, _, Some(job)) => job.status = JobStatus::Running,
+            (Event::Cancelled, _, Some(job)) => job.status = JobStatus::Cancelling,
+            (Event::Stopped, _, Some(job)) => {
+                self.checkpoints += 1;
+                job.checkpoint = Some(format!("stop-{}", self.checkpoints));
+                (job.status, job.is_stopped) = (JobStatus::Finished, true);
+                self.committed = job.checkpoint.clone().zip(Some(job.id));
+                self.is_stopped_by_user = true;
+            }
             (Event::Finishes, _, Some(job)) => job.status = JobStatus::Finished,
             (Event::Fails | Event::LosesMachine, _, Some(job)) => {
                 job.status = JobStatus::Restarting;
@@ -147,7 +181,10 @@ impl World {
                 let id = next.job.unwrap();
                 assert!(self.job.as_ref().is_none_or(|job| !job.is_live() && job.id != id), "two jobs at once");
                 let is_stateless = next.rollout.is_some() && version.spec.upgrade_mode == UpgradeMode::Stateless;
-                if let Some((committed, _)) = &self.committed {
+                assert!(!self.is_stopped_by_user, "a stopped job is started again");
+                if let Some(savepoint) = version.savepoint.as_ref().filter(|_| next.rollout.is_some()) {
+                    assert_eq!(restore.as_ref(), Some(savepoint));
+                } else if let Some((committed, _)) = &self.committed {
                     assert_eq!(restore.as_ref(), (!is_stateless).then_some(committed));
                 }
                 self.submitted.push((version.spec.artifact, restore));
@@ -164,8 +201,9 @@ impl World {
                 });
             }
         }
-        if let Some((_, owner)) = self.committed {
-            assert!(self.deployment.pinned_jobs().any(|job| job == owner), "the latest state is not protected");
+        assert!(self.deployment.pinned_jobs().count() <= 3 && self.deployment.previous.len() <= PREVIOUS_MAX);
+        if let Some((_, owner)) = self.committed.as_ref().filter(|_| !self.deployment.is_deleting) {
+            assert!(self.deployment.pinned_jobs().any(|job| job == *owner), "the latest state is not protected");
         }
     }
 

@@ -35,6 +35,7 @@ pub(super) struct Model {
     second: u64,
     autoscaler: Option<Autoscaler>,
     rescale: Option<Rescale>,
+    undone_scale_up: Option<RequestId>,
     downtime: u32,
 }
 
@@ -61,6 +62,7 @@ impl Model {
             second: 0,
             autoscaler: None,
             rescale: None,
+            undone_scale_up: None,
             downtime: 1,
         }
     }
@@ -104,6 +106,13 @@ impl Model {
                 self.lead();
             }
         }
+    }
+
+    /// A new version replaces the job, at the same parallelism.
+    pub(super) fn deploy(&mut self) {
+        self.undone_scale_up = self.rescale.take().map(|rescale| rescale.request).filter(|id| undoes_scale_up(*id));
+        self.autoscaler = None;
+        self.restart();
     }
 
     pub(super) fn restart(&mut self) {
@@ -193,6 +202,7 @@ impl Model {
         let observation = Observation {
             job: Symptoms { now_ms, ..self.job.symptoms() },
             rescale: self.rescale.as_ref(),
+            undone_scale_up: self.undone_scale_up,
             elections_ms: &self.elections_ms,
             available_slots: self.slots - graph.slots_needed(),
         };

@@ -12,9 +12,8 @@ use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
 };
 use perennial_state::MetadataError;
-use perennial_types::deployment::UpgradeMode;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{Home, JobId, Parallelism, RequestId};
+use perennial_types::{JobId, Parallelism, RequestId};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -140,11 +139,16 @@ impl Reconciler {
         let next_job = deployment.as_ref().and_then(|deployment| Some(deployment.rollout.as_ref()?.next_job));
         self.release_standbys(next_job).await?;
         let Some(deployment) = deployment else { return Ok(true) };
-        if self.may_run_elsewhere(&deployment).await {
-            return Ok(false);
-        }
         let is_prepared = next_job.and_then(|job| self.standbys.get(&job)).is_some_and(Standby::is_prepared);
         let observed = observe::all(&state, &deployment, is_prepared)?;
+        if let Some(obstacle) = self.obstacle(&deployment) {
+            let is_own = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster == self.leader.cluster);
+            let reason = format!("it waited for {obstacle}");
+            if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
+                self.store(&deployment, Box::new(next), None).await?;
+            }
+            return Ok(false);
+        }
         let step = reconcile(&deployment, &observed);
         let is_idle = step == Step::Idle;
         let performed = timeout(STEP_TIMEOUT, Box::pin(self.perform(&deployment, step))).await;
@@ -155,17 +159,17 @@ impl Reconciler {
         Ok(is_idle)
     }
 
-    /// Whether the rollout or its job comes from the backup of a cluster that may be alive. Both would write to the same sinks.
-    async fn may_run_elsewhere(&self, deployment: &Deployment) -> bool {
-        let Some(rollout) = &deployment.rollout else { return false };
-        let is_inherited = rollout.cluster != self.leader.cluster
-            || deployment.pinned_jobs().any(|job| self.leader.meta.state().inherited(job) != Ok(None));
-        if !is_inherited || deployment.is_deleting {
-            return false;
+    /// What a deployment waits for if its rollout or job comes from the backup of a cluster that may be alive. Both would write to the
+    /// same sinks.
+    fn obstacle(&self, deployment: &Deployment) -> Option<String> {
+        let takeover = &self.leader.takeover;
+        match &deployment.rollout {
+            _ if takeover.is_drill() => takeover.obstacle(),
+            Some(_) if deployment.is_deleting => None,
+            Some(rollout) if rollout.cluster != self.leader.cluster => takeover.obstacle(),
+            Some(_) => deployment.pinned_jobs().find_map(|job| takeover.obstacle_for(job)),
+            None => None,
         }
-        let head = deployment.job.and_then(|job| self.leader.meta.state().checkpoint_head(job).ok()?);
-        let directory = head.map(|head| head.directory).filter(|directory| !directory.is_empty());
-        !matches!(self.leader.predecessors.alive(directory.as_deref().unwrap_or(Home::CLUSTER)).await, Ok(None))
     }
 
     async fn release_standbys(&mut self, needed: Option<JobId>) -> Result<(), ReadError> {
@@ -205,7 +209,8 @@ impl Reconciler {
             }
             Step::Cancel { job, successor } => self.cancel(job, successor).await?,
             Step::Submit { next, version, restore } => {
-                let submit = leader.submission_entry(submission(&version, next.job, restore)).await;
+                let submit = leader.submission_entry(submission(&version, next.job, restore));
+                let (submit, ()) = tokio::join!(submit, leader.record_successor(deployment, &next, &version));
                 if matches!(submit, Err(SubmitJobError::CannotRestore { .. })) {
                     // Tells state that does not fit from a storage that is down.
                     leader.check_fit(deployment, &version).await?;
@@ -213,6 +218,7 @@ impl Reconciler {
                 self.store(deployment, next, Some(Box::new(submit?))).await?;
             }
             Step::Remove => {
+                leader.delete_successor_records(deployment).await;
                 leader.write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index }).await?;
             }
         }
@@ -241,7 +247,7 @@ impl Reconciler {
         let submitted = next.job.filter(|_| submit.is_some());
         let unpinned: Vec<JobId> =
             before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)).collect();
-        let retain = self.retains_checkpoints(before, &unpinned)?;
+        let retain = self.retains_checkpoints(&unpinned)?;
         if !self.leader.store_deployment(next.clone(), submit, retain).await? {
             return Ok(());
         }
@@ -276,14 +282,12 @@ impl Reconciler {
         self.leader.resources.transfer(job, successor).await;
     }
 
-    /// Whether replaced jobs keep their checkpoints: if their options say so, or if no job continues from them. Only a restore can
-    /// finish the part files that such a checkpoint has in progress.
-    fn retains_checkpoints(&self, deployment: &Deployment, replaced: &[JobId]) -> Result<bool, ReadError> {
-        let mut retains = deployment
-            .rollout
-            .as_ref()
-            .is_some_and(|rollout| rollout.target.spec.upgrade_mode == UpgradeMode::Stateless);
+    /// Whether replaced jobs retain their checkpoints: if their options say so, or if another job or deployment has started from one.
+    fn retains_checkpoints(&self, replaced: &[JobId]) -> Result<bool, ReadError> {
+        let mut retains = false;
         for job in replaced {
+            let directory = format!("/{job}/chk-");
+            retains |= self.leader.needed_locations(Some(&self.name))?.iter().any(|needed| needed.contains(&directory));
             if let Some(record) = self.leader.meta.state().job(*job)? {
                 let config = self.leader.effective_config(&record.plan, &record.graph);
                 retains |=

@@ -19,8 +19,12 @@ fn store(deployment: Deployment, submit: Option<u8>) -> Command {
 /// Deployment `a` with job 1, which has a checkpoint.
 fn deployed() -> Map {
     let Command::SubmitJob { plan, graph, .. } = submit_command(job(1), request(1)) else { unreachable!() };
-    let current =
-        Some(Version { revision: 1, spec: DeploymentSpec::new(DIGEST, plan, graph), parallelism: Vec::new() });
+    let current = Some(Version {
+        revision: 1,
+        spec: DeploymentSpec::new(DIGEST, plan, graph),
+        parallelism: Vec::new(),
+        savepoint: None,
+    });
     let first =
         store(Deployment { name: "a".to_owned(), current, job: Some(job(1)), ..Deployment::default() }, Some(1));
     let mut map = Map::default();

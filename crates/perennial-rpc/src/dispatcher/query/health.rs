@@ -18,6 +18,30 @@ pub struct ClusterHealth {
     pub members: Vec<MemberHealth>,
     /// The most severe first.
     pub reasons: Vec<Reason>,
+    /// What automation is asked for, beside what it has reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub setpoints: Vec<Setpoint>,
+}
+
+/// A value that the leader controls.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Setpoint {
+    /// What is counted: `running-jobs` or `parallelism` of a deployment, `taskmanagers`, or `backup-age-seconds`.
+    pub kind: String,
+    /// The name of the deployment; empty for a value of the whole cluster.
+    pub subject: String,
+    /// The target. For the age of a backup, it is the interval.
+    pub desired: u64,
+    /// The value now, if there is one.
+    pub actual: Option<u64>,
+}
+
+impl Setpoint {
+    /// A setpoint with these fields.
+    pub fn new(kind: &str, subject: &str, desired: u64, actual: Option<u64>) -> Self {
+        Self { kind: kind.to_owned(), subject: subject.to_owned(), desired, actual }
+    }
 }
 
 /// Whether a cluster does its work. Ordered from good to bad.
@@ -120,13 +144,19 @@ pub enum ReasonKind {
     Provisioning,
     /// The leader commits no log entries.
     LogStalled,
+    /// A deployment that should run has no job.
+    Deployment,
+    /// Scheduled backups fail or do not complete.
+    Backup,
+    /// The cluster is a restore drill.
+    Drill,
     /// A rule of a later release.
     #[serde(other)]
     Other,
 }
 
 impl ReasonKind {
-    /// Every rule of this release, with its name and the verdict that it gives.
+    /// The rules of release 0.1.3. The length is part of the type, so later rules are only in [`rules`](Self::rules).
     pub const ALL: [(Self, &'static str, Verdict); 19] = [
         (Self::NoLeader, "no-leader", Verdict::Unavailable),
         (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
@@ -148,6 +178,15 @@ impl ReasonKind {
         (Self::TaskmanagerSilent, "taskmanager-silent", Verdict::Healthy),
         (Self::JobFailed, "job-failed", Verdict::Healthy),
     ];
+
+    /// Every rule, with its name and the verdict that it gives.
+    pub fn rules() -> impl Iterator<Item = (Self, &'static str, Verdict)> {
+        Self::ALL.into_iter().chain([
+            (Self::Deployment, "deployment", Verdict::Degraded),
+            (Self::Backup, "backup", Verdict::Degraded),
+            (Self::Drill, "drill", Verdict::Healthy),
+        ])
+    }
 
     /// Whether it is about the files that the JobManagers store.
     pub fn is_about_files(self) -> bool {
@@ -180,7 +219,7 @@ impl Verdict {
 impl Reason {
     /// A reason without a detail, a job or a next step.
     pub fn new(kind: ReasonKind, subject: &str, problem: impl Into<String>) -> Self {
-        let rule = ReasonKind::ALL.into_iter().find(|(known, ..)| *known == kind);
+        let rule = ReasonKind::rules().find(|(known, ..)| *known == kind);
         Self {
             kind,
             verdict: rule.map_or(Verdict::Degraded, |(.., verdict)| verdict),
@@ -223,7 +262,7 @@ impl ClusterHealth {
         mut reasons: Vec<Reason>,
     ) -> Self {
         reasons.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));
-        Self { leader, epoch, members, reasons }
+        Self { leader, epoch, members, reasons, setpoints: Vec::new() }
     }
 
     /// The verdict of the most severe reason.
@@ -262,7 +301,7 @@ mod tests {
 
     #[test]
     fn metrics_and_json_have_the_same_names() {
-        for (kind, name, verdict) in ReasonKind::ALL {
+        for (kind, name, verdict) in ReasonKind::rules() {
             assert_eq!(json!([kind, verdict]), json!([name, verdict.as_str()]));
         }
     }

@@ -976,6 +976,12 @@ pub mod dispatcher_client {
         ) -> Result<Response<GetAnswerResponse>, Status> {
             self.0.unary("/perennial.v1.Dispatcher/ChangeDeployment", question).await
         }
+        pub(crate) async fn take_over_jobs(
+            &self,
+            question: GetAnswerRequest,
+        ) -> Result<Response<GetAnswerResponse>, Status> {
+            self.0.unary("/perennial.v1.Dispatcher/TakeOverJobs", question).await
+        }
     }
 }
 pub mod dispatcher_server {
@@ -1051,6 +1057,10 @@ pub mod dispatcher_server {
             request: Request<GetAnswerRequest>,
         ) -> Result<Response<GetAnswerResponse>, Status>;
         async fn change_deployment(
+            &self,
+            request: Request<GetAnswerRequest>,
+        ) -> Result<Response<GetAnswerResponse>, Status>;
+        async fn take_over_jobs(
             &self,
             request: Request<GetAnswerRequest>,
         ) -> Result<Response<GetAnswerResponse>, Status>;
@@ -1196,6 +1206,14 @@ pub mod dispatcher_server {
                             call,
                             move |it| Box::pin(async move {
                                 service.change_deployment(it).await
+                            }),
+                        )
+                    }
+                    "TakeOverJobs" => {
+                        server::unary(
+                            call,
+                            move |it| Box::pin(async move {
+                                service.take_over_jobs(it).await
                             }),
                         )
                     }

@@ -1,0 +1,37 @@
+//! `perennial savepoint list`: the checkpoints and savepoints that occupy storage.
+
+use anyhow::anyhow;
+use perennial_client::query::{RetainedSnapshot, SnapshotOwner};
+use perennial_client::{Client, DispatcherGateway};
+
+use crate::args::Format;
+use crate::failure::{Exit, Failure};
+use crate::output;
+
+pub(super) async fn list(client: &Client, format: Format) -> Result<Exit, Failure> {
+    let retained = client.retained_snapshots().await?.ok_or_else(|| {
+        Failure::new(Exit::Refused, anyhow!("the cluster is of an older version, which cannot list its savepoints"))
+    })?;
+    retained.problems.iter().for_each(|problem| eprintln!("warning: the list may be incomplete: {problem}"));
+    let locations = retained.snapshots.iter().map(|snapshot| &snapshot.location);
+    output::show(format, locations, &retained, || {
+        output::table(["LOCATION", "KIND", "JOB", "TIME (UTC)", "SIZE", "OWNER"], retained.snapshots.iter().map(row))
+    })?;
+    Ok(Exit::Done)
+}
+
+fn row(snapshot: &RetainedSnapshot) -> [String; 6] {
+    let owner = match &snapshot.owner {
+        SnapshotOwner::Job => "running job".to_owned(),
+        SnapshotOwner::Deployment(name) => format!("deployment {name}"),
+        _ => "user".to_owned(),
+    };
+    [
+        snapshot.location.clone(),
+        if snapshot.is_savepoint { "savepoint" } else { "checkpoint" }.to_owned(),
+        snapshot.job_name.clone().unwrap_or_else(|| snapshot.job.to_string()),
+        output::date(snapshot.at_ms),
+        output::size(snapshot.bytes),
+        owner,
+    ]
+}

@@ -1,0 +1,169 @@
+//! Lists the checkpoints and savepoints that occupy storage.
+//!
+//! The log has all that the cluster stores itself. It forgets external ones with their job, so the configured directories are read too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use perennial_base::spawn_blocking;
+use perennial_meta::ReadError;
+use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::dispatcher::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
+use perennial_state::{METADATA_FILE, MetadataError, Places, read_metadata};
+use perennial_types::config::options;
+use perennial_types::{ClusterId, Home, JobId, error_chain};
+use tokio::time::timeout;
+
+use super::jobs::{unreadable, unwritten};
+use super::snapshots::savepoint_at;
+use super::{Leader, STORAGE_DEADLINE};
+use crate::checkpoints::{self, CannotClaim};
+
+/// Snapshots by their normalized location.
+type Snapshots = BTreeMap<String, RetainedSnapshot>;
+
+impl Leader {
+    pub(crate) async fn retained_snapshots(self: &Arc<Self>) -> Result<RetainedSnapshots, Unavailable> {
+        self.meta.read_barrier().await.map_err(unwritten)?;
+        let mut answer = RetainedSnapshots::default();
+        let (mut snapshots, scan) = self.logged_snapshots().map_err(unreadable)?;
+        let logged = snapshots.clone();
+        match timeout(STORAGE_DEADLINE, spawn_blocking(move || scan.run(logged))).await {
+            Ok(Ok(scanned)) => (snapshots, answer.problems) = scanned,
+            Ok(Err(panic)) => answer.problems.push(panic.to_string()),
+            Err(_) => {
+                answer.problems.push(format!("external storage was not listed within {} s", STORAGE_DEADLINE.as_secs()))
+            }
+        }
+        for (name, location) in self.deployment_states().map_err(unreadable)? {
+            let needed = snapshots.get_mut(&savepoint_at(&location));
+            if let Some(snapshot) = needed.filter(|it| it.owner == SnapshotOwner::User && !it.is_savepoint) {
+                snapshot.owner = SnapshotOwner::Deployment(name);
+            }
+        }
+        answer.snapshots = snapshots.into_values().collect();
+        answer.snapshots.sort_by_key(|snapshot| snapshot.at_ms);
+        Ok(answer)
+    }
+
+    /// The snapshots that jobs in the log have taken, and where to look for others.
+    fn logged_snapshots(&self) -> Result<(Snapshots, Scan), ReadError> {
+        let state = self.meta.state();
+        let deployments = state.deployments()?;
+        let mut scan = Scan {
+            places: self.settings.places.clone(),
+            clusters: state.predecessors()?.iter().map(|known| known.cluster).chain([self.cluster]).collect(),
+            directories: BTreeSet::new(),
+            running: BTreeSet::new(),
+        };
+        scan.add_directories(&self.settings.cluster_options);
+        let mut snapshots = Snapshots::new();
+        for record in state.jobs()? {
+            let job = record.job;
+            scan.add_directories(&self.effective_config(&record.plan, &record.graph));
+            let owner = match deployments.iter().find(|known| known.pinned_jobs().any(|pinned| pinned == job)) {
+                _ if !record.status.is_globally_terminal() => SnapshotOwner::Job,
+                Some(known) => SnapshotOwner::Deployment(known.name.clone()),
+                None => SnapshotOwner::User,
+            };
+            scan.running.extend((owner == SnapshotOwner::Job).then_some(job));
+            let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
+            for completed in state.checkpoints(job)? {
+                // The log lists what a job was started from as its savepoint, whoever took it.
+                if Some(completed.id) == restored && completed.kind.is_savepoint() {
+                    continue;
+                }
+                let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
+                snapshot.is_savepoint = completed.kind.is_savepoint();
+                snapshot.job_name = Some(record.graph.name.clone());
+                if !snapshot.is_savepoint {
+                    snapshot.owner = owner.clone();
+                }
+                snapshots.insert(savepoint_at(&snapshot.location), snapshot);
+            }
+        }
+        Ok((snapshots, scan))
+    }
+}
+
+/// A search of external storage.
+struct Scan {
+    places: Places,
+    /// This cluster and its predecessors. Other clusters may share a directory.
+    clusters: Vec<ClusterId>,
+    /// Directories of checkpoints and of savepoints.
+    directories: BTreeSet<String>,
+    /// The log is complete for these jobs.
+    running: BTreeSet<JobId>,
+}
+
+impl Scan {
+    fn add_directories(&mut self, config: &BTreeMap<String, String>) {
+        let named =
+            [options::CHECKPOINTING_DIR.key, options::SAVEPOINT_DIR.key].into_iter().filter_map(|key| config.get(key));
+        let external = named.filter(|directory| Home::of(directory) == Home::Storage);
+        self.directories.extend(external.map(|directory| directory.trim_end_matches('/').to_owned()));
+    }
+
+    /// Removes the logged snapshots whose files were deleted, and adds those that the log lacks. Also returns the errors. Blocks.
+    fn run(self, mut snapshots: Snapshots) -> (Snapshots, Vec<String>) {
+        snapshots.retain(|_, snapshot| {
+            let is_listed = |names: Vec<String>| names.iter().any(|name| name == METADATA_FILE);
+            snapshot.owner == SnapshotOwner::Job
+                || Home::of(&snapshot.location) == Home::Cluster
+                || self.list(&snapshot.location).map_or(true, is_listed)
+        });
+        let mut problems = Vec::new();
+        for directory in &self.directories {
+            let locations = self.locations_in(directory).inspect_err(|error| {
+                problems.push(format!("cannot list {directory}: {}", error_chain(error)));
+            });
+            for location in locations.unwrap_or_default() {
+                if snapshots.contains_key(&savepoint_at(&location)) {
+                    continue;
+                }
+                match read_metadata(&self.places, &location).map(|found| found.metadata) {
+                    Ok(metadata) => {
+                        let bytes = metadata.vertices.iter().flat_map(|it| &it.subtasks).map(|it| it.bytes).sum();
+                        let mut snapshot = RetainedSnapshot::new(location, metadata.job, metadata.at_ms, bytes);
+                        snapshot.is_savepoint = metadata.kind.is_savepoint();
+                        snapshots.insert(savepoint_at(&snapshot.location), snapshot);
+                    }
+                    // It is being written or deleted.
+                    Err(MetadataError::Missing { .. }) => {}
+                    Err(error) => problems.push(error_chain(&error)),
+                }
+            }
+        }
+        (snapshots, problems)
+    }
+
+    fn locations_in(&self, directory: &str) -> std::io::Result<Vec<String>> {
+        let mut locations = Vec::new();
+        for name in self.list(directory)? {
+            let path = format!("{directory}/{name}");
+            if name.starts_with("savepoint-") {
+                locations.push(path);
+            } else if name.parse().is_ok_and(|job| !self.running.contains(&job)) && self.is_own(&path)? {
+                let checkpoints = self.list(&path)?.into_iter().filter(|name| name.starts_with("chk-"));
+                locations.extend(checkpoints.map(|name| format!("{path}/{name}")));
+            }
+        }
+        Ok(locations)
+    }
+
+    fn is_own(&self, job_directory: &str) -> std::io::Result<bool> {
+        for cluster in &self.clusters {
+            match checkpoints::check(&self.places, job_directory, *cluster) {
+                Ok(true) => return Ok(true),
+                Err(CannotClaim::Storage(error)) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    fn list(&self, directory: &str) -> std::io::Result<Vec<String>> {
+        self.places.open(directory)?.list("")
+    }
+}

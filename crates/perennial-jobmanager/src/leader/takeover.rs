@@ -1,0 +1,251 @@
+//! Ends a restore: watches the predecessors, and records the takeover of their jobs. In a drill it checks the jobs instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial_base::{boxed, spawn_blocking};
+use perennial_meta::{CORRECTIONS, Command, JobRecord, Predecessor, REVISIONS, ReadError};
+use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::group::GroupError;
+use perennial_types::deployment::record::Deployment;
+use perennial_types::{ClaimMode, ClusterId, Home, JobId, RestoreSettings, error_chain, format_duration};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::Leader;
+use super::deployments::{FollowError, OnUnreadable};
+use super::jobs::{to_the_end, unreadable, unwritten};
+use crate::checkpoints::{self, Observer, Verdict};
+use crate::settings::checkpointing;
+use crate::takeover::{Finding, Phase};
+
+/// Pause between two looks at the predecessors.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Pause before a drill checks the jobs again that could not resume. The original may have replaced a checkpoint meanwhile.
+const DRILL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Limit for one look, which reads from a storage that may not answer.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, thiserror::Error)]
+enum TakeoverError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error("cannot read a checkpoint directory: {}", error_chain(.0))]
+    Storage(#[from] std::io::Error),
+    #[error(transparent)]
+    Follow(#[from] FollowError),
+    #[error("a checkpoint directory did not answer within {} s", STORAGE_TIMEOUT.as_secs())]
+    TimedOut(#[from] tokio::time::error::Elapsed),
+}
+
+/// Runs until the log has the takeover, or the leadership ends.
+pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
+    let work = async {
+        if leader.takeover.is_drill() {
+            return leader.drill().await;
+        }
+        let mut observers = BTreeMap::new();
+        loop {
+            match leader.advance_takeover(&mut observers).await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(error) => leader
+                    .takeover
+                    .enter(Phase::Pending(format!("its storage, or `perennial backup take-over`: {error}"))),
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    };
+    leader.token().run_until_cancelled(Box::pin(work)).await;
+    Ok(())
+}
+
+impl Leader {
+    /// A user declares the predecessors lost for good.
+    pub(crate) async fn take_over_jobs(self: &Arc<Self>) -> Result<(), GroupError> {
+        let this = Arc::clone(self);
+        to_the_end(boxed(async move {
+            let refused = |reason: String| Err(GroupError::Refused(reason));
+            this.meta.read_barrier().await.map_err(unwritten)?;
+            if this.takeover.is_drill() {
+                return refused(
+                    "this is a drill; restart the JobManagers without jobmanager.backup.drill first".to_owned(),
+                );
+            }
+            if this.meta.state().predecessors().map_err(unreadable)?.is_empty() {
+                return refused("this cluster was not restored from a backup".to_owned());
+            }
+            for known in this.meta.state().pending_predecessors().map_err(unreadable)? {
+                if checkpoints::predecessor_answers(&known).await {
+                    let Predecessor { cluster, members, .. } = known;
+                    return refused(format!(
+                        "cluster {cluster} still answers at one of {}; stop its JobManagers and TaskManagers first",
+                        members.join(", ")
+                    ));
+                }
+            }
+            match this.complete_takeover(OnUnreadable::Suspend).await {
+                Ok(_) => Ok(()),
+                Err(TakeoverError::Unavailable(error)) => Err(error.into()),
+                Err(error) => refused(error.to_string()),
+            }
+        }))
+        .await
+    }
+
+    /// Looks at the predecessors once. Returns whether the log has the takeover.
+    async fn advance_takeover(
+        self: &Arc<Self>,
+        observers: &mut BTreeMap<ClusterId, Observer>,
+    ) -> Result<bool, TakeoverError> {
+        if self.takeover.obstacle().is_none() {
+            return self.record_takeover().await;
+        }
+        let directories = self.inherited_directories()?;
+        let mut obstacle = None;
+        for known in self.meta.state().pending_predecessors()? {
+            let cluster = known.cluster;
+            let observer = observers.entry(cluster).or_insert_with(Observer::new);
+            let verdict = match known.was_met || observer.has_seen_it_alive() {
+                // It may be down for an upgrade. Only a user knows that it will not come back.
+                true => Verdict::Lives,
+                false => timeout(STORAGE_TIMEOUT, observer.look(&self.settings.places, &known, &directories)).await??,
+            };
+            match verdict {
+                Verdict::Gone => {}
+                Verdict::Silent(rest) => {
+                    let rest = format_duration(Duration::from_secs(rest.as_secs().max(1)));
+                    obstacle.get_or_insert(format!(
+                        "another {rest} of silence from cluster {cluster}, which the backup is from"
+                    ));
+                }
+                Verdict::Lives => {
+                    if !known.was_met && checkpoints::outdated_member(&self.meta, CORRECTIONS).await.is_none() {
+                        self.write(Command::MeetPredecessor { cluster }).await?;
+                        info!(%cluster, "the cluster that this one was restored from is alive, so its jobs do not run here");
+                    }
+                    obstacle = Some(format!(
+                        "`perennial backup take-over`: cluster {cluster}, which the backup is from, was seen alive"
+                    ));
+                }
+            }
+        }
+        let Some(obstacle) = obstacle else { return self.complete_takeover(OnUnreadable::Fail).await };
+        self.takeover.enter(Phase::Pending(obstacle));
+        Ok(false)
+    }
+
+    /// Lets the inherited jobs start. Returns whether the log has the takeover.
+    async fn complete_takeover(self: &Arc<Self>, on_unreadable: OnUnreadable) -> Result<bool, TakeoverError> {
+        let _completing = self.completing_takeover.lock().await;
+        if self.takeover.obstacle().is_some() {
+            self.follow_successors(on_unreadable).await?;
+        }
+        let is_recorded = self.record_takeover().await?;
+        self.takeover.enter(Phase::Done);
+        Ok(is_recorded)
+    }
+
+    /// Returns false while a member may be too old for the entry. Jobs that have resumed do not wait again under another leader even then.
+    async fn record_takeover(&self) -> Result<bool, TakeoverError> {
+        for Predecessor { cluster, .. } in self.meta.state().pending_predecessors()? {
+            if self.meta.state().level()? < REVISIONS {
+                return Ok(false);
+            }
+            self.write(Command::RetirePredecessor { cluster }).await?;
+            info!(%cluster, "the jobs of the cluster that this one was restored from are taken over");
+        }
+        Ok(true)
+    }
+
+    /// The inherited jobs that have yet to resume, or whose state a deployment needs.
+    fn inherited_jobs(&self) -> Result<Vec<JobRecord>, ReadError> {
+        let state = self.meta.state();
+        let pinned: Vec<JobId> = state.deployments()?.iter().flat_map(Deployment::pinned_jobs).collect();
+        let mut jobs = Vec::new();
+        for head in state.job_heads()? {
+            let is_needed = !head.status.is_globally_terminal() || pinned.contains(&head.job);
+            if is_needed && state.is_as_restored(head.job)? {
+                jobs.extend(state.job(head.job)?);
+            }
+        }
+        Ok(jobs)
+    }
+
+    /// The external checkpoint directories that a job has used or is configured for, in this order.
+    fn directories_of(&self, record: &JobRecord) -> Result<Vec<String>, ReadError> {
+        let checkpoints = self.meta.state().checkpoints(record.job)?;
+        let newest = checkpoints.iter().rfind(|checkpoint| !checkpoint.kind.is_savepoint());
+        let used = newest.and_then(|newest| Some(newest.location.rsplit_once('/')?.0.to_owned()));
+        let used = used.filter(|used| Home::of(used) == Home::Storage && used.ends_with(&record.job.to_string()));
+        let named =
+            self.external_directory(&record.plan, &record.graph).map(|all| checkpoints::directory(&all, record.job));
+        let mut directories: Vec<String> = used.into_iter().chain(named).collect();
+        directories.dedup();
+        Ok(directories)
+    }
+
+    /// The directories in which a predecessor may leave a trace, each with the checkpoint interval of its job.
+    fn inherited_directories(&self) -> Result<BTreeMap<String, Duration>, ReadError> {
+        let mut directories = BTreeMap::new();
+        for record in self.inherited_jobs()? {
+            let config = self.effective_config(&record.plan, &record.graph);
+            let interval = checkpointing(&config, &self.settings.checkpoint_dir).when.interval;
+            let interval = interval.filter(|_| !record.status.is_globally_terminal()).unwrap_or_default();
+            directories.extend(self.directories_of(&record)?.into_iter().map(|directory| (directory, interval)));
+        }
+        Ok(directories)
+    }
+
+    /// Checks each job until it is found able to resume. Writes nothing.
+    async fn drill(self: &Arc<Self>) {
+        let mut verified = BTreeSet::new();
+        loop {
+            let jobs = self.meta.state().jobs().inspect_err(|error| warn!(%error, "jobs cannot be read"));
+            // A job that cannot be recovered has no JobMaster, and its problem is already reported.
+            for record in jobs.unwrap_or_default().into_iter().filter(|record| self.masters.get(record.job).is_some()) {
+                let job = record.job;
+                if !verified.contains(&job) {
+                    let this = Arc::clone(self);
+                    let finding = spawn_blocking(move || this.check_resumption(record)).await;
+                    let finding = finding.unwrap_or_else(|panic| Err(panic.to_string()));
+                    verified.extend(finding.is_ok().then_some(job));
+                    self.takeover.report(job, finding);
+                }
+            }
+            sleep(DRILL_INTERVAL).await;
+        }
+    }
+
+    /// Finds the checkpoint that a job would resume from, and checks its files against the job. Blocks.
+    fn check_resumption(&self, mut record: JobRecord) -> Finding {
+        let (places, state) = (&self.settings.places, self.meta.state());
+        let deployments = state.deployments().map_err(|error| error.to_string())?;
+        if let Some(deployment) = deployments.iter().find(|deployment| deployment.job == Some(record.job))
+            && let Some(successor) = self.find_successor(deployment).map_err(|error| error.to_string())?
+        {
+            return Ok(Some(format!(
+                "{}, the state of a version that was deployed after the backup",
+                successor.location
+            )));
+        }
+        let (logged, _) = checkpoints::recovered(places, &state, record.job).map_err(|error| error.to_string())?;
+        let mut location = logged.completed.map(|newest| newest.location.clone());
+        for directory in self.directories_of(&record).map_err(|error| error.to_string())? {
+            let newest =
+                checkpoints::newest_complete(places, record.job, &directory).map_err(|error| error.to_string())?;
+            location = newest.or(location);
+        }
+        let Some(path) = location else { return Ok(None) };
+        // The job's own checkpoint may have been restored with state for which it has no operator.
+        let restore = RestoreSettings { path, allow_non_restored: true, claim: ClaimMode::NoClaim };
+        let restored = checkpoints::open_restored(places, &restore, &mut record.graph);
+        restored.map(|restored| Some(restored.location)).map_err(|error| error_chain(&error))
+    }
+}

@@ -1,0 +1,56 @@
+//! The checkpoints and savepoints that occupy storage.
+
+use perennial_types::JobId;
+use serde::{Deserialize, Serialize};
+
+/// All checkpoints and savepoints that the leader can find.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct RetainedSnapshots {
+    /// The oldest first.
+    pub snapshots: Vec<RetainedSnapshot>,
+    /// Why the list may be incomplete, such as a directory that cannot be read.
+    pub problems: Vec<String>,
+}
+
+/// One checkpoint or savepoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct RetainedSnapshot {
+    /// The location to restore it from.
+    pub location: String,
+    /// False for a checkpoint.
+    pub is_savepoint: bool,
+    /// The job that took it.
+    pub job: JobId,
+    /// The name of that job, unless the cluster has forgotten the job.
+    pub job_name: Option<String>,
+    /// When it was completed, in milliseconds of the Unix epoch.
+    pub at_ms: u64,
+    /// Bytes of its files, including those that it shares with other checkpoints.
+    pub bytes: u64,
+    /// Who deletes it.
+    pub owner: SnapshotOwner,
+}
+
+impl RetainedSnapshot {
+    /// A checkpoint that belongs to the user.
+    pub fn new(location: String, job: JobId, at_ms: u64, bytes: u64) -> Self {
+        Self { location, is_savepoint: false, job, job_name: None, at_ms, bytes, owner: SnapshotOwner::User }
+    }
+}
+
+/// Who deletes a checkpoint or savepoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SnapshotOwner {
+    /// Its running job, when a newer checkpoint replaces it.
+    Job,
+    /// The deployment with this name, when it no longer needs the checkpoint.
+    Deployment(String),
+    /// Nobody but a user.
+    User,
+}
