@@ -119,12 +119,14 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     let (interval, incremental) =
         ("execution.checkpointing.interval=200ms", "execution.checkpointing.incremental=true");
     let options = ["-D", interval, "-D", incremental, "-D", &directory];
-    let job = submit_with(&cluster, &out, &options, KEYS)?;
+    // At the usual rate, half of the keys change between two checkpoints when the CPUs are busy.
+    let arguments = ["--keys", &KEYS.to_string(), "--rate", "4000", "--out", &out.display().to_string()];
+    let job = cluster.submit_with("exactly_once", 2, &options, &arguments)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("checkpoints much smaller than others", LIMIT, || {
         let bytes = logged(&mut cluster, " bytes=")?;
         // One that has all keys, of three bytes at least with the count, and then one that has what changes from one to the next, which is a
-        // fifth of them.
+        // small part of them.
         let after = bytes.iter().skip_while(|bytes| **bytes < KEYS * 3);
         ensure!(after.clone().any(|bytes| *bytes < KEYS * 3 / 2), "{bytes:?}");
         Ok(())
