@@ -170,8 +170,10 @@ fn exec_refuses_another_job_than_the_planned_one() {
 /// A job that ends finishes all its parts, with checkpoints or without, and names them after the way they were finished.
 #[test]
 fn counts_are_written_once() {
+    // Checkpoint 1 begins with the job, so a subtask's first record may come after it. Checkpoint 2 is the final one.
+    let with_checkpoints = ["part-0-0000000001-0", "part-0-0000000002-0"];
     for (options, first) in
-        [(&[][..], "part-0"), (&["-D", "execution.checkpointing.interval=1h"][..], "part-0-0000000001-0")]
+        [(&[][..], &["part-0"][..]), (&["-D", "execution.checkpointing.interval=1h"][..], &with_checkpoints[..])]
     {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().join("out");
@@ -191,7 +193,8 @@ fn counts_are_written_once() {
             lines.extend(fs::read_to_string(path).unwrap().lines().map(str::to_owned));
         }
         assert!(
-            names.iter().any(|name| name == first) && names.iter().all(|name| name.starts_with("part-")),
+            names.iter().any(|name| first.contains(&name.as_str()))
+                && names.iter().all(|name| name.starts_with("part-")),
             "{names:?}"
         );
         let mut counts: Vec<(u64, u64)> = lines
