@@ -253,8 +253,9 @@ impl Shared {
     }
 
     fn end(&self, failure: Option<TaskError>) {
-        *self.state() = State { ended: true, failure };
+        // First, so that `has_ended` never lags behind `is_gone`.
         self.changed.store(true, Ordering::Release);
+        *self.state() = State { ended: true, failure };
         self.room.signal().wake();
     }
 }

@@ -129,13 +129,15 @@ impl SteppedRun {
         self.master.hear(Event::Asked(Request::Snapshot { kind, directory, answer }));
         let until = Instant::now() + STORAGE_TIMEOUT;
         loop {
-            if !self.settle() {
+            let has_ended = !self.settle();
+            if has_ended {
                 // A stop is answered when the job has ended.
                 self.master.requests.answer_complete();
             }
             match answered.try_recv() {
                 Ok(answer) => return answer.map_err(ClientError::Refused),
                 Err(TryRecvError::Disconnected) => return Err(ClientError::Ended),
+                Err(TryRecvError::Empty) if has_ended => return Err(ClientError::Ended),
                 Err(TryRecvError::Empty) if Instant::now() > until => {
                     return Err(ClientError::TimedOut(STORAGE_TIMEOUT));
                 }
