@@ -8,6 +8,7 @@ mod exactly_once;
 mod hidden;
 mod inexact;
 mod judge;
+mod leftovers;
 mod names;
 mod progress;
 mod reader;

@@ -144,6 +144,11 @@ impl Producer {
         self.end(Some(transactional_id.into()), || {})
     }
 
+    /// Ends the producer without sending what is left, flushed records included.
+    pub fn abandon(self) {
+        self.shared.abandon();
+    }
+
     fn end(&self, next: Option<Arc<str>>, wake: impl Fn() + Send + 'static) -> Flush {
         let (sender, flushed) = sync_channel(1);
         self.shared.flush(Flushed::new(sender, wake), next);

@@ -16,6 +16,7 @@ use super::ages::Ages;
 use super::hidden::Hidden;
 use super::inexact::Output;
 use super::judge::{Origin, Verdict, judge};
+use super::leftovers::Leftovers;
 use super::names::{Names, owner};
 use super::progress::{Board, Fate, Memo, Notes, Progress};
 use super::sink::Plan;
@@ -100,6 +101,7 @@ pub(super) struct ExactlyOnceSink<S> {
     open: Option<usize>,
     ages: Ages,
     hidden: Hidden,
+    leftovers: Leftovers,
     /// The checkpoint that each prepared transaction was prepared for, by its name.
     prepared: BTreeMap<String, CheckpointId>,
     /// The newest checkpoint that this attempt has a part in.
@@ -133,6 +135,7 @@ impl<S> ExactlyOnceSink<S> {
             open: None,
             ages,
             hidden: Hidden::default(),
+            leftovers: Leftovers::new(),
             prepared: BTreeMap::new(),
             newest: CheckpointId(0),
             has_part: false,
@@ -474,6 +477,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
             let is_ours = |name: &str| self.names.is_looked_after(name);
             self.hidden.look(&mut self.cluster, topic, COMMIT_PATIENCE, is_end, is_ours);
         }
+        self.leftovers.check(&mut self.cluster, &self.names, end_of_input);
         self.newest = self.newest.max(checkpoint);
         self.progress.is_last = end_of_input;
         self.has_part |= checkpoint > CheckpointId(0);
@@ -537,8 +541,11 @@ impl<S> Drop for ExactlyOnceSink<S> {
     fn drop(&mut self) {
         let (Some(writer), Some(_)) = (self.writer.take(), self.open) else { return };
         // If this fails, the next attempt aborts it, or has done so.
-        if let Ok(Some(open)) = writer.producer.flush().wait(ABORT_PATIENCE) {
-            let _ = open.abort(&mut self.cluster, ABORT_PATIENCE);
+        match writer.producer.flush().wait(ABORT_PATIENCE) {
+            Ok(Some(open)) => _ = open.abort(&mut self.cluster, ABORT_PATIENCE),
+            Ok(None) => {}
+            // Records that reach the broker later would open a transaction behind the next attempt's back.
+            Err(_) => writer.producer.abandon(),
         }
     }
 }

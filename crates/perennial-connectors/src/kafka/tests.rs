@@ -143,6 +143,23 @@ fn jobs_with_one_id_in_two_clusters_leave_each_other_alone() {
 
 #[test]
 #[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_transaction_that_the_next_attempt_missed_at_its_start_blocks_no_reader() {
+    let (topic, broker) = ("missed-transaction", broker());
+    let mut old = open(broker, topic, &context(1, 41, 0, false), None).unwrap();
+    write(&mut old, 0..10);
+    let restored = take(&mut old, 1);
+    let mut new = open(broker, topic, &context(1, 41, 1, false), Some(&restored)).unwrap();
+    write(&mut old, 10..20);
+    let missed = take(&mut old, 2);
+    write(&mut new, 10..20);
+    let taken = take(&mut new, 3);
+    commit_all(&mut new, &taken);
+    assert!(commit(&mut old, &missed.transactions[0]).is_err(), "it is aborted");
+    assert_eq!(committed(broker, topic), lines(0..20));
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_start_that_would_write_records_again_is_refused() {
     let (topic, broker) = ("older-savepoint", broker());
     let mut first = open(broker, topic, &context(1, 1, 0, false), None).unwrap();

@@ -38,10 +38,10 @@ fn env(parallelism: u32) -> StreamExecutionEnvironment {
 }
 
 /// What a topic has for readers of committed records.
-fn committed(topic: &str) -> Vec<Visit> {
+fn committed(broker: &Broker, topic: &str) -> Vec<Visit> {
     // Kafka confirms a commit before every partition has its marker.
-    await_commits(&mut connect(broker()).1, PATIENCE, |_| true).unwrap();
-    let source = KafkaSource::new(&broker().address, [topic], Json::new()).bounded();
+    await_commits(&mut connect(broker).1, PATIENCE, |_| true).unwrap();
+    let source = KafkaSource::new(&broker.address, [topic], Json::new()).bounded();
     let source = source.with_property("isolation.level", "read_committed");
     let mut visits = env(3).read_kafka(source).execute_and_collect().unwrap();
     visits.sort_by_key(|visit: &Visit| visit.number);
@@ -55,7 +55,7 @@ fn what_is_written_is_read_with_its_key() {
     let sink = KafkaSink::new(&broker().address, "visits", Json::new()).with_key(|visit: &Visit| visit.page.clone());
     env.generate(visit).count(10_000).sink_to_kafka(sink);
     env.execute("write").unwrap();
-    assert!(committed("visits").into_iter().eq((0..10_000).map(visit)));
+    assert!(committed(broker(), "visits").into_iter().eq((0..10_000).map(visit)));
 
     let by_key =
         KafkaSource::for_records(&broker().address, ["visits"], |record: &ConsumerRecord<'_>, out: &mut Vec<_>| {
@@ -96,8 +96,10 @@ fn records_that_cannot_be_read_are_a_stream_of_their_own() {
 #[ignore = "needs Apache Kafka; tests/run runs it"]
 fn each_record_comes_out_once_whatever_fails() {
     const COUNT: u64 = 20_000;
+    let broker = Arc::new(Broker::start());
+    let crashing = Arc::clone(&broker);
     let env = env(2);
-    env.generate(visit).count(COUNT).sink_to_kafka(KafkaSink::new(&broker().address, "in", Json::new()));
+    env.generate(visit).count(COUNT).sink_to_kafka(KafkaSink::new(&broker.address, "in", Json::new()));
     env.execute("write").unwrap();
 
     let env = self::env(2);
@@ -106,25 +108,25 @@ fn each_record_comes_out_once_whatever_fails() {
     env.set_option("restart-strategy.fixed-delay.attempts", "100");
     env.set_option("restart-strategy.fixed-delay.delay", "0 ms");
     let (seen, crashed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-    let source = KafkaSource::new(&broker().address, ["in"], Json::<Visit>::new()).bounded().with_group_id("copies");
+    let source = KafkaSource::new(&broker.address, ["in"], Json::<Visit>::new()).bounded().with_group_id("copies");
     let copies = env.read_kafka(source).uid("in").try_map(move |visit: Visit| {
         // Slow enough for many checkpoints.
         std::thread::sleep(Duration::from_micros(100));
         let seen = seen.fetch_add(1, Ordering::Relaxed);
         if seen == COUNT / 2 && !crashed.swap(true, Ordering::Relaxed) {
-            broker().crash_and_restart();
+            crashing.crash_and_restart();
         }
         if seen % 6_000 == 5_999 { Err("provoked") } else { Ok(visit) }
     });
-    let sink = KafkaSink::new(&broker().address, "out", Json::new())
+    let sink = KafkaSink::new(&broker.address, "out", Json::new())
         .with_key(|visit: &Visit| visit.page.clone())
         .with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
     copies.sink_to_kafka(sink).uid("out");
     env.execute("copy").unwrap();
     // A broker answers a commit before it has marked the transaction in all partitions.
-    let (ended, mut copied) = (Instant::now(), committed("out"));
+    let (ended, mut copied) = (Instant::now(), committed(&broker, "out"));
     while copied.len() < COUNT as usize && ended.elapsed() < PATIENCE {
-        copied = committed("out");
+        copied = committed(&broker, "out");
     }
     assert!(copied.iter().cloned().eq((0..COUNT).map(visit)), "{} records", copied.len());
 }
@@ -381,7 +383,7 @@ fn a_savepoint_loses_no_record_however_late_a_job_starts_from_it() {
     std::thread::sleep(timeout + Duration::from_secs(12));
     for (topic, savepoint) in TOPICS.into_iter().zip(savepoints) {
         TestJob::start_from(&savepoint, &job(topic)).unwrap().wait().unwrap();
-        let found: Vec<u64> = committed(topic).into_iter().map(|visit| visit.number).collect();
+        let found: Vec<u64> = committed(broker(), topic).into_iter().map(|visit| visit.number).collect();
         assert!(found.iter().copied().eq(0..COUNT), "{topic}: {} of {COUNT}", found.len());
     }
 }

@@ -71,6 +71,10 @@ impl Sender {
                 Next::Work(Work::Wait(_)) => Ok(()),
                 Next::Work(Work::Stop) => return,
             };
+            // The work above may have waited for a broker.
+            if self.shared.is_abandoned() {
+                return;
+            }
             if let Err(error) = done.and_then(|()| self.send()) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a Kafka producer has failed");
                 self.shared.fail(error);

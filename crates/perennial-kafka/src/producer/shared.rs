@@ -56,6 +56,8 @@ struct State {
     records: Result<Accumulator<Flushed>, Arc<Error>>,
     /// What brokers have said since the thread has looked.
     answers: Vec<Answer>,
+    /// Whether the thread must send nothing more.
+    is_abandoned: bool,
 }
 
 /// What the producer's thread does next.
@@ -68,7 +70,7 @@ pub(super) enum Next {
 
 impl Shared {
     pub(super) fn new(options: ProducerOptions) -> Self {
-        let state = State { records: Ok(Accumulator::new(options)), answers: Vec::new() };
+        let state = State { records: Ok(Accumulator::new(options)), answers: Vec::new(), is_abandoned: false };
         Self { state: Mutex::new(state), news: Condvar::new(), room: Condvar::new() }
     }
 
@@ -100,6 +102,15 @@ impl Shared {
         self.news.notify_one();
     }
 
+    pub(super) fn abandon(&self) {
+        self.state().is_abandoned = true;
+        self.news.notify_one();
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.state().is_abandoned
+    }
+
     /// Tells the producer's thread what a broker says.
     pub(super) fn answer(&self, answer: Answer) {
         self.leave(answer);
@@ -115,7 +126,7 @@ impl Shared {
     pub(super) fn next(&self, delivery: &Delivery) -> Next {
         let mut state = self.state();
         loop {
-            let State { records, answers } = &mut *state;
+            let State { records, answers, is_abandoned: false } = &mut *state else { return Next::Work(Work::Stop) };
             if !answers.is_empty() {
                 return Next::Answers(std::mem::take(answers));
             }
