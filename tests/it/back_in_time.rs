@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, ClusterBuilder, Submission, verify_exactly_once, wait_for};
+use serde_json::Value;
 
 use crate::checkpoint_files::files;
 use crate::checkpoints::{judge, kill_executor, more, submit};
@@ -223,6 +224,13 @@ fn one_of_three_jobmanagers_is_put_back_to_a_snapshot() -> Result<()> {
     cluster.start_jobmanager(2)?;
     cluster.wait_ready()?;
     more(&mut cluster, 5)?;
+    // The others complete checkpoints without it, and only what it has acknowledged proves the copy outdated.
+    wait_for("jm-3 to catch up", LIMIT, || {
+        let members: Value =
+            serde_json::from_str(&cluster.rest_of(cluster.leader(LIMIT)?.0, "/v1/cluster/members")?.1)?;
+        ensure!(members.pointer("/members/2/lag").and_then(Value::as_u64) == Some(0), "{members}");
+        Ok(())
+    })?;
     cluster.jobmanager(2)?.kill()?;
     fs::remove_dir_all(&data)?;
     fs::rename(&old, &data)?;
