@@ -55,6 +55,7 @@ impl Leader {
             clusters: state.predecessors()?.iter().map(|known| known.cluster).chain([self.cluster]).collect(),
             directories: BTreeSet::new(),
             running: BTreeSet::new(),
+            awaiting_takeover: BTreeSet::new(),
         };
         scan.add_directories(&self.settings.cluster_options);
         let mut snapshots = Snapshots::new();
@@ -66,7 +67,9 @@ impl Leader {
                 Some(known) => SnapshotOwner::Deployment(known.name.clone()),
                 None => SnapshotOwner::User,
             };
-            scan.running.extend((owner == SnapshotOwner::Job).then_some(job));
+            if owner == SnapshotOwner::Job {
+                if state.is_as_restored(job)? { &mut scan.awaiting_takeover } else { &mut scan.running }.insert(job);
+            }
             let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
             for completed in state.checkpoints(job)? {
                 // The log lists what a job was started from as its savepoint, whoever took it.
@@ -95,6 +98,8 @@ struct Scan {
     directories: BTreeSet<String>,
     /// The log is complete for these jobs.
     running: BTreeSet<JobId>,
+    /// Jobs from a backup that have not resumed. The original cluster may have replaced their checkpoints.
+    awaiting_takeover: BTreeSet<JobId>,
 }
 
 impl Scan {
@@ -109,7 +114,7 @@ impl Scan {
     fn run(self, mut snapshots: Snapshots) -> (Snapshots, Vec<String>) {
         snapshots.retain(|_, snapshot| {
             let is_listed = |names: Vec<String>| names.iter().any(|name| name == METADATA_FILE);
-            snapshot.owner == SnapshotOwner::Job
+            (snapshot.owner == SnapshotOwner::Job && self.running.contains(&snapshot.job))
                 || Home::of(&snapshot.location) == Home::Cluster
                 || self.list(&snapshot.location).map_or(true, is_listed)
         });
@@ -127,6 +132,9 @@ impl Scan {
                         let bytes = metadata.vertices.iter().flat_map(|it| &it.subtasks).map(|it| it.bytes).sum();
                         let mut snapshot = RetainedSnapshot::new(location, metadata.job, metadata.at_ms, bytes);
                         snapshot.is_savepoint = metadata.kind.is_savepoint();
+                        if !snapshot.is_savepoint && self.awaiting_takeover.contains(&metadata.job) {
+                            snapshot.owner = SnapshotOwner::Job;
+                        }
                         snapshots.insert(savepoint_at(&snapshot.location), snapshot);
                     }
                     // It is being written or deleted.
