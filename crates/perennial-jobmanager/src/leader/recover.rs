@@ -252,10 +252,17 @@ impl Leader {
             return;
         }
         tokio::time::sleep(LATE_UPLOADS).await;
+        self.start_clean_up(job);
+    }
+
+    /// Deletes the files of an ended job's checkpoints that the log does not retain, in the background.
+    pub(super) fn start_clean_up(self: &Arc<Self>, job: JobId) {
         let this = Arc::clone(self);
-        if let Ok(Err(error)) = perennial_base::spawn_blocking(move || this.clean_up_if_ended(job)).await {
-            warn!(job_id = %job, %error, "late uploads of an ended job were not deleted");
-        }
+        drop(perennial_base::spawn_blocking(move || {
+            if let Err(error) = this.clean_up_if_ended(job) {
+                warn!(job_id = %job, %error, "the checkpoints of an ended job were not deleted");
+            }
+        }));
     }
 
     /// Blocks.

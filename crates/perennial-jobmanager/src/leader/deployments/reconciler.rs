@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_base::{boxed, spawn_blocking};
+use perennial_base::boxed;
 use perennial_coordination::deployment::{Step, reconcile, step_failed};
 use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 
 use super::standby::{Standby, StartFailed};
 use super::{FitError, observe, submission};
-use crate::checkpoints::{self, CannotStart, JobDirectory};
+use crate::checkpoints::CannotStart;
 use crate::leader::Leader;
 use crate::settings::checkpointing;
 
@@ -271,7 +271,8 @@ impl Reconciler {
             );
         }
         for job in unpinned {
-            self.delete_checkpoints(job)?;
+            // A new leader repeats this for all ended jobs.
+            self.leader.start_clean_up(job);
         }
         Ok(())
     }
@@ -284,10 +285,14 @@ impl Reconciler {
 
     /// Whether replaced jobs retain their checkpoints: if their options say so, or if another job or deployment has started from one.
     fn retains_checkpoints(&self, replaced: &[JobId]) -> Result<bool, ReadError> {
+        if replaced.is_empty() {
+            return Ok(false);
+        }
+        let needed = self.leader.needed_locations(Some(&self.name))?;
         let mut retains = false;
         for job in replaced {
             let directory = format!("/{job}/chk-");
-            retains |= self.leader.needed_locations(Some(&self.name))?.iter().any(|needed| needed.contains(&directory));
+            retains |= needed.iter().any(|needed| needed.contains(&directory));
             if let Some(record) = self.leader.meta.state().job(*job)? {
                 let config = self.leader.effective_config(&record.plan, &record.graph);
                 retains |=
@@ -295,16 +300,5 @@ impl Reconciler {
             }
         }
         Ok(retains)
-    }
-
-    /// Deletes the files of the checkpoints that the log has just discarded. A new leader repeats this for all ended jobs.
-    fn delete_checkpoints(&self, job: JobId) -> Result<(), ReadError> {
-        let state = self.leader.meta.state();
-        if let Some(head) = state.checkpoint_head(job)? {
-            let places = self.leader.settings.places.clone();
-            let directory = JobDirectory { job, cluster: self.leader.cluster, path: head.directory, places };
-            drop(spawn_blocking(move || checkpoints::clean_up(&state, &directory)));
-        }
-        Ok(())
     }
 }
