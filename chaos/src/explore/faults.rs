@@ -11,6 +11,10 @@ use crate::scenario::CHECKPOINT_POINTS;
 const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -f neighbour || exit 0\n\
                              digest=$(sha256sum neighbour | cut -c 1-64)\nrm -f {jm-*/*,tm-*}/artifacts/$digest*";
 
+/// Replaces the data of all JobManagers with the backup.
+const RESTORE: &str = "do # restore the backup\nfor data in jm-*/jobmanager-*; do\n  rm -r \"$data\"\n  \
+                       perennial backup restore restored --data-dir \"$DIR/$data\" --name \"${data%%/*}\" --peers \"$PEERS\"\ndone";
+
 const CONTROL_LINKS: [[&str; 2]; 4] =
     [["$leader", "$machine"], ["$leader", "machines"], ["$machine", "jobmanagers"], ["$machine", "all"]];
 const GROUP_LINKS: [[&str; 2]; 5] = [
@@ -57,9 +61,11 @@ struct Generator<'a> {
     losses_left: u64,
     /// A savepoint or backup that finds damage is right to fail, and so is a command that meets a rescale of the autoscaler.
     commands_may_fail: bool,
+    /// Output stays exact only with external checkpoints, and a restore forgets the jobs that clients have submitted since the backup.
+    may_restore: bool,
 }
 
-pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
+pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, has_clients: bool) -> Vec<Part> {
     let weights = [
         (Kind::Crash, 3),
         (Kind::Hang, 3),
@@ -80,6 +86,7 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster) ->
         cluster,
         losses_left: cluster.jobmanagers / 2,
         commands_may_fail: cluster.autoscales,
+        may_restore: cluster.has_external_storage && !has_clients,
     };
     let mut parts = Vec::new();
     for number in 0..count {
@@ -99,10 +106,9 @@ impl Generator<'_> {
         // It comes first, because only a leader with a quorum accepts it.
         if kinds.contains(&Kind::Deploy) {
             let rescale = format!("parallelism {}", self.parallelism());
-            groups.push(vec![format!(
-                "deploy {}",
-                self.random.one_of(&["upgrade", "upgrade", "broken", "aborted", &rescale])
-            )]);
+            let changes: [&[&str]; 6] =
+                [&["upgrade"], &["upgrade"], &["broken"], &["aborted"], &["upgrade", "rollback"], &[&rescale]];
+            groups.push(self.random.one_of(&changes).iter().map(|change| format!("deploy {change}")).collect());
         }
         for kind in &kinds {
             let fault = self.fault(*kind);
@@ -233,7 +239,11 @@ impl Generator<'_> {
 
     fn procedure(&mut self) -> Vec<String> {
         let member = self.jobmanager();
-        match self.random.within(0..6) {
+        if self.may_restore && !self.commands_may_fail && self.random.percent(50) {
+            let steps = ["do rm -rf restored; perennial backup create restored", "sleep 1s", "kill all", RESTORE];
+            return steps.map(str::to_owned).into();
+        }
+        match self.random.within(0..7) {
             0 if self.take_loss() => vec![
                 format!("kill {member}"),
                 format!("wipe {member}"),
@@ -245,6 +255,8 @@ impl Generator<'_> {
                 let point = self.random.one_of(&Vec::from_iter(CHECKPOINT_POINTS.split(' ')));
                 vec![format!("arm {point}"), "crash".to_owned(), "try kill executor".to_owned()]
             }
+            // A drain is refused if the other TaskManagers have too few slots.
+            4 => ["background perennial tm drain $machine", "sleep 2s", "stop $machine"].map(str::to_owned).into(),
             _ if self.commands_may_fail => vec![format!("background {}", self.command())],
             _ => vec![format!("do {}", self.command())],
         }

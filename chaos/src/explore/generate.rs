@@ -66,11 +66,12 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         setting(Section::Load, "rate", random.one_of(&[1000, 2000, 4000])),
         setting(Section::Load, "keys", random.one_of(&[100, 10_000, 1_000_000, 1_000_000])),
         setting(Section::Load, "parallelism", cluster.max_parallelism - random.one_of(&[0, 0, 1])),
-        setting(Section::Load, "clients", random.percent(10)),
         setting(Section::LoadOptions, "restart-strategy.type", strategy),
         setting(Section::Expect, "memory", space.max_memory),
         setting(Section::Expect, "disk", space.max_disk),
     ];
+    let has_clients = random.percent(10);
+    fixed.push(setting(Section::Load, "clients", has_clients));
     fixed.extend(settings.map(|it| Part::Setting(Section::LoadOptions, format!("restart-strategy.{strategy}.{it}"))));
     let mut parts = options(random, space, &cluster);
     if cluster.autoscales {
@@ -85,7 +86,7 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
     if cluster.has_neighbour {
         parts.push(Part::Steps(0, vec![neighbour(random)]));
     }
-    parts.extend(faults::episodes(random, space, &cluster));
+    parts.extend(faults::episodes(random, space, &cluster, has_clients));
     Case { seed, has_graph: !space.has_user_job, fixed, parts }
 }
 

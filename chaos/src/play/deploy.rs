@@ -21,6 +21,8 @@ pub(super) struct Rollout {
     revision: u64,
     /// The version and parallelism that were last deployed.
     deployed: (u64, u32),
+    /// What was deployed before that.
+    previous: Option<(u64, u32)>,
     /// The job before the last change.
     previous_job: Option<JobId>,
     /// The change whose outcome is not checked yet.
@@ -44,7 +46,8 @@ impl Play<'_> {
                 .context("cannot delete the deployment")?;
         }
         let answer = self.apply(None, savepoint)?;
-        self.rollout = Rollout { revision: 1, deployed: (self.rollout.version, self.load.parallelism), ..self.rollout };
+        let deployed = (self.rollout.version, self.load.parallelism);
+        self.rollout = Rollout { revision: 1, deployed, previous: None, ..self.rollout };
         let job = answer.get("job").and_then(|job| job.as_str()?.parse().ok());
         let mut now = self.journal.now();
         now.job = Some(job.with_context(|| format!("no job in: {answer}"))?);
@@ -65,6 +68,11 @@ impl Play<'_> {
                 self.rollout.version += 1;
                 format!("deploy version {} and abort it", self.rollout.version)
             }
+            Change::Rollback => {
+                let Some(previous) = self.rollout.previous else { return Ok(()) };
+                (self.rollout.version, self.load.parallelism) = previous;
+                format!("roll back to version {}", self.rollout.version)
+            }
             Change::Broken => "deploy a broken version".to_owned(),
             Change::Parallelism(parallelism) => {
                 self.load.parallelism = parallelism;
@@ -75,7 +83,12 @@ impl Play<'_> {
         // Its own change excuses nothing.
         self.rollout.is_disturbed = is_disturbed;
         self.rollout.previous_job = self.journal.now().job;
-        self.apply(Some(change), None)?;
+        if change == Change::Rollback {
+            self.run(self.perennial().args(["deployment", "rollback", "-d", &self.deployment_name()]))?
+                .map_err(|error| Stop::Failed(format!("`perennial deployment rollback` has failed: {error:#}")))?;
+        } else {
+            self.apply(Some(change), None)?;
+        }
         if change == Change::Aborted {
             // It fails if the revision is deployed first, which `check_rollout` accepts.
             _ = self.run(self.perennial().args(["deployment", "abort", &self.deployment_name()]))?;
@@ -127,7 +140,8 @@ impl Play<'_> {
             Ok(last.clone())
         })?;
         if last.outcome == RevisionOutcome::Deployed {
-            self.rollout.deployed = (self.rollout.version, self.load.parallelism);
+            let deployed = (self.rollout.version, self.load.parallelism);
+            self.rollout.previous = Some(std::mem::replace(&mut self.rollout.deployed, deployed));
             if change == Change::Upgrade && self.journal.now().job == self.rollout.previous_job {
                 return Err(Stop::Failed(format!("revision {number} is deployed, but the old job still runs")));
             }

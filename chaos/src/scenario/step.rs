@@ -94,6 +94,8 @@ pub(crate) enum Change {
     Broken,
     /// An upgrade that `perennial deployment abort` follows at once.
     Aborted,
+    /// `perennial deployment rollback`, unless only one version has been deployed.
+    Rollback,
     Parallelism(u32),
 }
 
@@ -283,9 +285,12 @@ impl Compiler {
             ["deploy", "upgrade"] => Step::Fault(Fault::Deploy(Change::Upgrade), None),
             ["deploy", "broken"] => Step::Fault(Fault::Deploy(Change::Broken), None),
             ["deploy", "aborted"] => Step::Fault(Fault::Deploy(Change::Aborted), None),
+            ["deploy", "rollback"] => Step::Fault(Fault::Deploy(Change::Rollback), None),
             ["deploy", "parallelism", count] => Step::Fault(Fault::Deploy(Change::Parallelism(count.parse()?)), None),
             ["deploy", ..] => {
-                bail!("expected `deploy upgrade`, `deploy broken`, `deploy aborted` or `deploy parallelism N`")
+                bail!(
+                    "expected `deploy upgrade`, `deploy broken`, `deploy aborted`, `deploy rollback` or `deploy parallelism N`"
+                )
             }
             ["rate", rate] => Step::Fault(Fault::Rate(rate.parse()?), None),
             ["heal"] => Step::Heal,
