@@ -10,8 +10,8 @@ use perennial_rpc::taskmanager::{
     FromTaskManager, Hardware, Incoming, Registration, TaskProgress, ToTaskManager, attach,
 };
 use perennial_types::{
-    ClusterId, ExecutionAttemptId, ExecutionState, Fence, Incarnation, JobId, TaskCounts, TaskManagerId, TaskMetrics,
-    TaskSnapshot,
+    CheckpointId, ClusterId, ExecutionAttemptId, ExecutionState, Fence, Incarnation, JobId, TaskCounts, TaskManagerId,
+    TaskMetrics, TaskSnapshot,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -25,6 +25,24 @@ pub enum Manner {
     RefusesDeployments,
     /// Commands are noted and not answered.
     Ignores,
+}
+
+/// A model of what the tasks do.
+pub trait Tasks: Send + Sync {
+    /// Sees each command that passes the fence. For a deployment it may return the state that the new tasks reach instead of RUNNING,
+    /// and for the notification of a checkpoint the state in which all tasks of the job end.
+    fn obey(&self, _command: &Command) -> Option<ExecutionState> {
+        None
+    }
+
+    /// The snapshot of a task; `None` if it does not answer.
+    fn snapshot(&self, job: JobId, checkpoint: CheckpointId, attempt: ExecutionAttemptId) -> Option<TaskSnapshot>;
+}
+
+impl<F: Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync> Tasks for F {
+    fn snapshot(&self, _: JobId, _: CheckpointId, attempt: ExecutionAttemptId) -> Option<TaskSnapshot> {
+        Some(self(attempt))
+    }
 }
 
 /// How often it says that it lives: well below any `heartbeat.timeout`.
@@ -51,7 +69,7 @@ pub struct FakeTaskManager {
     manner: Manner,
     heartbeats: bool,
     reports_metrics: bool,
-    snapshots: Option<Arc<dyn Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync>>,
+    tasks: Option<Arc<dyn Tasks>>,
     is_released: bool,
     /// Where its executors say that they listen.
     data_address: String,
@@ -84,7 +102,7 @@ impl FakeTaskManager {
             manner: Manner::Runs,
             heartbeats: false,
             reports_metrics: false,
-            snapshots: None,
+            tasks: None,
             is_released: false,
             data_address: format!("{name}:4000"),
             cluster: None,
@@ -111,7 +129,12 @@ impl FakeTaskManager {
 
     /// The same with tasks that acknowledge checkpoints with these snapshots. Without this they do not answer.
     pub fn with_snapshots(self, snapshot: impl Fn(ExecutionAttemptId) -> TaskSnapshot + Send + Sync + 'static) -> Self {
-        Self { snapshots: Some(Arc::new(snapshot)), ..self }
+        self.with_tasks(Arc::new(snapshot))
+    }
+
+    /// The same with tasks that follow a model.
+    pub fn with_tasks(self, tasks: Arc<dyn Tasks>) -> Self {
+        Self { tasks: Some(tasks), ..self }
     }
 
     /// The same as the releases have it that write checkpoints to directories only.
@@ -311,11 +334,12 @@ impl FakeTaskManager {
     fn obey(&self, command: Command) -> Vec<FromTaskManager> {
         let mut state = self.state();
         let Command { id, job, action, fence } = command.clone();
-        state.commands.push(command);
+        state.commands.push(command.clone());
         let answer = |result| FromTaskManager::Answer(CommandAnswer { id, result });
         if !state.seen.admit(fence) {
             return vec![answer(Err(CommandError::Stale { seen: state.seen }))];
         }
+        let reached = self.tasks.as_ref().and_then(|tasks| tasks.obey(&command));
         let mut said = Vec::new();
         match (action, self.manner) {
             (_, Manner::Ignores) => {}
@@ -329,10 +353,11 @@ impl FakeTaskManager {
             }
             (Action::Deploy(deploy), Manner::Runs) => {
                 said.push(answer(Ok(CommandDone::Done)));
+                let reached = reached.unwrap_or(ExecutionState::Running);
                 for task in deploy.tasks {
-                    state.executors.entry(job).or_default().insert(task.attempt, ExecutionState::Running);
+                    state.executors.entry(job).or_default().insert(task.attempt, reached);
                     said.push(FromTaskManager::Execution(report(job, task.attempt, ExecutionState::Initializing)));
-                    said.push(FromTaskManager::Execution(report(job, task.attempt, ExecutionState::Running)));
+                    said.push(FromTaskManager::Execution(report(job, task.attempt, reached)));
                 }
             }
             (Action::Cancel { attempts }, _) => {
@@ -344,19 +369,22 @@ impl FakeTaskManager {
             }
             (Action::TriggerCheckpoint(trigger), _) => {
                 said.push(answer(Ok(CommandDone::Done)));
-                let Some(snapshot) = &self.snapshots else { return said };
+                let (Some(tasks), checkpoint) = (&self.tasks, trigger.checkpoint) else { return said };
                 let executions = state.executors.get(&job).into_iter().flatten();
-                said.extend(executions.filter(|(_, state)| !state.is_terminal()).map(|(attempt, _)| {
-                    let result = Ok(snapshot(*attempt));
-                    FromTaskManager::Checkpoint(CheckpointReport {
-                        job,
-                        attempt: *attempt,
-                        checkpoint: trigger.checkpoint,
-                        result,
-                    })
+                said.extend(executions.filter(|(_, state)| !state.is_terminal()).filter_map(|(&attempt, _)| {
+                    let result = Ok(tasks.snapshot(job, checkpoint, attempt)?);
+                    Some(FromTaskManager::Checkpoint(CheckpointReport { job, attempt, checkpoint, result }))
                 }));
             }
-            (Action::NotifyCheckpoint(_), _) => said.push(answer(Ok(CommandDone::Done))),
+            (Action::NotifyCheckpoint(_), _) => {
+                said.push(answer(Ok(CommandDone::Done)));
+                let Some(reached) = reached else { return said };
+                let executions = state.executors.get_mut(&job).into_iter().flatten();
+                for (attempt, state) in executions.filter(|(_, state)| !state.is_terminal()) {
+                    *state = reached;
+                    said.push(FromTaskManager::Execution(report(job, *attempt, reached)));
+                }
+            }
             (Action::StopExecutor, _) => {
                 state.executors.remove(&job);
                 said.push(answer(Ok(CommandDone::Done)));

@@ -5,6 +5,7 @@
 mod deployments;
 mod group;
 mod jobs;
+mod life;
 mod places;
 mod restart;
 mod retention;

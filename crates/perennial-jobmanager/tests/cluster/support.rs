@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use perennial_base::Sha256;
 use perennial_jobmanager::{JobManager, JobManagerHandle};
-use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
+use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutArtifactError, PutScope};
 use perennial_rpc::dispatcher::{DispatcherGateway, JobSummary, SubmitJob};
 use perennial_types::config::Origin;
 use perennial_types::{
@@ -72,13 +72,20 @@ pub(crate) fn digest_of(content: &[u8]) -> ArtifactDigest {
 
 /// Uploads an artifact.
 pub(crate) async fn upload(artifacts: &impl ArtifactGateway) -> ArtifactDigest {
-    let content = Bytes::from(artifact_bytes());
+    try_upload(artifacts, artifact_bytes().into()).await.expect("the artifact is stored")
+}
+
+/// Uploads these bytes as an artifact.
+pub(crate) async fn try_upload(
+    artifacts: &impl ArtifactGateway,
+    content: Bytes,
+) -> Result<ArtifactDigest, PutArtifactError> {
     let digest = digest_of(&content);
     let artifact =
         PutArtifact { digest, name: "job".to_owned(), size: content.len() as u64, scope: PutScope::Replicated };
     let chunks: Vec<_> = content.chunks(100_000).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
-    artifacts.put(artifact, Box::pin(tokio_stream::iter(chunks))).await.expect("the artifact is stored");
-    digest
+    artifacts.put(artifact, Box::pin(tokio_stream::iter(chunks))).await?;
+    Ok(digest)
 }
 
 /// A job of two vertices with this parallelism.

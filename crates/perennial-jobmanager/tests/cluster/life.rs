@@ -1,0 +1,76 @@
+//! A model-based test of a cluster's life: random sequences of operator actions, mixed with failovers and lost machines.
+//!
+//! ```text
+//!   seed ─> action.rs ─> operator.rs ─> cluster.rs: real JobManagers, fake TaskManagers ─> output.rs: what the job commits
+//!                                           └─> convergence.rs: what has to hold once the cluster has had its time
+//! ```
+//! The invariants:
+//!
+//! - One job writes to the output at a time, and it starts from the last committed state unless a command has said otherwise.
+//! - A failover restarts no task.
+//! - Within [`LIMIT`], the actual state equals the desired one, or the verdict names a cause that the test has created.
+//! - TaskManagers, subtasks and retained checkpoints stay bounded.
+//! - Whatever has happened, one `deploy` brings the job back with its state.
+//!
+//! The JobManagers run in real time, so a seed repeats the actions but not their races. `PERENNIAL_LIVES=5000` runs more seeds,
+//! `PERENNIAL_LIVES_FROM=100` others, and `PERENNIAL_LIVES_AT_ONCE` sets how many run in parallel.
+
+mod action;
+mod cluster;
+mod convergence;
+mod operator;
+mod output;
+mod version;
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use action::{Action, Life, Step};
+use operator::Operator;
+
+/// Longest wait for anything. The slowest step, a takeover, takes less than ten seconds on an idle machine.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// An error describes a violated invariant.
+type Checked<T = ()> = Result<T, String>;
+
+fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
+}
+
+async fn play(life: &Life) -> Checked {
+    let mut operator = Operator::start(life).await?;
+    let played = operator.play(&life.steps).await;
+    let log = operator.stop().await;
+    played.map_err(|violation| format!("{violation}\n{log}"))
+}
+
+#[test]
+fn no_sequence_of_operator_actions_violates_an_invariant() {
+    let from = number("PERENNIAL_LIVES_FROM", 0);
+    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", 12));
+    let failed = Mutex::new(Vec::new());
+    let work = || {
+        for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < end) {
+            let life = Life::generate(seed);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            match runtime.block_on(Box::pin(play(&life))) {
+                Ok(()) => println!("seed {seed}: passed"),
+                Err(violation) => {
+                    println!("seed {seed}: {violation}\n{life:?}\n");
+                    failed.lock().unwrap().push(seed);
+                }
+            }
+        }
+    };
+    std::thread::scope(|scope| (0..number("PERENNIAL_LIVES_AT_ONCE", 4)).for_each(|_| _ = scope.spawn(work)));
+    assert_eq!(failed.into_inner().unwrap(), [0_u64; 0], "seeds that have failed");
+}
+
+#[tokio::test]
+async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_original() {
+    let actions = [Action::StartCopy, Action::Restore { declares_it_lost: false }];
+    let steps = actions.map(|action| Step { action, pause: None }).into();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+}
