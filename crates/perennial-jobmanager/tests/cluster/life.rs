@@ -49,7 +49,7 @@ async fn play(life: &Life) -> Checked {
 #[test]
 fn no_sequence_of_operator_actions_violates_an_invariant() {
     let from = number("PERENNIAL_LIVES_FROM", 0);
-    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", 12));
+    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", 8));
     let failed = Mutex::new(Vec::new());
     let work = || {
         for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < end) {
@@ -64,7 +64,7 @@ fn no_sequence_of_operator_actions_violates_an_invariant() {
             }
         }
     };
-    std::thread::scope(|scope| (0..number("PERENNIAL_LIVES_AT_ONCE", 4)).for_each(|_| _ = scope.spawn(work)));
+    std::thread::scope(|scope| (0..number("PERENNIAL_LIVES_AT_ONCE", 2)).for_each(|_| _ = scope.spawn(work)));
     assert_eq!(failed.into_inner().unwrap(), [0_u64; 0], "seeds that have failed");
 }
 

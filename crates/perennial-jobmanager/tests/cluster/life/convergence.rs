@@ -113,8 +113,9 @@ impl Desired {
     fn check_revisions(&self, actual: &Actual, output: &Output) -> Checked {
         let model = output.model();
         for revision in &actual.status.history {
+            // Any other revision is deployed by a checkpoint of its job.
             let is_deployed =
-                revision.outcome == RevisionOutcome::Deployed && revision.action != DeploymentAction::Suspend;
+                revision.outcome == RevisionOutcome::Deployed && revision.action == DeploymentAction::Rescale;
             let has_run = |job| model.has_run.iter().any(|(ran, tasks)| *ran == job && *tasks >= revision.parallelism);
             if is_deployed && revision.job.is_some_and(|job| !has_run(job) && !self.rescaled.contains_key(&job)) {
                 return Err(format!("revision {} is deployed but has never run", revision.number));

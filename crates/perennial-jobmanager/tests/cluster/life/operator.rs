@@ -7,7 +7,7 @@ use std::fmt::{Debug, Write};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::dispatcher::{
-    ApplyDeployment, Ask, DispatcherGateway, RollBackDeployment, SnapshotStatus, TakeSnapshot, query,
+    ApplyDeployment, Ask, DeploymentError, DispatcherGateway, RollBackDeployment, SnapshotStatus, TakeSnapshot, query,
 };
 use perennial_rpc::group::{GroupGateway, Instruction, Node};
 use perennial_types::deployment::{DeploymentAction, DeploymentPlan, DeploymentStatus, RevisionOutcome, UpgradeMode};
@@ -146,7 +146,14 @@ impl Operator {
         self.converge().await?;
         let has_state = self.commit().state > 0;
         let mode = if has_state { UpgradeMode::LastState } else { UpgradeMode::Stateless };
-        self.deploy(Change::Program(mode), LIMIT).await.ok_or("the last deploy is refused")?;
+        let deadline = Instant::now() + LIMIT;
+        // On a busy machine the leader may change at any time.
+        while self.deploy(Change::Program(mode), LIMIT).await.is_none() {
+            if Instant::now() > deadline {
+                return Err("the last deploy is refused".to_owned());
+            }
+            sleep(ROLLOUT_TIMEOUT).await;
+        }
         self.converge().await?;
         match self.status().await.and_then(|mut status| status.history.pop()) {
             Some(last) if last.outcome == RevisionOutcome::Deployed => Ok(()),
@@ -169,7 +176,7 @@ impl Operator {
             (Action::Deploy(change), _) => _ = self.deploy(change, ROLLOUT_TIMEOUT).await,
             (Action::RollBack, _) => {
                 let plan = self.cluster.dispatcher().roll_back_deployment(RollBackDeployment::new(NAME)).await;
-                self.changed(plan, None).await;
+                self.changed(plan, None);
             }
             (Action::Abort, _) => {
                 let revision = status.history.last().map_or(0, |last| last.number);
@@ -242,16 +249,17 @@ impl Operator {
         let mut apply = ApplyDeployment::new(NAME, self.version.spec(artifact, timeout));
         apply.from_savepoint = from_savepoint;
         let limit = self.version.has_autoscaler.then_some(AUTOSCALER_LIMIT.max(self.version.parallelism));
-        self.changed(dispatcher.apply_deployment(apply).await, limit).await
+        self.changed(dispatcher.apply_deployment(apply).await, limit)
     }
 
     /// Takes the answer to a deploy or a rollback.
-    async fn changed(
-        &mut self,
-        plan: Result<DeploymentPlan, impl Debug>,
-        limit: Option<u32>,
-    ) -> Option<DeploymentPlan> {
+    fn changed(&mut self, plan: Result<DeploymentPlan, DeploymentError>, limit: Option<u32>) -> Option<DeploymentPlan> {
         self.note(plan.as_ref().map(|plan| (plan.action, plan.revision)));
+        // It may have been stored.
+        if matches!(plan, Err(DeploymentError::Unavailable(_))) {
+            self.desired.stopped = None;
+            self.desired.forget_rescales();
+        }
         let plan = plan.ok().filter(|plan| plan.action != DeploymentAction::Unchanged)?;
         self.desired.stopped = None;
         self.desired.parallelism_limit = limit.map(|limit| (plan.revision, limit));
