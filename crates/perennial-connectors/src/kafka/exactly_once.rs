@@ -477,7 +477,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
             let is_ours = |name: &str| self.names.is_looked_after(name);
             self.hidden.look(&mut self.cluster, topic, COMMIT_PATIENCE, is_end, is_ours);
         }
-        self.leftovers.check(&mut self.cluster, &self.names, end_of_input);
+        let has_leftovers = !is_end && self.leftovers.list(&mut self.cluster, &self.names, end_of_input);
         self.newest = self.newest.max(checkpoint);
         self.progress.is_last = end_of_input;
         self.has_part |= checkpoint > CheckpointId(0);
@@ -503,9 +503,10 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
                 self.ages.end(slot);
             }
         }
-        if written.is_none() && !self.has_remains {
+        if written.is_none() && !self.has_remains && !has_leftovers {
             return Ok(None);
         }
+        self.leftovers.prepared();
         // All records are acknowledged.
         Ok(Some(Prepared { transaction: KafkaTransaction { written }, durable: Box::new(|| Ok(())) }))
     }
@@ -522,6 +523,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
                 self.ages.end(slot);
             }
         }
+        self.leftovers.committed(&mut self.cluster);
         if self.has_part && std::mem::take(&mut self.has_remains) {
             self.abort_remains()?;
         }

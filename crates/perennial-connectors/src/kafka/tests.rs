@@ -158,6 +158,20 @@ fn a_transaction_that_the_next_attempt_missed_at_its_start_blocks_no_reader() {
     assert_eq!(committed(broker, topic), lines(0..20));
 }
 
+/// By its number, attempt 12 could also be the fourth before attempt 0.
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn an_attempt_that_is_believed_dead_aborts_nothing_of_a_much_later_one() {
+    let (topic, broker) = ("much-later-attempt", broker());
+    let mut old = open(broker, topic, &context(1, 42, 0, false), None).unwrap();
+    let mut new = open(broker, topic, &context(1, 42, 12, false), None).unwrap();
+    write(&mut new, 0..10);
+    let taken = take(&mut new, 2);
+    take(&mut old, 1);
+    commit_all(&mut new, &taken);
+    assert_eq!(committed(broker, topic), lines(0..10));
+}
+
 #[test]
 #[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_start_that_would_write_records_again_is_refused() {
