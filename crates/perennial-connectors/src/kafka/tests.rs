@@ -154,7 +154,9 @@ fn a_transaction_that_the_next_attempt_missed_at_its_start_blocks_no_reader() {
     write(&mut new, 10..20);
     let taken = take(&mut new, 3);
     commit_all(&mut new, &taken);
-    assert!(commit(&mut old, &missed.transactions[0]).is_err(), "it is aborted");
+    let (plan, _) = KafkaSink::new(&broker.address, topic, Text).plan();
+    let answer = missed.transactions[0].prepared().unwrap().commit(&mut cluster(&plan.unwrap().settings), PATIENCE);
+    assert!(matches!(answer, Err(EndError::Lost { .. })), "{answer:?}");
     assert_eq!(committed(broker, topic), lines(0..20));
 }
 
