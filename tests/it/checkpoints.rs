@@ -125,10 +125,10 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("checkpoints much smaller than others", LIMIT, || {
         let bytes = logged(&mut cluster, " bytes=")?;
-        // One that has all keys, of three bytes at least with the count, and then one that has what changes from one to the next, which is a
-        // small part of them.
-        let after = bytes.iter().skip_while(|bytes| **bytes < KEYS * 3);
-        ensure!(after.clone().any(|bytes| *bytes < KEYS * 3 / 2), "{bytes:?}");
+        // Each subtask decides by itself when it writes all its keys, which are half of all and have three bytes at least with the count.
+        // A later checkpoint has what changes in both, which is a small part of that.
+        let after = bytes.iter().skip_while(|bytes| **bytes < KEYS / 2 * 3);
+        ensure!(after.clone().any(|bytes| *bytes < KEYS / 4 * 3), "{bytes:?}");
         Ok(())
     })?;
     kill_executor(&cluster)?;
