@@ -97,6 +97,14 @@ impl StateDb {
         open_checked(dir).map_err(|what| OpenError::Damaged { path: dir.to_owned(), what })
     }
 
+    /// Drops the state and waits until sled's threads have released its lock. Until then, opening it would rebuild it.
+    #[cfg(test)]
+    pub(crate) fn close(self) {
+        let file = std::fs::File::open(self.inner.dir.join("db")).unwrap();
+        drop(self);
+        file.lock().unwrap();
+    }
+
     /// Throws everything away.
     pub(crate) fn reset(self) -> Result<Self, OpenError> {
         let dir = self.inner.dir.clone();
@@ -404,7 +412,7 @@ mod tests {
         assert_eq!(pairs(&state), [(2, 2)]);
         assert_eq!(state.applied().unwrap(), Some(log_id(1, 2)));
         state.inner.tree.flush().unwrap();
-        drop(state);
+        state.close();
         // As after a kill: the tree is behind, and the log has the rest.
         let state = StateDb::open(&path).unwrap();
         assert_eq!((pairs(&state), state.applied().unwrap()), (vec![(1, 1), (2, 1)], Some(log_id(1, 1))));
@@ -419,7 +427,7 @@ mod tests {
         let broken = || left.pop().map(Some).ok_or_else(|| StateError("the snapshot ended early".to_owned()));
         assert!(state.install(Some(&log_id(1, 5)), broken).is_err());
         assert_eq!(state.scan(&[]).unwrap().len(), INSTALL_BATCH, "a part was written");
-        drop(state);
+        state.close();
         let state = StateDb::open(&path).unwrap();
         assert_eq!(state.applied().unwrap(), None);
         assert!(state.scan(b"").unwrap().is_empty());

@@ -171,7 +171,7 @@ fn a_state_ahead_of_the_log_is_a_loss_only_where_nobody_else_could_have_committe
         pending.add(vec![put::<kv::membership::Membership>(&(), &membership)]);
         pending.write(&log_id(1, ENTRIES)).unwrap();
         state.flush().unwrap();
-        drop(state);
+        state.close();
         match Storage::open(&config, None) {
             Err(OpenError::Behind { path, what }) => {
                 assert!(refused);
