@@ -227,15 +227,20 @@ impl Writer<'_> {
     /// Manifests go first, so that an interruption leaves no backup without its files.
     fn prune(&self, retained: NonZeroU32) -> Result<(), BackupError> {
         // Incomplete and damaged backups must not displace complete ones, which may have the last copy of a missing file.
-        let (mut complete, mut incomplete) = (0, 0);
+        // For the same reason, an incomplete backup stays if all newer ones lack more.
+        let (mut complete, mut incomplete, mut fewest_missing) = (0, 0, usize::MAX);
         for number in self.repository.numbers()?.into_iter().rev() {
-            match self.repository.manifest(number).map(|manifest| manifest.missing.is_empty()) {
+            let missing = self.repository.manifest(number).map(|manifest| manifest.missing.len());
+            match missing {
                 _ if complete == retained.get() => self.delete(&manifest_name(number))?,
-                Ok(true) => complete += 1,
-                Ok(false) if incomplete == retained.get() => self.delete(&manifest_name(number))?,
-                Ok(false) => incomplete += 1,
+                Ok(0) => complete += 1,
+                Ok(missing) if incomplete >= retained.get() && missing >= fewest_missing => {
+                    self.delete(&manifest_name(number))?;
+                }
+                Ok(_) => incomplete += 1,
                 Err(_) => {}
             }
+            fewest_missing = fewest_missing.min(missing.unwrap_or(usize::MAX));
         }
         self.collect_garbage(&Existing::read(self.repository)?, &HashSet::new())
     }

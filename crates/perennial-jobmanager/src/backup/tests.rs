@@ -225,6 +225,11 @@ fn incomplete_backups_do_not_pile_up() {
         write(&repository, &plan, &|_| Ok(chunks("one")), None, &Transfer::default()).unwrap_err();
     }
     assert_eq!(repository.numbers().unwrap(), [1, 5, 6]);
+    let worse = Plan { missing: ["more".to_owned()].into(), ..plan };
+    for _ in 0..3 {
+        write(&repository, &worse, &|_| Ok(chunks("one")), None, &Transfer::default()).unwrap_err();
+    }
+    assert_eq!(repository.numbers().unwrap(), [1, 6, 8, 9], "6 has the last copy of `more`");
 }
 
 /// Like objects in an archive storage class, these files have a length but cannot be read.
