@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use perennial_client::query::{self, Executions, JobOverview, LeaderChange, TaskOverview};
 use perennial_client::{Ask, DispatcherGateway, Unavailable};
+use perennial_types::config::shown;
 use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, VertexId};
 use serde::{Deserialize, Serialize};
 
@@ -28,8 +29,13 @@ impl JobRecord {
         let executions =
             Executions { current: &details.executions, previous: &details.previous, exceptions: &exceptions };
         let vertices = details.graph.vertices.iter();
+        // An archive outlives its job, usually on shared storage.
+        let mut overview = details.overview(None, &exceptions);
+        for (key, value) in overview.plan.config.iter_mut().chain(&mut overview.graph.config) {
+            *value = shown(key, value).into_owned();
+        }
         Ok(Some(Self {
-            overview: details.overview(None, &exceptions),
+            overview,
             subtasks: vertices.map(|vertex| (vertex.id, executions.subtasks(vertex.id))).collect(),
             checkpoints: dispatcher.ask(query::Checkpoints(job)).await?.unwrap_or_default(),
             leaders: dispatcher.ask(query::Leaders(job)).await?,
