@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use perennial_exchange::EventTime;
 use perennial_types::Record;
-use perennial_types::layout::{StateLayout, encoded};
+use perennial_types::layout::{REQUESTS, StateLayout, encoded};
 
 use self::queue::{Due, Queue};
 use crate::builder::Hold;
@@ -21,8 +21,8 @@ pub use self::blocking::Blocking;
 pub(crate) use self::function::Answer;
 pub use self::function::{AsyncFunction, ResultFuture};
 
-/// Name of the state that holds records without results.
-const REQUESTS: &str = "requests";
+/// Longest wait between two attempts to emit results, while a stop waits for them.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 /// What an [`AsyncWait`] keeps.
 pub fn requests_state<T: Record>() -> StateLayout {
@@ -36,13 +36,14 @@ pub struct AsyncSettings {
     pub(crate) capacity: usize,
     pub(crate) retries: u32,
     pub(crate) delay: Duration,
+    drains_on_stop: bool,
 }
 
 impl AsyncSettings {
     /// A record whose result takes longer than this, retries included, fails the task, unless the function has an answer for that.
     /// 100 records may wait for their results at a time.
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, capacity: 100, retries: 0, delay: Duration::ZERO }
+        Self { timeout, capacity: 100, retries: 0, delay: Duration::ZERO, drains_on_stop: false }
     }
 
     /// How many records may wait for their results at a time. With so many the stream waits.
@@ -53,6 +54,11 @@ impl AsyncSettings {
     /// Calls the function again for a record whose call has failed, up to so many times, each time after this delay.
     pub fn with_retries(self, retries: u32, delay: Duration) -> Self {
         Self { retries, delay, ..self }
+    }
+
+    /// A stop waits for all results before it takes its savepoint, so that the next version of the job may have another type of records.
+    pub fn with_drain_on_stop(self) -> Self {
+        Self { drains_on_stop: true, ..self }
     }
 }
 
@@ -79,6 +85,7 @@ pub struct AsyncWait<T, U, F> {
     hold: Hold,
     /// No record comes any more but what others of the chain have left for their end.
     is_ending: bool,
+    drains_on_stop: bool,
     results: Vec<U>,
     /// Results that the rest of the chain takes within a slice.
     portion: usize,
@@ -106,8 +113,21 @@ where
         let (sender, answers) = channel();
         let reply = (sender, context.waker());
         let (is_ending, results) = (false, Vec::new());
-        let mut operator =
-            Self { of, function, queue, answers, reply, clock, hold, is_ending, results, portion: 1, next };
+        let (drains_on_stop, portion) = (settings.drains_on_stop, 1);
+        let mut operator = Self {
+            of,
+            function,
+            queue,
+            answers,
+            reply,
+            clock,
+            hold,
+            is_ending,
+            drains_on_stop,
+            results,
+            portion,
+            next,
+        };
         operator.proceed()?;
         Ok(operator)
     }
@@ -142,6 +162,21 @@ where
         // The task ends when every answer is there, and has its thread work for others until then.
         self.hold.set(self.queue.is_full() || self.is_ending && !self.queue.is_empty());
         self.clock.wake_at(self.queue.due_at());
+        Ok(())
+    }
+
+    /// Blocks until all results are emitted. The timeout bounds that.
+    fn drain(&mut self, poll: Duration) -> Result<(), TaskError> {
+        self.proceed()?;
+        while !self.queue.is_empty() {
+            let left = self.queue.due_at().saturating_sub(self.clock.now_ms());
+            let wait = Duration::from_millis(u64::try_from(left).unwrap_or_default()).min(poll);
+            if let Ok(Answer { call, result }) = self.answers.recv_timeout(wait) {
+                let answered = self.queue.answer(call, result, self.clock.now_ms());
+                answered.map_err(|error| TaskError::user(&self.of.name, error))?;
+            }
+            self.proceed()?;
+        }
         Ok(())
     }
 
@@ -196,6 +231,9 @@ where
             ChainEvent::Splits(_) | ChainEvent::From(_) | ChainEvent::Backlog(_) => return Ok(()),
             ChainEvent::Time(_) => self.proceed()?,
             ChainEvent::Snapshot(writer) => {
+                if self.drains_on_stop && writer.kind().ends_job() {
+                    self.drain(DRAIN_POLL)?;
+                }
                 writer.list(&self.of, self.queue.records().map(encoded).collect());
             }
             _ => {}
@@ -203,18 +241,9 @@ where
         self.next.control(event)
     }
 
-    /// Waits for results of records that came at the very end, or in a job that is stopped with a savepoint. The timeout bounds that.
+    /// Waits for results of records that came at the very end, or in a job that is stopped with a savepoint.
     fn finish(&mut self) -> Result<(), TaskError> {
-        self.proceed()?;
-        while !self.queue.is_empty() {
-            let left = self.queue.due_at().saturating_sub(self.clock.now_ms());
-            let wait = Duration::from_millis(u64::try_from(left).unwrap_or_default());
-            if let Ok(Answer { call, result }) = self.answers.recv_timeout(wait) {
-                let answered = self.queue.answer(call, result, self.clock.now_ms());
-                answered.map_err(|error| TaskError::user(&self.of.name, error))?;
-            }
-            self.proceed()?;
-        }
+        self.drain(Duration::MAX)?;
         self.next.finish()
     }
 }

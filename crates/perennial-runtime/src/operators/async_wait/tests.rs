@@ -167,6 +167,18 @@ fn the_end_of_the_input_waits_for_all_results() {
 }
 
 #[test]
+fn a_stop_that_drains_stores_no_record() {
+    let mut bench = Bench::new(AsyncSettings::new(SECOND).with_drain_on_stop(), ResultOrder::Ordered);
+    bench.operator.push(&mut vec![1]).unwrap();
+    assert_eq!(bench.unfinished(), [1]);
+    bench.asked.call(1).complete([10]);
+    let mut writer = SnapshotWriter::new(CheckpointId(2), SnapshotKind::Suspend { drain: false });
+    bench.operator.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
+    assert!(writer.parts.values().all(|part| part.list.is_empty()));
+    assert!(bench.notes.take().contains(&"10".to_owned()));
+}
+
+#[test]
 fn a_watermark_without_records_in_front_goes_on_at_once() {
     for order in [ResultOrder::Ordered, ResultOrder::Unordered] {
         let mut bench = Bench::new(AsyncSettings::new(SECOND), order);
