@@ -29,6 +29,7 @@ use serde::Serialize;
 pub use error::PostgresError;
 pub use lookup::PostgresLookup;
 pub use sink::PostgresSink;
+pub use statement::is_postgres_table_name;
 
 use at_least_once::AtLeastOnceSink;
 use exactly_once::ExactlyOnceSink;

@@ -5,6 +5,7 @@ mod links;
 mod metadata;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ pub(crate) use self::configs::Of;
 pub(crate) use self::links::Links;
 use self::metadata::{Metadata, topic_id};
 use crate::connection::{Connection, Dial};
+use crate::consumer::TopicPartition;
 use crate::error::{Error, Failure};
 
 /// Time before a failed request is sent again; it doubles up to the maximum.
@@ -136,6 +138,22 @@ impl Cluster {
     pub fn partitions(&mut self, topic: &str) -> Result<Vec<i32>, Error> {
         self.refresh(topic)?;
         Ok(self.metadata.topic(topic).into_iter().flat_map(|topic| topic.partitions.keys().copied()).collect())
+    }
+
+    /// The partitions of all topics whose names pass a test, except internal ones.
+    pub(crate) fn partitions_of_topics(
+        &mut self,
+        matches: &dyn Fn(&str) -> bool,
+    ) -> Result<BTreeSet<TopicPartition>, Error> {
+        let answer = self.any()?.call(&MetadataRequest::default().with_topics(None))?;
+        let mut found = BTreeSet::new();
+        for topic in answer.topics.iter().filter(|topic| !topic.is_internal) {
+            let Some(name) = topic.name.as_ref().filter(|name| matches(name)) else { continue };
+            let name: Arc<str> = name.as_str().into();
+            let numbers = topic.partitions.iter().map(|partition| partition.partition_index);
+            found.extend(numbers.map(|partition| TopicPartition { topic: Arc::clone(&name), partition }));
+        }
+        Ok(found)
     }
 
     /// How many partitions a topic has, as far as that is known.

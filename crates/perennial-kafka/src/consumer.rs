@@ -18,6 +18,7 @@ mod offsets;
 mod options;
 mod presence;
 mod shared;
+mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub use self::gap::{Cause, Gap};
 pub use self::offsets::find as find_positions;
 pub use self::options::{ConsumerOptions, Reset};
 use self::shared::Shared;
+pub use self::subscription::Subscription;
 use crate::cluster::Cluster;
 use crate::connection::Dial;
 use crate::error::Error;
@@ -85,6 +87,8 @@ pub enum Start {
     Timestamp(i64),
     /// Where the group `group.id` has committed that it goes on. Without such an offset: as `auto.offset.reset` says.
     Committed,
+    /// The same, but without such an offset at the oldest record, whatever `auto.offset.reset` says.
+    CommittedOrEarliest,
 }
 
 /// What a consumer tells.
@@ -113,7 +117,7 @@ impl Consumer {
     pub fn new(
         bootstrap: Vec<String>,
         dial: Dial,
-        topics: Vec<String>,
+        topics: impl Into<Subscription>,
         options: ConsumerOptions,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<Self> {
@@ -121,7 +125,7 @@ impl Consumer {
         let shared = Arc::new(shared);
         let cluster = || Cluster::new(bootstrap.clone(), dial.clone());
         let committer = options.group.clone().map(|group| Committer::start(cluster(), group)).transpose()?;
-        let fetcher = Fetcher::new(bootstrap, dial, topics, options, Arc::clone(&shared), woken);
+        let fetcher = Fetcher::new(bootstrap, dial, topics.into(), options, Arc::clone(&shared), woken);
         thread::Builder::new().name("kafka-consumer".to_owned()).spawn(move || fetcher.run())?;
         Ok(Self { shared, committer })
     }

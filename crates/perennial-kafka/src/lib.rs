@@ -14,6 +14,6 @@ pub mod settings;
 
 pub use cluster::{Cluster, Coordinated};
 pub use connection::Connection;
-pub use consumer::{Consumer, ConsumerOptions, Event, Fetched, Position, Reset, Start, TopicPartition};
+pub use consumer::{Consumer, ConsumerOptions, Event, Fetched, Position, Reset, Start, Subscription, TopicPartition};
 pub use error::{Error, Failure};
 pub use kafka_protocol;

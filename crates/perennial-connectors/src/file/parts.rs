@@ -32,7 +32,7 @@ const WHOLE: u64 = u64::MAX;
 const COUNTED_BYTES_MAX: u64 = 1 << 30;
 
 const NOT_UTF_8: &str = "is not UTF-8 text; say which encoding it has, such as `with_charset(\"windows-1252\")` for files of older Windows \
-                         programs, or read any bytes with `read_lines_as_bytes`";
+                         programs (in SQL, 'source.charset'), or read any bytes with `read_lines_as_bytes`";
 
 /// Follows the error for a first line that is the beginning of a JSON value.
 const SEVERAL_LINES: &str = "; if the file has one value on several lines, use `with_framing(Framing::Whole)`";

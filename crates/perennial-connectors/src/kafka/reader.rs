@@ -62,6 +62,8 @@ pub(super) struct KafkaReader<D, S> {
     splits: u64,
     /// Topics whose partitions are known. Others of them have been added since.
     topics: BTreeSet<Arc<str>>,
+    /// Whether a topic that is not among these was created while the job ran: the source has a pattern, and is open.
+    adds_topics: bool,
     /// Whether there are other partitions than `poll` has told.
     is_divided_anew: bool,
     /// Records that have come and are not read.
@@ -90,6 +92,7 @@ impl<D, S> KafkaReader<D, S> {
             readings: BTreeMap::new(),
             splits: 0,
             topics: BTreeSet::new(),
+            adds_topics: false,
             is_divided_anew: false,
             fetched: None,
             unpacked: Vec::new(),
@@ -110,7 +113,7 @@ impl<D, S> KafkaReader<D, S> {
         let (mut starts, mut ends) = (Vec::new(), Vec::new());
         for partition in partitions {
             let restored = self.restored.iter().flatten().find(|split| split.is(partition));
-            let is_added = restored.is_none() && self.topics.contains(&partition.topic);
+            let is_added = restored.is_none() && (self.topics.contains(&partition.topic) || self.adds_topics);
             // A bounded source reads no partition that is added. One that the checkpoint does not have may also be read to its end.
             let is_out = is_added && self.plan.bounded;
             if is_out || !is_mine(partition, subtask, parallelism) || self.readings.contains_key(partition) {
@@ -172,12 +175,12 @@ impl<D, S> KafkaReader<D, S> {
             tracing::error!(
                 topic = &**topic,
                 lost = count,
-                "the Kafka topic was deleted and made anew, and at least {count} of its records were not read before; the new one is read from its beginning"
+                "the Kafka topic was deleted, and at least {count} of its records were not read before; a new one of its name is read from its beginning"
             );
         } else if self.readings.len() < before {
             tracing::warn!(
                 topic = &**topic,
-                "the Kafka topic was deleted and made anew; it is read from its beginning"
+                "the Kafka topic was deleted; a new one of its name is read from its beginning"
             );
         }
         Ok(())
@@ -196,7 +199,7 @@ impl<D, S> KafkaReader<D, S> {
                 None => break,
             }
         }
-        Err(format!("no broker has named the partitions of {}", self.plan.topics.join(", ")).into())
+        Err(format!("no broker has named the partitions of {:?}", self.plan.topics).into())
     }
 
     fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
@@ -314,7 +317,9 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
         if let Some(consumer) = &self.consumer {
             consumer.remember(known.iter().cloned());
         }
-        self.read(&known).map_err(KafkaError::for_source)
+        self.read(&known).map_err(KafkaError::for_source)?;
+        self.adds_topics = self.plan.topics.is_pattern();
+        Ok(())
     }
 
     fn poll(&mut self, out: &mut SourceOutput<S::Output>) -> Result<SourceStatus, UserError> {

@@ -1,10 +1,12 @@
 //! What a Kafka source reads, and how.
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_kafka::settings::{Settings, SettingsError};
-use perennial_kafka::{Position, Start, TopicPartition};
+use perennial_kafka::{Position, Start, Subscription, TopicPartition};
 
 use super::{ValueOnly, settings};
 
@@ -26,6 +28,12 @@ impl OffsetsInitializer {
     /// Where the group `group.id` has committed that it goes on; without such an offset, as `auto.offset.reset` says.
     pub fn committed_offsets() -> Self {
         Self(Start::Committed)
+    }
+
+    /// At the group's committed offset, or else at the oldest record. Unlike `auto.offset.reset`, this skips no records that were
+    /// deleted before they were read.
+    pub fn committed_offsets_or_earliest() -> Self {
+        Self(Start::CommittedOrEarliest)
     }
 
     /// At the first record with this timestamp, in ms since 1970, or a later one.
@@ -68,7 +76,7 @@ impl Offsets {
 /// ```
 #[derive(Debug, Clone)]
 pub struct KafkaSource<D> {
-    topics: Vec<String>,
+    topics: Subscription,
     properties: BTreeMap<String, String>,
     start: Offsets,
     stop: Offsets,
@@ -80,7 +88,7 @@ pub struct KafkaSource<D> {
 /// What subtasks are told.
 #[derive(Debug)]
 pub(super) struct Plan {
-    pub(super) topics: Vec<String>,
+    pub(super) topics: Subscription,
     pub(super) settings: Settings,
     pub(super) start: Offsets,
     pub(super) stop: Offsets,
@@ -110,9 +118,17 @@ impl<D> KafkaSource<D> {
     /// ```
     pub fn for_records(servers: &str, topics: impl IntoIterator<Item = impl Into<String>>, schema: D) -> Self {
         let properties = BTreeMap::from([("bootstrap.servers".to_owned(), servers.to_owned())]);
-        let topics = topics.into_iter().map(Into::into).collect();
+        let topics = Subscription::Topics(topics.into_iter().map(Into::into).collect());
         let [start, stop] = [Start::Earliest, Start::Latest].map(Offsets::new);
         Self { topics, properties, start, stop, bounded: false, skip_bad_records: false, schema }
+    }
+
+    /// Reads all topics whose names pass a test, instead of the named ones. Flink's `setTopicPattern`.
+    ///
+    /// A topic that is [discovered](Self::with_partition_discovery) later is read from its beginning. One that has been deleted for five
+    /// minutes is dropped.
+    pub fn with_topics_matching(self, matches: impl Fn(&str) -> bool + Send + Sync + RefUnwindSafe + 'static) -> Self {
+        Self { topics: Subscription::Matching(Arc::new(matches)), ..self }
     }
 
     /// Where a job begins that does not go on from a checkpoint. Without: at the oldest record that is there.

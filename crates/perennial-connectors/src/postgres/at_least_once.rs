@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::batch::Batch;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
-use super::sink::{Output, Settings};
+use super::sink::{Output, Settings, Statements};
 use super::{culprit, repeated};
 
 /// Writes batches, each in a transaction of the database. What a failure leaves unclear is written again.
@@ -30,6 +30,21 @@ fn write(session: &mut Session, output: &Output, json: &str) -> Result<(), Postg
     session.transaction(async |transaction: &Transaction<'_>| output.write(transaction, json).await)
 }
 
+/// Writes a batch that the table may already have.
+pub(super) fn write_batch(session: &mut Session, statements: &Statements, json: &str) -> Result<(), UserError> {
+    let Statements { output, table, .. } = statements;
+    let Err(error) = write(session, output, json) else { return Ok(()) };
+    let missing = table.as_ref().and_then(|table| repeated::output(session, table, &error));
+    let (output, error) = match &missing {
+        None => (output, error),
+        Some(missing) => match write(session, missing, json) {
+            Ok(()) => return Ok(()),
+            Err(error) => (missing, error),
+        },
+    };
+    Err(culprit::with_record(session, output, json, error).for_task())
+}
+
 impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.session.count_retries(context);
@@ -47,18 +62,7 @@ impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
     }
 
     fn flush(&mut self) -> Result<(), UserError> {
-        let Some(json) = self.batch.take() else { return Ok(()) };
-        let Settings { output, table, .. } = &*self.settings;
-        let Err(error) = write(&mut self.session, output, &json) else { return Ok(()) };
-        let missing = table.as_ref().and_then(|table| repeated::output(&mut self.session, table, &error));
-        let (output, error) = match &missing {
-            None => (output, error),
-            Some(missing) => match write(&mut self.session, missing, &json) {
-                Ok(()) => return Ok(()),
-                Err(error) => (missing, error),
-            },
-        };
-        Err(culprit::with_record(&mut self.session, output, &json, error).for_task())
+        self.batch.take().map_or(Ok(()), |json| write_batch(&mut self.session, self.settings.statements(), &json))
     }
 
     fn flush_interval(&self) -> Option<Duration> {

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use perennial::{CheckpointId, Prepared, PreparedOutput, Record, Reopened, TaskContext, UserError};
 use perennial_types::error_chain;
 use serde::Serialize;
+use tokio_postgres::error::SqlState;
 
+use super::at_least_once::write_batch;
 use super::batch::Batch;
 use super::culprit;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
-use super::sink::{Output, Settings};
+use super::sink::{Output, Settings, Statements};
 use super::staging::{self, EarlierRows, Loss, Writer};
 use crate::resumable::{Opening, ResumableSink, SinkState};
 use crate::start::Start;
@@ -71,6 +73,10 @@ pub(super) struct ExactlyOnceSink<T> {
     batch: Batch,
     /// Whether what earlier attempts have left is gone.
     swept: bool,
+    /// Whether the job takes checkpoints, without which an endless job would commit nothing.
+    has_checkpoints: bool,
+    /// Whether it has fallen back to at least once, and stages nothing.
+    is_direct: bool,
 }
 
 impl<T> ExactlyOnceSink<T> {
@@ -93,13 +99,18 @@ impl<T> ExactlyOnceSink<T> {
             rows: 0,
             batch: Batch::default(),
             swept: false,
+            has_checkpoints: context.checkpointing_interval().is_some(),
+            is_direct: false,
         })
     }
 
     /// Stages what is gathered. A value that is none of its column's is refused here, before any checkpoint has it.
     fn stage(&mut self) -> Result<(), UserError> {
         let Some(json) = self.batch.take() else { return Ok(()) };
-        let (output, check) = (&self.settings.output, &self.settings.check);
+        if self.is_direct {
+            return write_batch(&mut self.session, self.settings.statements(), &json);
+        }
+        let Statements { output, check, .. } = self.settings.statements();
         let place = (self.writer.as_str(), self.number, self.parts);
         let staged = self.session.transaction(async |transaction: &Transaction<'_>| {
             check.write(transaction, &json).await?;
@@ -132,7 +143,7 @@ impl<T> ExactlyOnceSink<T> {
         let checkpoint = restored.map(|restored| restored.checkpoint.0);
         let turns: Vec<turn::Written> = written.iter().map(|share| share.written.clone()).collect();
         // Rows with a key may be written again: they end as they would have.
-        let since = self.start.begin(checkpoint, &turns).filter(|_| self.settings.output.key.is_empty());
+        let since = self.start.begin(checkpoint, &turns).filter(|_| self.settings.statements().output.key.is_empty());
         let (Some(since), Some(checkpoint)) = (since, checkpoint) else { return Ok(()) };
         let of = self.start.restored().job();
         let problem = match since.turn.job() {
@@ -187,6 +198,26 @@ impl<T> ExactlyOnceSink<T> {
              INSERT, UPDATE, DELETE on both)".clone_into(what);
         }
         made
+    }
+
+    /// Why exactly once is impossible, if it is.
+    fn obstacle(&mut self) -> Result<Option<String>, PostgresError> {
+        if !self.has_checkpoints {
+            return Ok(Some("the job takes no checkpoints".to_owned()));
+        }
+        let usable = self.make_tables().and_then(|()| {
+            self.session.rehearsal(async |transaction: &Transaction<'_>| staging::check_rights(transaction).await)
+        });
+        // The second code means that the search path has no schema that the user may use.
+        let is_denied = |state: &str| {
+            [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME].iter().any(|code| code.code() == state)
+        };
+        match usable {
+            Err(error) if matches!(&error, PostgresError::Refused { state, .. } if is_denied(state)) => {
+                Ok(Some(error.to_string()))
+            }
+            usable => usable.map(|()| None),
+        }
     }
 
     fn register(&mut self) -> Result<(), PostgresError> {
@@ -307,7 +338,8 @@ impl<T> ExactlyOnceSink<T> {
 
     /// Names the record for which a transaction is refused.
     fn blame(&mut self, prepared: &PostgresTransaction, mut refused: PostgresError) -> PostgresError {
-        let output = Output { statements: prepared.statements.clone(), key: self.settings.output.key.clone() };
+        let output =
+            Output { statements: prepared.statements.clone(), key: self.settings.statements().output.key.clone() };
         for part in 0..prepared.parts {
             let json = self.session.rehearsal(async |transaction: &Transaction<'_>| {
                 staging::take(transaction, &prepared.writer, prepared.number, part).await
@@ -337,9 +369,22 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         let Opening { context, start, restored, states } = opening;
         self.start = start;
         self.line = self.find_line(&states, restored.as_ref());
-        self.known = states.into_iter().map(|memo| (memo.writer, memo.rows)).collect();
+        self.known =
+            states.into_iter().filter(|memo| !memo.writer.is_empty()).map(|memo| (memo.writer, memo.rows)).collect();
         self.session.count_retries(context);
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
+        let has_staged_rows = restored.as_ref().is_some_and(|restored| !restored.transactions.is_empty());
+        if self.settings.may_fall_back
+            && (!has_staged_rows || !self.has_checkpoints)
+            && let Some(obstacle) = self.obstacle()?
+        {
+            let table = &self.settings.name;
+            tracing::warn!("{table} is written at least once, so a restart may leave stale rows: {obstacle}");
+            self.is_direct = true;
+            if !has_staged_rows {
+                return Ok(());
+            }
+        }
         self.make_tables()?;
         self.begin(restored.as_ref())?;
         let (turn, table) = (&self.start.history().turn, &self.settings.name);
@@ -354,7 +399,8 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
                 self.stage()?;
             }
         }
-        Ok(())
+        // No timer flushes a sink with transactions.
+        if self.is_direct { self.stage() } else { Ok(()) }
     }
 
     fn prepare(
@@ -362,6 +408,9 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         checkpoint: CheckpointId,
         end_of_input: bool,
     ) -> Result<Option<Prepared<PostgresTransaction>>, UserError> {
+        if self.is_direct {
+            return Ok(None);
+        }
         self.stage()?;
         self.check_staged()?;
         self.start.take_part();
@@ -378,7 +427,7 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
             rows: self.rows,
             checkpoint: i64::try_from(checkpoint.0)?,
             parts: self.parts,
-            statements: self.settings.output.statements.clone(),
+            statements: self.settings.statements().output.statements.clone(),
         };
         (self.number, self.parts, self.rows) = (self.number + self.rows, 0, 0);
         // All of it is in the database.

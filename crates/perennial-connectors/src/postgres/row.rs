@@ -55,7 +55,8 @@ impl FieldMapping {
             return Err(RowError::Count(values.len(), columns.len()));
         }
         let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));
-        for (column, value) in columns.iter().zip(values) {
+        // A deletion may have only its key, and a domain may forbid null.
+        for (column, value) in columns.iter().zip(values).filter(|(_, value)| !deleted || value.get() != "null") {
             let converted = convert(value.get(), types.get(column).map_or("", String::as_str));
             let converted = converted.map_err(|error| RowError::Value(column.clone(), error))?;
             row.insert(column, converted.map_or(Cow::Borrowed(value), Cow::Owned));
@@ -90,6 +91,7 @@ impl FieldMapping {
 fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawValue>>> {
     match (column_type, value.as_bytes().first()) {
         ("json" | "jsonb", Some(b'"')) => Ok(document(&serde_json::from_str::<String>(value)?)),
+        ("smallint" | "integer" | "bigint", Some(_)) => Ok(whole_number(value)),
         // The server would store the characters of `[1,2]`.
         ("bytea", Some(b'[')) => to_raw_value(&hex(&serde_json::from_str::<Vec<u8>>(value)?)).map(Some),
         ("bytea[]", Some(b'[')) if !value.contains('"') => {
@@ -99,6 +101,12 @@ fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawV
         (_, Some(b'{' | b'[')) if column_type != "jsonb" && value.contains('{') => sorted(value, DEPTH_MAX).map(Some),
         _ => Ok(None),
     }
+}
+
+/// A number such as `5.00` without its zeros, which the server does not parse as an integer.
+fn whole_number(value: &str) -> Option<Box<RawValue>> {
+    let (whole, fraction) = value.trim_matches('"').split_once('.')?;
+    to_raw_value(whole).ok().filter(|_| !fraction.is_empty() && fraction.bytes().all(|digit| digit == b'0'))
 }
 
 /// Sorts the keys of nested objects. A column may keep them as text, and equal hash maps have to be equal there.

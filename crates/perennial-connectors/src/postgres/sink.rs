@@ -6,6 +6,7 @@ use std::time::Duration;
 use perennial::{SuppressRestarts, UserError};
 use serde::Serialize;
 use tokio_postgres::Config;
+use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::types::Type;
 
 use super::address::parse;
@@ -50,6 +51,8 @@ pub struct PostgresSink<T> {
     batch_size: usize,
     batch_interval: Duration,
     guarantee: DeliveryGuarantee,
+    may_fall_back: bool,
+    has_documents_as_text: bool,
 }
 
 enum Target {
@@ -63,7 +66,8 @@ impl<T> PostgresSink<T> {
     /// The address is that of libpq: `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, with several hosts and options if need be.
     pub fn table<C: Into<String>>(address: &str, table: &str, columns: impl IntoIterator<Item = C>) -> Self {
         let columns = columns.into_iter().map(Into::into).collect();
-        Self::to(address, Target::Table(Table { name: table.to_owned(), columns, key: Vec::new() }))
+        let table = Table { name: table.to_owned(), columns, key: Vec::new(), documents: ColumnTypes::new() };
+        Self::to(address, Target::Table(table))
     }
 
     /// Whatever a statement makes of a batch. Its parameter `$1` is a JSON array of records, which `json_to_recordset` and its like turn into rows.
@@ -89,6 +93,8 @@ impl<T> PostgresSink<T> {
             batch_size: 1000,
             batch_interval: Duration::from_secs(1),
             guarantee: DeliveryGuarantee::default(),
+            may_fall_back: false,
+            has_documents_as_text: false,
         }
     }
 
@@ -117,37 +123,85 @@ impl<T> PostgresSink<T> {
 
     /// What holds after failures: at least once, unless it is said here.
     pub fn with_delivery_guarantee(self, guarantee: DeliveryGuarantee) -> Self {
-        Self { guarantee, ..self }
+        Self { guarantee, may_fall_back: false, ..self }
+    }
+
+    /// Exactly once if the job takes checkpoints and the user may use or create the tables that it needs. Otherwise at least once, with
+    /// a warning in the log.
+    pub fn with_exactly_once_if_possible(self) -> Self {
+        Self { guarantee: DeliveryGuarantee::ExactlyOnce, may_fall_back: true, ..self }
+    }
+
+    /// A string for a column of `json` or `jsonb` is always the text of a document, so `42` is a number and malformed JSON is refused.
+    pub fn with_documents_as_text(self) -> Self {
+        Self { has_documents_as_text: true, ..self }
     }
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, batch_size, batch_interval, guarantee } = self;
-        let config = parse(&address).map_err(|error| error.to_string())?;
+        let Self {
+            address,
+            target,
+            deletes,
+            batch_size,
+            batch_interval,
+            guarantee,
+            may_fall_back,
+            has_documents_as_text,
+        } = self;
+        let mut config = parse(&address).map_err(|error| error.to_string())?;
+        // A standby accepts the login, and then refuses every write.
+        if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
+            config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        }
         if batch_size == 0 {
             return Err("a batch needs a record".to_owned());
         }
-        let output = match &target {
+        let (name, declared) = match target {
             Target::Statement(_) if deletes.is_some() => {
                 return Err("a statement deletes by itself".to_owned());
             }
-            Target::Statement(statement) => Output { statements: vec![statement.clone()], key: Vec::new() },
+            Target::Statement(statement) => {
+                let output = Output { statements: vec![statement], key: Vec::new() };
+                ("the tables of its statement".to_owned(), Statements { output, check: Output::default(), table: None })
+            }
             Target::Table(table) => {
                 table.check()?;
                 if deletes.is_some() && table.key.is_empty() {
                     return Err("rows are deleted by their key, and there is none".to_owned());
                 }
-                let delete = deletes.is_some().then(|| table.delete());
-                Output { statements: delete.into_iter().chain([table.insert()]).collect(), key: table.key.clone() }
+                (table.name.clone(), Statements::of(table, deletes.is_some()))
             }
         };
-        let (name, check, table) = match target {
-            Target::Table(table) => (table.name.clone(), vec![table.check_values()], Some(table)),
-            Target::Statement(_) => ("the tables of its statement".to_owned(), Vec::new(), None),
-        };
-        let check = Output { statements: check, key: Vec::new() };
-        let types = OnceLock::new();
-        Ok(Settings { config, name, output, check, table, types, deletes, batch_size, batch_interval, guarantee })
+        Ok(Settings {
+            config,
+            name,
+            declared,
+            opened: OnceLock::new(),
+            has_documents_as_text,
+            deletes,
+            batch_size,
+            batch_interval,
+            guarantee,
+            may_fall_back,
+        })
+    }
+}
+
+/// What is done with a batch.
+pub(super) struct Statements {
+    pub(super) output: Output,
+    /// What finds values that are none of their columns', and writes nothing.
+    pub(super) check: Output,
+    /// None if records are written as they are.
+    pub(super) table: Option<Table>,
+}
+
+impl Statements {
+    fn of(table: Table, deletes: bool) -> Self {
+        let statements = deletes.then(|| table.delete()).into_iter().chain([table.insert()]).collect();
+        let check = Output { statements: vec![table.check_values()], key: Vec::new() };
+        Self { output: Output { statements, key: table.key.clone() }, check, table: Some(table) }
     }
 }
 
@@ -156,32 +210,38 @@ pub(super) struct Settings<T> {
     pub(super) config: Config,
     /// The table, for people.
     pub(super) name: String,
-    pub(super) output: Output,
-    /// What finds values that are none of their columns', and writes nothing.
-    pub(super) check: Output,
-    /// None if records are written as they are.
-    pub(super) table: Option<Table>,
-    /// Known once a subtask is open.
-    types: OnceLock<ColumnTypes>,
+    /// Without regard to the types of columns.
+    declared: Statements,
+    /// For a table, once a subtask is open. The types are those of the columns whose values are converted here.
+    opened: OnceLock<(Statements, ColumnTypes)>,
+    has_documents_as_text: bool,
     deletes: Option<Deletes<T>>,
     batch_size: usize,
     pub(super) batch_interval: Duration,
     pub(super) guarantee: DeliveryGuarantee,
+    /// Whether at least once is accepted where exactly once is impossible.
+    pub(super) may_fall_back: bool,
 }
 
 impl<T> Settings<T> {
+    pub(super) fn statements(&self) -> &Statements {
+        self.opened.get().map_or(&self.declared, |(statements, _)| statements)
+    }
+
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
     pub(super) fn open(&self, session: &mut Session) -> Result<(), PostgresError> {
-        self.output.rehearse(session, "[]")?;
-        if self.table.is_some() && self.types.get().is_none() {
-            let columns = session.request(async |request: &Transaction<'_>| {
-                request.query::<Vec<String>>(COLUMN_TYPES, &[(&self.name, Type::TEXT)]).await
-            })?;
-            // Another subtask may have asked at the same time.
-            let _ = self.types.set(
-                columns.into_iter().filter_map(|pair| <[String; 2]>::try_from(pair).ok()).map(Into::into).collect(),
-            );
-        }
+        self.statements().output.rehearse(session, "[]")?;
+        let Some(table) = self.declared.table.as_ref().filter(|_| self.opened.get().is_none()) else { return Ok(()) };
+        let columns = session.request(async |request: &Transaction<'_>| {
+            request.query::<Vec<String>>(COLUMN_TYPES, &[(&self.name, Type::TEXT)]).await
+        })?;
+        let columns = columns.into_iter().filter_map(|pair| <[String; 2]>::try_from(pair).ok()).map(Into::into);
+        let (documents, types) = columns.partition(|(_, ty): &(String, String)| {
+            self.has_documents_as_text && matches!(ty.as_str(), "json" | "jsonb")
+        });
+        let statements = Statements::of(Table { documents, ..table.clone() }, self.deletes.is_some());
+        // Another subtask may have asked at the same time.
+        let _ = self.opened.set((statements, types));
         Ok(())
     }
 }
@@ -190,9 +250,9 @@ impl<T: Serialize> Settings<T> {
     /// Adds a record to a batch. True when the batch is to be written.
     pub(super) fn add(&self, record: &T, batch: &mut Batch) -> Result<bool, UserError> {
         let mut json = serde_json::to_string(&AllFloats(record))?;
-        if let Some(Table { columns, .. }) = &self.table {
+        if let Some(Table { columns, .. }) = &self.declared.table {
             let deleted = self.deletes.as_ref().is_some_and(|deletes| deletes(record));
-            let types = self.types.get().ok_or("the sink is not open")?;
+            let (_, types) = self.opened.get().ok_or("the sink is not open")?;
             json = batch.mapping.row(&json, columns, types, deleted).map_err(SuppressRestarts::new)?;
         }
         batch.push(&json);
@@ -201,7 +261,7 @@ impl<T: Serialize> Settings<T> {
 }
 
 /// How a batch is written.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Output {
     /// One after the other, on the same batch.
     pub(super) statements: Vec<String>,

@@ -68,6 +68,15 @@ pub(super) async fn make_tables(transaction: &Transaction<'_>) -> Result<(), Fai
     Ok(())
 }
 
+/// Fails if the user lacks a right on the tables. Changes nothing.
+pub(super) async fn check_rights(transaction: &Transaction<'_>) -> Result<(), Failure> {
+    let statements = "INSERT INTO perennial_staged SELECT * FROM perennial_staged WHERE false; \
+                      INSERT INTO perennial_commits SELECT * FROM perennial_commits WHERE false; \
+                      UPDATE perennial_commits SET attempt = 0 WHERE false; \
+                      DELETE FROM perennial_staged WHERE false; DELETE FROM perennial_commits WHERE false";
+    transaction.control(statements).await
+}
+
 /// Registers a writer under a new id, or under its old one if the database has lost it. Returns the id.
 pub(super) async fn register(
     transaction: &Transaction<'_>,

@@ -1,5 +1,7 @@
 //! The statements that write a batch. Each has one parameter: the records as a JSON array.
 
+use std::collections::BTreeMap;
+
 /// Where rows go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Table {
@@ -8,10 +10,15 @@ pub(super) struct Table {
     pub(super) columns: Vec<String>,
     /// Columns that identify a row. Without, every record is a row more.
     pub(super) key: Vec<String>,
+    /// Columns of `json` or `jsonb`, with that type, whose records have the text of the document as a string.
+    pub(super) documents: BTreeMap<String, String>,
 }
 
 /// The field that marks a row as deleted. No column can have this name.
 pub(super) const DELETED: &str = "";
+
+/// The alias of a parsed record. A column of the same name would hide it.
+const FIELDS: &str = "perennial_record";
 
 /// The server truncates a longer name in a statement but not in JSON, so the column would be NULL.
 const NAME_BYTES_MAX: usize = 63;
@@ -19,7 +26,7 @@ const NAME_BYTES_MAX: usize = 63;
 impl Table {
     /// What is wrong with it, as far as the program can tell.
     pub(super) fn check(&self) -> Result<(), String> {
-        if !is_table_name(&self.name) {
+        if !is_postgres_table_name(&self.name) {
             return Err(format!(
                 "`{}` is not a table name such as visits, shop.visits or shop.\"Page views\"",
                 self.name
@@ -40,13 +47,12 @@ impl Table {
 
     /// Adds a row for each record. With a key it replaces the row that has the same.
     pub(super) fn insert(&self) -> String {
-        let Self { name, columns, key } = self;
+        let Self { name, columns, key, .. } = self;
         let into = format!("INSERT INTO {name} ({})", list(columns, |column| column));
         if key.is_empty() {
-            let values = list(columns, |column| column);
-            return format!("{into} SELECT {values} FROM json_populate_recordset(NULL::{name}, $1::json)");
+            return format!("{into} SELECT {} FROM {} AS new", self.values("new"), self.records());
         }
-        let values = list(columns, |column| format!("(latest.fields).{column}"));
+        let values = self.values("(latest.fields)");
         let others: Vec<_> = columns.iter().filter(|column| !key.contains(column)).cloned().collect();
         let action = match others.as_slice() {
             [] => "NOTHING".to_owned(),
@@ -59,45 +65,65 @@ impl Table {
     /// Adds a row for each record that the table does not have yet. No two rows have the same `unique` columns.
     pub(super) fn insert_missing(&self, unique: &[String]) -> String {
         let Self { name, columns, .. } = self;
-        let same = columns.iter().map(|column| match (unique.contains(column), quoted(column)) {
-            (true, column) => format!("old.{column} = new.{column}"),
-            // Not every type can be compared, and the same document may be written in several ways.
-            (false, column) => format!("to_jsonb(old.{column}) IS NOT DISTINCT FROM to_jsonb(new.{column})"),
-        });
-        let (values, same) = (list(columns, |column| column), same.collect::<Vec<_>>().join(" AND "));
+        let same =
+            columns.iter().map(|column| match (unique.contains(column), quoted(column), self.value("new", column)) {
+                (true, old, new) => format!("old.{old} = {new}"),
+                // Not every type can be compared, and the same document may be written in several ways.
+                (false, old, new) => format!("to_jsonb(old.{old}) IS NOT DISTINCT FROM to_jsonb({new})"),
+            });
+        let (names, same) = (list(columns, |column| column), same.collect::<Vec<_>>().join(" AND "));
+        let (values, records) = (self.values("new"), self.records());
         format!(
-            "INSERT INTO {name} ({values}) SELECT {values} FROM json_populate_recordset(NULL::{name}, $1::json) AS new \
+            "INSERT INTO {name} ({names}) SELECT {values} FROM {records} AS new \
              WHERE NOT EXISTS (SELECT FROM {name} AS old WHERE {same})"
         )
     }
 
     /// Removes the rows whose newest record of the batch says so.
     pub(super) fn delete(&self) -> String {
-        let same: Vec<_> = self.key.iter().map(|column| quoted(column)).collect();
-        let same: Vec<_> = same.iter().map(|column| format!("old.{column} = (latest.fields).{column}")).collect();
-        let (name, latest, same) = (&self.name, self.latest(), same.join(" AND "));
+        let same = |column: &String| format!("old.{} = {}", quoted(column), self.value("(latest.fields)", column));
+        let (name, latest, same) = (&self.name, self.latest(), Vec::from_iter(self.key.iter().map(same)).join(" AND "));
         format!("DELETE FROM {name} AS old USING {latest} WHERE latest.deleted AND {same}")
     }
 
     /// Makes rows and drops them.
     pub(super) fn check_values(&self) -> String {
-        format!("SELECT count(*) FROM json_populate_recordset(NULL::{}, $1::json)", self.name)
+        let casts = self.documents.keys().map(|column| format!(", count({})", self.value("new", column)));
+        format!("SELECT count(*){} FROM {} AS new", String::from_iter(casts), self.records())
+    }
+
+    /// A row of nulls. If the row itself were null, the server would check the domains of the columns that a record lacks.
+    fn nulls(&self) -> String {
+        format!("ROW((NULL::{0}).*)::{0}", self.name)
+    }
+
+    fn records(&self) -> String {
+        format!("json_populate_recordset({}, $1::json)", self.nulls())
+    }
+
+    fn value(&self, record: &str, column: &str) -> String {
+        let field = format!("{record}.{}", quoted(column));
+        self.documents.get(column).map_or_else(|| field.clone(), |ty| format!("({field} #>> '{{}}')::{ty}"))
+    }
+
+    fn values(&self, record: &str) -> String {
+        Vec::from_iter(self.columns.iter().map(|column| self.value(record, column))).join(", ")
     }
 
     /// The last record of each key: a statement can write a row only once. All sinks write in the order of the keys, so that two of them do
     /// not wait for each other.
     fn latest(&self) -> String {
-        let (name, key) = (&self.name, list(&self.key, |column| format!("fields.{column}")));
+        let (nulls, key) = (self.nulls(), list(&self.key, |column| format!("{FIELDS}.{column}")));
         format!(
-            "(SELECT DISTINCT ON ({key}) fields, record.value ->> '{DELETED}' IS NOT NULL AS deleted \
+            "(SELECT DISTINCT ON ({key}) {FIELDS} AS fields, record.value ->> '{DELETED}' IS NOT NULL AS deleted \
              FROM json_array_elements($1::json) WITH ORDINALITY AS record (value, number), \
-             json_populate_record(NULL::{name}, record.value) AS fields ORDER BY {key}, record.number DESC) AS latest"
+             json_populate_record({nulls}, record.value) AS {FIELDS} ORDER BY {key}, record.number DESC) AS latest"
         )
     }
 }
 
 /// Whether a text is up to three identifiers separated by dots, and can therefore be put into a statement as it is.
-fn is_table_name(name: &str) -> bool {
+pub fn is_postgres_table_name(name: &str) -> bool {
     let mut rest = name;
     for _ in 0..3 {
         let Some(after) = skip_identifier(rest.trim_ascii_start()).map(str::trim_ascii_start) else { return false };
@@ -137,15 +163,15 @@ mod tests {
 
     fn table(columns: &[&str], key: &[&str]) -> Table {
         let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
-        Table { name: "shop.visits".to_owned(), columns: owned(columns), key: owned(key) }
+        Table { name: "shop.visits".to_owned(), columns: owned(columns), key: owned(key), documents: BTreeMap::new() }
     }
 
     #[test]
     fn a_record_is_a_row_more_or_replaces_the_row_with_its_key() {
         assert_eq!(
             table(&["page", "a\"b"], &[]).insert(),
-            "INSERT INTO shop.visits (\"page\", \"a\"\"b\") SELECT \"page\", \"a\"\"b\" \
-             FROM json_populate_recordset(NULL::shop.visits, $1::json)"
+            "INSERT INTO shop.visits (\"page\", \"a\"\"b\") SELECT new.\"page\", new.\"a\"\"b\" \
+             FROM json_populate_recordset(ROW((NULL::shop.visits).*)::shop.visits, $1::json) AS new"
         );
         let conflict = |table: Table| table.insert().split_once(" ON CONFLICT ").unwrap().1.to_owned();
         assert_eq!(

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
+use super::Subscription;
 use super::assignment::Assignment;
 use super::presence::Questions;
 use super::shared::Shared;
@@ -43,7 +44,7 @@ pub(super) struct Fetcher {
     shared: Arc<Shared>,
     woken: UnixStream,
     options: ConsumerOptions,
-    topics: Vec<String>,
+    topics: Subscription,
     /// Metadata and offsets have connections of their own: a broker answers in order, and lets fetches wait.
     cluster: Cluster,
     links: Links,
@@ -53,6 +54,7 @@ pub(super) struct Fetcher {
     questions: Questions,
     /// The partitions of all topics, as the caller has heard of them.
     known: BTreeSet<TopicPartition>,
+    has_discovered: bool,
     discover_at: Option<Instant>,
     /// No metadata and no offsets are asked for before.
     retry_at: Instant,
@@ -64,7 +66,7 @@ impl Fetcher {
     pub(super) fn new(
         bootstrap: Vec<String>,
         dial: Dial,
-        topics: Vec<String>,
+        topics: Subscription,
         options: ConsumerOptions,
         shared: Arc<Shared>,
         woken: UnixStream,
@@ -82,6 +84,7 @@ impl Fetcher {
             assignment: Assignment::default(),
             questions: Questions::default(),
             known: BTreeSet::new(),
+            has_discovered: false,
             discover_at: Some(now),
             retry_at: now,
             warn_at: now,
@@ -174,8 +177,11 @@ impl Fetcher {
             return Ok(());
         }
         self.assignment.forget_replicas();
-        let mut found = BTreeSet::new();
-        for topic in &self.topics {
+        let (mut found, named) = match &self.topics {
+            Subscription::Topics(topics) => (BTreeSet::new(), topics.as_slice()),
+            Subscription::Matching(matches) => (self.cluster.partitions_of_topics(&**matches)?, &[][..]),
+        };
+        for topic in named {
             let name: Arc<str> = topic.as_str().into();
             let partitions = match self.cluster.partitions(topic) {
                 // The answer looks for partitions again.
@@ -188,7 +194,9 @@ impl Fetcher {
             };
             found.extend(partitions.map(|partition| TopicPartition { topic: Arc::clone(&name), partition }));
         }
-        if !found.is_subset(&self.known) {
+        // The caller waits for the first answer, even if no topic matches.
+        let is_first = !std::mem::replace(&mut self.has_discovered, true);
+        if !found.is_subset(&self.known) || (is_first && self.topics.is_pattern()) {
             self.known.extend(found.iter().cloned());
             self.shared.push(vec![Event::Partitions(found.into_iter().collect())]);
         }

@@ -35,13 +35,14 @@ pub fn find(
     let mut starts: Wanted<'_, Start> = starts.iter().map(|(partition, start)| (partition, *start)).collect();
     starts.retain(|(partition, _)| !found.contains_key(*partition));
     starts.sort_unstable_by_key(|(partition, _)| *partition);
-    let of_group = starts.extract_if(.., |(_, start)| *start == Start::Committed).map(|(partition, _)| partition);
-    let of_group: Vec<_> = of_group.collect();
+    let is_of_group = |start: &Start| matches!(start, Start::Committed | Start::CommittedOrEarliest);
+    let of_group: Wanted<'_, Start> = starts.extract_if(.., |(_, start)| is_of_group(start)).collect();
     if !of_group.is_empty() {
-        let committed = committed(cluster, options, &of_group)?;
-        for partition in of_group {
+        let committed = committed(cluster, options, &Vec::from_iter(of_group.iter().map(|(partition, _)| *partition)))?;
+        for (partition, start) in of_group {
             let start = match committed.get(partition) {
                 Some(position) => Start::At(Position { topic_id: cluster.topic_id(&partition.topic)?, ..*position }),
+                None if start == Start::CommittedOrEarliest => Start::Earliest,
                 None => options.reset.start(partition)?,
             };
             starts.push((partition, start));
@@ -53,7 +54,7 @@ pub fn find(
             Start::At(position) => drop(found.insert(partition.clone(), position)),
             Start::Timestamp(time) => times.push((partition, time.max(0))),
             Start::Latest => times.push((partition, LATEST)),
-            Start::Earliest | Start::Committed => times.push((partition, EARLIEST)),
+            Start::Earliest | Start::Committed | Start::CommittedOrEarliest => times.push((partition, EARLIEST)),
         }
     }
     let mut later = Vec::new();

@@ -79,7 +79,11 @@ impl Questions {
                 }
                 let patience = if past == Past::Nothing { FIRST_PATIENCE } else { RETURN_PATIENCE };
                 let is_over = question.missing_since.is_some_and(|since| now >= since + patience);
-                if is_over { Verdict::GiveUp } else { question.wait(now) }
+                if !is_over {
+                    return question.wait(now);
+                }
+                self.0.remove(topic);
+                Verdict::GiveUp
             }
             Survey::There(id) => {
                 let was_missing = question.missing_since.is_some();

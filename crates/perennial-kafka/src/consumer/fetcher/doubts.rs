@@ -28,8 +28,8 @@ impl Fetcher {
                     );
                     continue;
                 }
-                Verdict::GiveUp => return Err(Error::GiveUp(self.missing(&topic, past)?)),
-                Verdict::New => {
+                Verdict::GiveUp if !self.topics.is_pattern() => return Err(Error::GiveUp(self.missing(&topic, past)?)),
+                Verdict::New | Verdict::GiveUp => {
                     self.assignment.remove(&topic);
                     self.known.retain(|partition| partition.topic != topic);
                     self.shared.push(vec![Event::NewTopic(topic)]);
