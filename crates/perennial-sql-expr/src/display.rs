@@ -58,7 +58,7 @@ fn call(name: &str, parts: &[String], ty: &DataType) -> String {
     match (name, parts) {
         _ if INFIX.contains(&name) => parts.join(&format!(" {name} ")),
         ("CAST" | "TRY_CAST", [x]) => format!("{name}({x} AS {ty})"),
-        ("AS DECIMAL", [x]) => format!("CAST({x} AS {ty})"),
+        ("AS DECIMAL" | "AS TIME", [x]) => format!("CAST({x} AS {ty})"),
         ("AS CHAR" | "AS VARCHAR", [x, length]) => format!("CAST({x} {name}({length}))"),
         ("NEGATE", [x]) => format!("-{x}"),
         ("NOT", [x]) => format!("NOT {x}"),

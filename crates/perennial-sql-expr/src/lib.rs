@@ -22,6 +22,7 @@ pub use error::{EvalError, TypeError};
 pub use evaluator::Evaluator;
 pub use expr::{Expr, ExprKind};
 pub use key::{RowKey, SortField, SortKey};
+pub use pattern::regex::parse as java_regex;
 pub use row::{Row, RowKind};
 pub use types::{DataType, Field};
 pub use value::{Timestamp, Value};

@@ -77,6 +77,13 @@ pub(super) fn table() -> Vec<Function> {
             sort,
         ),
         strict(
+            "UNNEST(x) WITH ORDINALITY",
+            "In `FROM`: each element with its position, from 1.",
+            check_numbered,
+            numbered,
+        )
+        .named("WITH ORDINALITY"),
+        strict(
             "MAP_KEYS(map)",
             "The keys, in ascending order.",
             |s| of_map(s, |key, _| key),
@@ -254,9 +261,45 @@ fn distinct(a: &Arguments) -> Evaluated {
 
 fn slice(a: &Arguments) -> Evaluated {
     let length = a.list(0).len() as i64;
-    let [first, last] = [a.int(1), a.int_or(2, length)]
-        .map(|position| (if position < 0 { position + length + 1 } else { position }).max(1) as usize);
-    collect(a.list(0).iter().take(last).skip(first - 1))
+    let [first, last] =
+        [a.int(1), a.int_or(2, length)].map(|position| if position < 0 { position + length + 1 } else { position });
+    // As in Flink, the position 0 means 1, but an end before that leaves nothing.
+    let count = if last < 0 { 0 } else { last.max(1) as usize };
+    collect(a.list(0).iter().take(count).skip(first.max(1) as usize - 1))
+}
+
+/// An array of rows: what `UNNEST` gives for each element, then the element's position.
+fn check_numbered(s: Signature) -> Checked {
+    let s = s.takes(&[Any])?;
+    let mut fields = match s.ty(0) {
+        DataType::Map(key, value) => vec![Field::new("KEY", (**key).clone()), Field::new("VALUE", (**value).clone())],
+        DataType::Array(element) | DataType::Multiset(element) => match &**element {
+            DataType::Row(fields) => fields.clone(),
+            other => vec![Field::new("EXPR$0", other.clone())],
+        },
+        _ => return Err(s.mismatch()),
+    };
+    fields.push(Field::new("ORDINALITY", DataType::Int));
+    s.returns(DataType::Array(Box::new(DataType::Row(fields))))
+}
+
+fn numbered(a: &Arguments) -> Evaluated {
+    let columns = |ty: &DataType, element: &Value| match (ty, element) {
+        (DataType::Row(_), Value::List(values)) => values.clone(),
+        (DataType::Row(fields), _) => vec![Value::Null; fields.len()],
+        _ => vec![element.clone()],
+    };
+    let rows: Vec<Vec<Value>> = match a.ty(0) {
+        DataType::Array(ty) => a.list(0).iter().map(|element| columns(ty, element)).collect(),
+        DataType::Multiset(ty) => {
+            let copies =
+                |(element, count): &(Value, Value)| vec![columns(ty, element); count.as_int().unwrap_or(0) as usize];
+            a.entries(0).iter().flat_map(copies).collect()
+        }
+        _ => a.entries(0).iter().map(|(key, value)| vec![key.clone(), value.clone()]).collect(),
+    };
+    let row = |(values, position): (Vec<Value>, i64)| Value::List([values, vec![Value::Int(position)]].concat());
+    Ok(Value::List(rows.into_iter().zip(1..).map(row).collect()))
 }
 
 fn sort(a: &Arguments) -> Evaluated {

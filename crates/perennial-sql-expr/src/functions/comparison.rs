@@ -34,6 +34,15 @@ pub(super) fn table() -> Vec<Function> {
             saturate,
         )
         .named("AS DECIMAL"),
+        strict(
+            "time = string",
+            "`=` and `<>` give null if the string is not a time.",
+            |s| Err(s.mismatch()),
+            |a| Ok(convert(a.value(0), a.ty(0), a.result, a.zone).unwrap_or_default()),
+        )
+        .named("AS TIME")
+        // Stored signatures depend on where the planner puts it, and release 0.1.3 had a `CAST` here.
+        .fallible(),
     ]
 }
 
@@ -84,7 +93,12 @@ fn operand_type(s: &Signature) -> Result<DataType, TypeError> {
 
 fn predicate(mut s: Signature) -> Checked {
     let ty = operand_type(&s)?;
-    s.arguments = s.arguments.into_iter().map(|operand| comparable(operand, &ty)).collect();
+    let is_lenient = is_temporal(&ty) && matches!(s.function.name, "=" | "<>");
+    let convert = |operand: Expr| {
+        let is_text = operand.ty == DataType::String && super::constant(&operand).is_none();
+        if is_lenient && is_text { wrap("AS TIME", operand, &ty) } else { comparable(operand, &ty) }
+    };
+    s.arguments = s.arguments.into_iter().map(convert).collect();
     s.returns(DataType::Boolean)
 }
 

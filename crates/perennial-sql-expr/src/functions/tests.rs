@@ -116,7 +116,7 @@ fn has_type(value: &Value, ty: &DataType) -> bool {
 /// Where a function takes keywords. An empty slot is any other argument.
 fn keywords(name: &str) -> &'static [&'static [&'static str]] {
     match name {
-        "EXTRACT" | "TIMESTAMPADD" | "TIMESTAMPDIFF" => &[UNITS],
+        "EXTRACT" | "TIMESTAMPADD" | "TIMESTAMPDIFF" | "INTERVAL BETWEEN" => &[UNITS],
         "FLOOR" | "CEIL" => &[&[], UNITS],
         "TRIM" => &[&["BOTH", "LEADING"]],
         "IS JSON" => &[&[], &["VALUE", "SCALAR"]],
@@ -140,6 +140,7 @@ fn any_call_of(rng: &mut Rng, name: &str) -> Option<(Expr, Vec<DataType>)> {
         "CAST" => cast(arguments.pop()?, &any_type(rng)),
         "TRY_CAST" => try_cast(arguments.pop()?, &any_type(rng)),
         "AS DECIMAL" => call("<", arguments),
+        "AS TIME" => call("=", arguments),
         _ => call(name, arguments),
     };
     Some((checked.ok()?, types))

@@ -30,7 +30,7 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::Timestamp(3)),
             |c| {
                 c.with_pattern(strict_parser, |a, parser| {
-                    Ok(local_time(a, parser).map_or(Value::Null, Value::timestamp))
+                    Ok(local_time(a, parser).map_or(Value::Null, |time| Value::timestamp(time.millis)))
                 })
             },
         ),
@@ -124,16 +124,18 @@ fn check_to_date(s: Signature) -> Checked {
     }
 }
 
-fn local_time(a: &Arguments, parser: &DateParser) -> Option<i64> {
-    let standard = || text::parse_timestamp(a.str(0).trim_ascii()).map(|time| time.millis);
-    let by_pattern = || parser.parse(a.str(0)).map(|time| time.local);
+fn local_time(a: &Arguments, parser: &DateParser) -> Option<Timestamp> {
+    let standard = || text::parse_timestamp(a.str(0).trim_ascii());
+    let by_pattern = || parser.parse(a.str(0)).map(|time| Timestamp { millis: time.local, nanos: time.nanos });
     if a.str(1) == STANDARD { standard().or_else(by_pattern) } else { by_pattern().or_else(standard) }
 }
 
 fn check_to_instant(s: Signature) -> Checked {
     if *s.ty(0) == DataType::String {
         let s = s.takes_optional(&[Text], &[Text, Text])?;
-        return s.or_default(1, STANDARD).or_default(2, "UTC").compiles_to(DataType::TimestampLtz(3));
+        // As in Flink, the result has the digits with which the pattern ends.
+        let digits = s.keyword(1).bytes().rev().take_while(|letter| *letter == b'S').count().clamp(3, 9);
+        return s.or_default(1, STANDARD).or_default(2, "UTC").compiles_to(DataType::TimestampLtz(digits as u8));
     }
     let s = s.takes_optional(&[Number], &[Integer])?;
     let digits = epoch_digits(s.constant(1).and_then(|digits| digits.as_int()).unwrap_or(3))?;
@@ -154,7 +156,9 @@ fn to_instant(call: Call) -> Compiled {
     let zone = call.prepare(2, zone)?;
     call.strict(move |a| {
         let Some(local) = parser.with(a.str(1), |parser| Ok(local_time(a, parser)))? else { return Ok(Value::Null) };
-        zone.with(a.str(2), |zone| Ok(Value::timestamp(zone.to_instant(local))))
+        let digits = if let DataType::TimestampLtz(digits) = a.result { *digits } else { 3 };
+        let instant = |zone: &Zone| Timestamp { millis: zone.to_instant(local.millis), ..local }.truncate(digits);
+        zone.with(a.str(2), |zone| Ok(Value::Timestamp(instant(zone))))
     })
 }
 

@@ -3,7 +3,9 @@
 use super::math::Direction;
 use super::signature::Parameter::{Any, Integer, Temporal, Text};
 use super::signature::string_literal;
-use super::{Call, Checked, Compiled, Function, Signature, call, compiled, constant, rewritten};
+use super::{
+    Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, call, compiled, constant, rewritten, strict,
+};
 use crate::calendar::{DAY, Date, HOUR, MINUTE, SECOND, months_between};
 use crate::coercion::{has_date, is_interval};
 use crate::convert::from_local;
@@ -29,6 +31,13 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("SECOND(time)", "The second, 0 to 59.", |s| field(s, "SECOND")),
         rewritten("TIMESTAMPADD(unit, n, time)", "Adds `n` units.", check_add),
         compiled("TIMESTAMPDIFF(unit, from, to)", "The number of whole units.", check_difference, difference),
+        strict(
+            "(to - from) DAY TO SECOND",
+            "The interval between two times. Also `YEAR TO MONTH`.",
+            check_between,
+            between,
+        )
+        .named("INTERVAL BETWEEN"),
     ]
 }
 
@@ -197,11 +206,28 @@ fn check_difference(s: Signature) -> Checked {
 
 fn difference(call: Call) -> Compiled {
     let unit = Unit::parse(call.keyword(0))?;
-    call.strict(move |a| {
-        let [from, to] = [1, 2].map(|index| a.value(index).as_millis().unwrap_or_else(|| a.local(index).millis));
-        Ok(Value::Int(a.result.wrap(match unit {
-            Unit::Months(length) => months_between(from, to) / length,
-            Unit::Millis(length) => to.saturating_sub(from) / length,
-        })))
-    })
+    call.strict(move |a| Ok(Value::Int(a.result.wrap(whole_units(a, unit)))))
+}
+
+/// From the second argument to the third.
+fn whole_units(a: &Arguments, unit: Unit) -> i64 {
+    let [from, to] = [1, 2].map(|index| a.value(index).as_millis().unwrap_or_else(|| a.local(index).millis));
+    match unit {
+        Unit::Months(length) => months_between(from, to) / length,
+        Unit::Millis(length) => to.saturating_sub(from) / length,
+    }
+}
+
+fn check_between(s: Signature) -> Checked {
+    let mut s = s.takes(&[Text, Temporal, Temporal])?;
+    s.unify(&|index| index > 0)?;
+    match Unit::parse(s.keyword(0))? {
+        Unit::Months(_) => s.returns(DataType::IntervalMonths),
+        Unit::Millis(_) => s.returns(DataType::IntervalMillis),
+    }
+}
+
+fn between(a: &Arguments) -> Evaluated {
+    let unit = if *a.result == DataType::IntervalMonths { Unit::Months(1) } else { Unit::Millis(1) };
+    Ok(Value::Int(whole_units(a, unit)))
 }

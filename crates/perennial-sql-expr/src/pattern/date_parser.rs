@@ -11,6 +11,8 @@ pub(crate) struct DateParser(DatePattern);
 pub(crate) struct Parsed {
     /// The time as it is written, in milliseconds.
     pub(crate) local: i64,
+    /// Beyond its milliseconds.
+    pub(crate) nanos: u32,
     pub(crate) offset: Option<i64>,
 }
 
@@ -61,6 +63,7 @@ struct Reader<'a> {
     minute: i64,
     second: i64,
     millisecond: i64,
+    nanos: u32,
     offset: Option<i64>,
 }
 
@@ -137,7 +140,10 @@ impl Reader<'_> {
             Number::Minute => self.minute = number,
             Number::Second => self.second = number,
             Number::Millisecond => self.millisecond = number,
-            Number::Fraction => self.millisecond = number * fraction_unit(count) / 1_000_000,
+            Number::Fraction => {
+                let nanos = number * fraction_unit(count);
+                (self.millisecond, self.nanos) = (nanos / 1_000_000, (nanos % 1_000_000) as u32);
+            }
             _ => return None,
         }
         Some(())
@@ -161,7 +167,11 @@ impl Reader<'_> {
             && self.minute < 60
             && self.second < 60
             && time <= DAY;
-        (self.is_lenient || is_valid).then(|| Parsed { local: date.millis().saturating_add(time), offset: self.offset })
+        (self.is_lenient || is_valid).then(|| Parsed {
+            local: date.millis().saturating_add(time),
+            nanos: self.nanos,
+            offset: self.offset,
+        })
     }
 
     /// Whether a date agrees with the year, and with the month if one was read.

@@ -9,7 +9,8 @@ use crate::EvalError;
 /// Bounds the memory of the cache of patterns that come from rows.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
 
-pub(crate) fn parse(pattern: &str) -> Result<Regex, EvalError> {
+/// Compiles a regular expression in Java's syntax.
+pub fn parse(pattern: &str) -> Result<Regex, EvalError> {
     let refuse = |reason| Err(EvalError::argument("pattern", pattern, reason));
     let mut out = String::new();
     let mut classes = 0;
