@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{ClusterBuilder, wait_for};
+use perennial_tests::{ClusterBuilder, Process, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -59,9 +59,36 @@ fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<
 }
 
 #[test]
+fn endless_inserts_run_side_by_side_and_a_limit_ends_a_query() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let insert = |name| {
+        format!(
+            "CREATE TABLE {name} WITH ('connector' = 'print', 'print-identifier' = '{name}') AS SELECT * FROM numbers;"
+        )
+    };
+    let script = format!("{ENDLESS} {} SELECT 'limited' FROM numbers LIMIT 2; {}", insert("first"), insert("second"));
+    let mut command = sql(directory.path());
+    command.args(["--execute", &script]);
+    let mut process = Process::start("sql", command, &directory.path().join("log"))?;
+    wait_for("rows of both inserts", LIMIT, || {
+        process.check_alive()?;
+        let log = process.log();
+        ensure!(log.split_once("second> ").is_some_and(|(_, later)| later.contains("first> ")), "{log}");
+        Ok(())
+    })?;
+    process.signal(Signal::INT)?;
+    process.wait(LIMIT)?;
+    ensure!(process.log().matches("limited").count() == 2, "{}", process.log());
+    Ok(())
+}
+
+#[test]
 fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_file() -> Result<()> {
     let binary = stripped_binary()?.display().to_string();
-    let cluster = ClusterBuilder::new(&binary).jobmanagers(1).taskmanagers(1, 1).start()?;
+    let archive = tempfile::tempdir()?;
+    let cluster =
+        ClusterBuilder::new(&binary).config("jobmanager.archive.fs.dir", &archive.path().display().to_string());
+    let cluster = cluster.jobmanagers(1).taskmanagers(1, 1).start()?;
     let script = cluster.dir().join("count.sql");
     // Any address with credentials counts as a password, so the test needs no database.
     let sink = "CREATE TABLE counts (n BIGINT) WITH ('connector' = 'blackhole');";
@@ -81,10 +108,14 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
         Ok(())
     };
 
-    let job = field(json(&["-f", script, "-D", "execution.checkpointing.interval=1h"])?, "job")?;
+    let job = field(json(&["-f", script])?, "job")?;
     check(&job)?;
+    let (_, settings) = cluster.rest_of(0, &format!("/jobs/{job}/checkpoints/config"))?;
+    ensure!(settings.contains("\"interval\":10000"), "{settings}");
     ensure!(field(json(&["--execute", "SHOW JOBS"])?, "job name")? == "insert-into_counts");
     let savepoint = field(json(&["--execute", &format!("STOP JOB '{job}' WITH SAVEPOINT")])?, "location")?;
+    let archived = wait_for("the archive", LIMIT, || Ok(fs::read_to_string(archive.path().join(&job))?))?;
+    ensure!(archived.contains("a://u:******@h") && !archived.contains("hunter2"), "{archived}");
 
     let run =
         ["run", "-d", "-c", "sql", "-s", &savepoint, "-D", "execution.checkpointing.interval=1h", "--files", script];

@@ -1,6 +1,7 @@
 //! `perennial sql`: reads statements from files, arguments or a terminal.
 
 mod cluster;
+mod local;
 mod runner;
 mod shell;
 
@@ -33,14 +34,20 @@ pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> 
     }
     let run = async {
         let mut runner = Runner::new(session, arguments, &global, &config)?;
+        let mut flow = Ok(Flow::Continue);
         for (name, text) in &scripts {
-            match runner.script(name, text).await? {
-                Flow::Continue => {}
-                Flow::Interrupted => return Ok(Exit::Interrupted),
-                Flow::Exit(exit) => return Ok(exit),
+            if matches!(flow, Ok(Flow::Continue)) {
+                flow = runner.script(name, text).await;
             }
         }
-        if is_interactive { shell::run(&mut runner).await } else { Ok(Exit::Done) }
+        if is_interactive && matches!(flow, Ok(Flow::Continue)) {
+            flow = shell::run(&mut runner).await.map(Flow::Exit);
+        }
+        Ok(match runner.finish(flow).await? {
+            Flow::Continue => Exit::Done,
+            Flow::Interrupted => Exit::Interrupted,
+            Flow::Exit(exit) => exit,
+        })
     };
     perennial_commands::client(&config, Box::pin(run))
 }

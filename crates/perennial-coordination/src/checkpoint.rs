@@ -28,6 +28,7 @@
 //! timer or a checkpoint on its way.
 
 mod assign;
+mod changes;
 mod fit;
 mod message;
 mod metadata;
@@ -49,6 +50,7 @@ use perennial_types::{
 };
 
 pub use assign::StateAssigner;
+pub use changes::{Difference, differences};
 pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;

@@ -1,6 +1,7 @@
 //! Which vertex limits the throughput of a job, and why.
 
 use perennial_rpc::dispatcher::query::Load;
+use perennial_types::layout::REQUESTS;
 use perennial_types::metrics::{
     LOOKUP_WAIT_TIME, OperatorMetrics, SINK_WAIT_TIME, SLOT_BLOCKED_TIME, SLOT_BUSY_TIME, STATE_DISK_BYTES,
     STATE_DISK_READS_PER_RECORD, STATE_MEMORY_BYTES, WORK_TIME,
@@ -24,9 +25,6 @@ const CLEARLY_LESS: f64 = 0.75;
 
 /// With so many reads from the disk for each record, an operator does little else.
 const DISK_READS_MIN: f64 = 0.05;
-
-/// The state by which an async operator is known in the job graph. Checkpoints store this name, so it does not change.
-const REQUESTS: &str = "requests";
 
 /// The vertex that the others wait for, or that does nothing but work.
 pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> Option<Cause> {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_coordination::checkpoint::{
-    CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, compare,
+    CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, compare, differences,
 };
 use perennial_meta::{CompletedCheckpoint, MetaStore, ReadError, RequestedSnapshot, StateReader};
 use perennial_state::{
@@ -301,7 +301,23 @@ pub(crate) fn open_restored(
     settings: &RestoreSettings,
     graph: &mut JobGraph,
 ) -> Result<CompletedCheckpoint, CannotStart> {
-    open_and_compare(places, settings, graph, check_files).map(|(restored, _)| restored)
+    open_and_compare(places, settings, graph, Check::Final, check_files).map(|(restored, _)| restored)
+}
+
+/// What a checkpoint is compared with a job for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    /// The job will start from a later checkpoint, so the records that this one holds do not count.
+    Preview,
+    /// The job starts from it.
+    Final,
+}
+
+/// How a job fits a checkpoint.
+pub(crate) struct Fit {
+    pub(crate) operators: Vec<OperatorFit>,
+    /// Those that the user has accepted.
+    pub(crate) differences: Vec<String>,
 }
 
 /// Like [`open_restored`], and also returns what happens to each operator's state. Blocks.
@@ -309,8 +325,9 @@ pub(crate) fn open_and_compare(
     places: &Places,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
+    check: Check,
     read_states: impl FnOnce(&Places, &str, &CheckpointMetadata) -> Result<Vec<StateHeader>, MetadataError>,
-) -> Result<(CompletedCheckpoint, Vec<OperatorFit>), CannotStart> {
+) -> Result<(CompletedCheckpoint, Fit), CannotStart> {
     // Whoever copies the path of the file means its directory.
     let path = settings.path.trim_end_matches('/');
     let location = path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned();
@@ -318,19 +335,19 @@ pub(crate) fn open_and_compare(
     let states = read_states(places, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
-    let fits = adapt(&taken, graph, settings.allow_non_restored);
-    fits.map_err(|source| CannotStart::Fit { location: location.clone(), source })?;
-    let operators = compare(&taken, graph);
+    match adapt(&taken, graph, settings.allow_non_restored) {
+        Err(CannotRestore::PendingRecords { .. }) if check == Check::Preview => {}
+        adapted => adapted.map_err(|source| CannotStart::Fit { location: location.clone(), source })?,
+    }
+    let differences = differences(&taken, graph).into_iter().map(|difference| difference.text).collect();
+    let fit = Fit { operators: compare(&taken, graph), differences };
     let started_ms = metadata.at_ms;
     let kind = match settings.claim {
         ClaimMode::Claim => SnapshotKind::Checkpoint,
         ClaimMode::NoClaim => SnapshotKind::Savepoint,
     };
     let id = metadata.checkpoint;
-    Ok((
-        completed(&StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }),
-        operators,
-    ))
+    Ok((completed(&StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }), fit))
 }
 
 #[cfg(test)]

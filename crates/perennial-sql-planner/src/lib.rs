@@ -12,6 +12,7 @@ pub mod script;
 pub mod secrets;
 pub mod session;
 pub mod table;
+pub mod updates;
 
 pub use bind::AGGREGATES;
 pub use error::{Span, SqlError};

@@ -1,6 +1,7 @@
 //! What the binder produces: relational algebra with names and types resolved, and nothing about streams decided.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use perennial_sql_expr::{Expr, Field, SortField};
 
@@ -16,6 +17,8 @@ pub(crate) struct Relation {
     pub(crate) columns: Vec<Field>,
     /// Where an error about this operation points.
     pub(crate) span: Span,
+    /// For each input, the TTL that a hint sets. Zero is forever.
+    pub(crate) ttls: [Option<Duration>; 2],
 }
 
 /// One operation. Column numbers refer to its input.

@@ -20,6 +20,40 @@ pub struct Plan {
     pub settings: Settings,
 }
 
+impl Plan {
+    /// The `ORDER BY … LIMIT` or `LIMIT` that a `SELECT` ends with, and for each result column the column of that step which it shows.
+    fn final_top_n(&self) -> Option<(&TopN, Vec<Option<usize>>)> {
+        let mut step = self.steps.iter().find(|step| step.operator == Operator::Collect)?;
+        let mut columns = Vec::from_iter((0..step.columns.len()).map(Some));
+        loop {
+            step = self.steps.get(*step.inputs.first()?)?;
+            match &step.operator {
+                Operator::Calc(Calc { filter: None, projection }) => {
+                    columns = columns.into_iter().map(|column| projection.get(column?)?.as_column()).collect();
+                }
+                Operator::TopN(top) if top.partition.is_empty() => return Some((top, columns)),
+                _ => return None,
+            }
+        }
+    }
+
+    /// The number of rows after which the result of a `SELECT` is complete.
+    pub fn result_limit(&self) -> Option<u64> {
+        let is_final = self.steps.last()?.changes == Changes::InsertOnly;
+        self.final_top_n().filter(|_| is_final).map(|(top, _)| top.last.saturating_sub(top.first).saturating_add(1))
+    }
+
+    /// The `ORDER BY` of a `SELECT`, up to the first field that is not in its result.
+    pub fn result_order(&self) -> Vec<SortField> {
+        let Some((top, columns)) = self.final_top_n() else { return Vec::new() };
+        let shown = |field: &SortField| {
+            let column = columns.iter().position(|column| *column == Some(field.column))?;
+            Some(SortField { column, descending: field.descending, nulls_first: field.nulls_first })
+        };
+        top.order.iter().map_while(shown).collect()
+    }
+}
+
 /// The `table.*` options of a session.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
@@ -31,6 +65,8 @@ pub struct Settings {
     pub idle_timeout: Option<Duration>,
     /// `table.exec.sink.not-null-enforcer` is `DROP`.
     pub drop_nulls: bool,
+    /// `table.exec.source.cdc-events-duplicate`, if it is set.
+    pub has_repeated_changes: Option<bool>,
 }
 
 /// An operator and its place in the graph.
@@ -46,6 +82,21 @@ pub struct Step {
     pub changes: Changes,
     /// Unique in the plan. Stored: it names the operator's state in savepoints.
     pub uid: String,
+    /// For each input, how long the state of its rows is kept after a write: by a `STATE_TTL` hint, or else by the session.
+    pub ttls: [Option<Duration>; 2],
+}
+
+impl Step {
+    /// The TTL of its first input.
+    pub fn ttl(&self) -> Option<Duration> {
+        let [first, _] = self.ttls;
+        first
+    }
+
+    /// Whether the state of any input expires.
+    pub fn has_ttl(&self) -> bool {
+        self.ttls.iter().take(self.inputs.len()).any(Option::is_some)
+    }
 }
 
 /// What a step does. Column numbers refer to its input.
@@ -174,7 +225,7 @@ pub enum Windowing {
     Attached(usize, WindowEnd),
 }
 
-/// Emits each window once, when it is complete. Its input may have retractions, except for sessions.
+/// Emits each window once, when it is complete. Its input may have retractions, except for sessions in processing time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WindowAggregate {
     /// Its keys exclude the window.
@@ -260,10 +311,11 @@ pub enum JoinStrategy {
     /// The keys include the window's start and end. Inserts only.
     Window(WindowEnd, WindowEnd),
     /// The right row as of the left row's event time. The keys are the right side's primary key. `Inner` or `Left`.
+    /// A retraction of a left row retracts the result that the row had.
     Temporal(usize, usize),
 }
 
-/// Asks a database for each row. Takes only inserts.
+/// Asks a database for each row. A retraction retracts the results that its row had.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lookup {
     /// Where to look.

@@ -11,10 +11,11 @@ use perennial_sql_expr::{Row, RowKey, RowKind};
 use perennial_sql_planner::physical::{Calc, Operator, Plan, Step};
 use perennial_sql_planner::table::Changes;
 use perennial_sql_planner::{Span, SqlError};
+use perennial_types::layout::Definition;
 
 use crate::operators::sorted::{materialize, temporal_sort, top_n};
 use crate::operators::{Context, aggregate, calc, consumers, deduplicate, join, over, unnest, values, window};
-use crate::{connect, verify};
+use crate::{connect, definition, verify};
 
 /// Adds the plan's operators to `env`. Returns the result of a `SELECT`. There is a verifier under `perennial chaos`.
 pub(crate) fn build(
@@ -22,7 +23,10 @@ pub(crate) fn build(
     plan: &Plan,
     verifier: Option<&Verifier>,
 ) -> Result<Option<DataStream<Row>>, SqlError> {
-    let mut graph = Graph { env, plan, verifier, streams: BTreeMap::new(), result: None };
+    let mut definitions = definition::of(plan);
+    // The last step is a sink. Whoever deploys the job sees only its graph.
+    definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
+    let mut graph = Graph { env, plan, verifier, definitions: &definitions, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
@@ -36,6 +40,7 @@ struct Graph<'a> {
     env: &'a StreamExecutionEnvironment,
     plan: &'a Plan,
     verifier: Option<&'a Verifier>,
+    definitions: &'a [Option<Definition>],
     /// The output of each step.
     streams: BTreeMap<usize, DataStream<Row>>,
     result: Option<DataStream<Row>>,
@@ -50,6 +55,7 @@ impl Graph<'_> {
             steps: &plan.steps,
             settings: &plan.settings,
             name: plan.describe(index),
+            definition: self.definitions.get(index).and_then(Option::as_ref),
         };
         let inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
         match (&step.operator, inputs.as_slice()) {
@@ -174,6 +180,7 @@ mod tests {
                 columns: Vec::new(),
                 changes: Changes::Retract,
                 uid: String::new(),
+                ttls: [None; 2],
             };
             let env = StreamExecutionEnvironment::local();
             env.set_parallelism(3);

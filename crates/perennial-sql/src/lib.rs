@@ -1,6 +1,7 @@
 //! Runs SQL as jobs of the DataStream API. Internal to the `perennial` binary: not a stable API.
 
 pub mod connect;
+mod definition;
 pub mod formats;
 mod graph;
 pub mod job;
@@ -11,5 +12,6 @@ pub mod print;
 mod script;
 mod verify;
 
+pub use connect::{is_bounded, warnings};
 pub use local::{QueryResult, run_local, run_script};
 pub use script::{Error, describe_connector, execute, read_script};

@@ -46,7 +46,7 @@ pub(crate) fn environment(options: &BTreeMap<String, String>) -> StreamExecution
     env
 }
 
-/// Runs a job to its end, or until `receive` returns false. `receive` gets the rows of a query, and empty batches while
+/// Runs a job to its end, to the `LIMIT` of a query, or until `receive` returns false. `receive` gets the rows of a query, and empty batches while
 /// there are none. The job's own options override `options`.
 pub fn run_local(
     job: &Job,
@@ -67,8 +67,11 @@ pub fn run_local(
     }
     let failed = |error: JobError| SqlError::new(job.span, error_chain(&error));
     let running = TestJob::start(&env).map_err(failed)?;
+    let mut missing = job.plan.result_limit();
     while !running.has_ended() {
-        if !receive(batches.recv_timeout(POLL_INTERVAL).unwrap_or_default()) {
+        let batch = batches.recv_timeout(POLL_INTERVAL).unwrap_or_default();
+        missing = missing.map(|rows| rows.saturating_sub(batch.len() as u64));
+        if !receive(batch) || missing == Some(0) {
             // Releases a sink that waits for the queue.
             drop(batches);
             // Stopping commits what the sinks have written.

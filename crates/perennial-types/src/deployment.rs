@@ -215,12 +215,16 @@ pub struct DeploymentPlan {
     /// The highest parallelism that the job starts with, if it keeps an earlier rescale instead of the spec's parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_parallelism: Option<u32>,
+    /// How the results will differ from those of the new version over all input. The spec has accepted these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<String>,
 }
 
 impl DeploymentPlan {
     /// A plan that restores no state.
     pub fn new(action: DeploymentAction, revision: u64) -> Self {
-        Self { action, revision, checked_against: None, operators: Vec::new(), kept_parallelism: None }
+        let (operators, differences) = (Vec::new(), Vec::new());
+        Self { action, revision, checked_against: None, operators, kept_parallelism: None, differences }
     }
 }
 

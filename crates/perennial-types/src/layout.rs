@@ -4,6 +4,7 @@
 //! into values of another, and [`StateLayout`] is what an operator says of a state.
 
 mod conversion;
+mod definition;
 mod describe;
 mod state;
 #[cfg(test)]
@@ -16,7 +17,10 @@ use std::marker::PhantomData;
 use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
-pub use state::{MigrateValue, Migration, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name};
+pub use definition::Definition;
+pub use state::{
+    MigrateValue, Migration, REQUESTS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
+};
 
 use crate::{DecodeError, Record};
 

@@ -1,11 +1,11 @@
 //! A PostgreSQL of a test's own, from Debian's package `postgresql`.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -111,13 +111,23 @@ impl Server {
 
     /// What `psql` prints, without decoration.
     pub fn sql(&self, commands: &str) -> String {
-        let mut psql = self.command("psql");
-        psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-h"]).arg(self.dir.path());
-        let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut psql = self.psql();
         psql.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
         let output = psql.wait_with_output().unwrap();
         assert!(output.status.success(), "{commands}");
         String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+    }
+
+    /// One connection for many commands, which is much cheaper than [`sql`](Self::sql) for each.
+    pub fn session(&self) -> Session {
+        let mut psql = self.psql();
+        Session { output: BufReader::new(psql.stdout.take().unwrap()), psql }
+    }
+
+    fn psql(&self) -> Child {
+        let mut psql = self.command("psql");
+        psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-h"]).arg(self.dir.path());
+        psql.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     }
 
     fn data(&self) -> PathBuf {
@@ -153,4 +163,30 @@ fn other_than_root() -> Option<(u32, u32)> {
         String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
     };
     (id(&["-u"]) == 0).then(|| (id(&["-u", "postgres"]), id(&["-g", "postgres"])))
+}
+
+/// A running `psql`.
+pub struct Session {
+    psql: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Session {
+    /// What the commands print, as [`Server::sql`] returns it.
+    pub fn sql(&mut self, commands: &str) -> String {
+        const END: &str = "end-of-output\n";
+        write!(self.psql.stdin.as_ref().unwrap(), "{commands};\n\\echo {END}").unwrap();
+        let mut output = String::new();
+        while !output.ends_with(END) {
+            assert!(self.output.read_line(&mut output).unwrap() > 0, "{commands}");
+        }
+        output.trim_end_matches(END).trim_end().to_owned()
+    }
+}
+
+impl Drop for Session {
+    /// Waiting closes the input, at which `psql` exits.
+    fn drop(&mut self) {
+        _ = self.psql.wait();
+    }
 }

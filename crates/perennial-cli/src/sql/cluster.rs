@@ -42,10 +42,10 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) async fn insert(&self, job: &Job, waits: bool) -> Result<Exit, Failure> {
-        if !self.config.is_set(&options::CHECKPOINTING_INTERVAL) {
+        if self.config.is_set(&options::CHECKPOINTING_INTERVAL) && self.config.checkpointing_interval().is_none() {
             eprintln!(
-                "warning: execution.checkpointing.interval is not set; unless the cluster sets it, the job cannot recover \
-                 its state, and files and transactions are committed only when its input ends"
+                "warning: execution.checkpointing.interval is 0, so the job cannot recover its state, and files and \
+                 transactions are committed only when its input ends"
             );
         }
         let id = sql::submit(self.request(job)?, self.restore()?, self.global, &self.config).await?;

@@ -7,8 +7,7 @@ use anyhow::Context;
 use perennial_commands::args::{Format, Global, Sql};
 use perennial_commands::{Exit, Failure, StopSignals, output};
 use perennial_sql::print::{Printer, Style};
-use perennial_sql::{Error, describe_connector, execute, run_local};
-use perennial_sql_planner::physical::Operator;
+use perennial_sql::{Error, describe_connector, execute, is_bounded, run_local, warnings};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
 use perennial_sql_planner::{Action, Job, Session, SqlError};
@@ -16,6 +15,7 @@ use perennial_types::Configuration;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
+use super::local::LocalInserts;
 
 /// What follows a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,6 +31,7 @@ pub(super) struct Runner<'a> {
     arguments: &'a Sql,
     global: &'a Global,
     config: &'a Configuration,
+    inserts: LocalInserts,
     pub(super) signals: StopSignals,
 }
 
@@ -41,7 +42,14 @@ impl<'a> Runner<'a> {
         global: &'a Global,
         config: &'a Configuration,
     ) -> anyhow::Result<Self> {
-        Ok(Self { session, arguments, global, config, signals: StopSignals::listen()? })
+        Ok(Self {
+            session,
+            arguments,
+            global,
+            config,
+            inserts: LocalInserts::default(),
+            signals: StopSignals::listen()?,
+        })
     }
 
     fn failure(&self, error: &SqlError) -> Failure {
@@ -51,6 +59,7 @@ impl<'a> Runner<'a> {
     /// Runs statements up to the first that fails.
     pub(super) async fn script(&mut self, name: &str, text: &str) -> Result<Flow, Failure> {
         for statement in self.session.load(name, text).map_err(|error| self.failure(&error))? {
+            self.inserts.take_failure().map_or(Ok(()), |error| Err(self.failure(&error)))?;
             let action = execute(&mut self.session, &statement).map_err(|error| self.failure(&error))?;
             let flow = self.perform(action).await.map_err(with_restore_hint)?;
             if flow != Flow::Continue {
@@ -60,16 +69,37 @@ impl<'a> Runner<'a> {
         Ok(Flow::Continue)
     }
 
+    /// Ends the session, whose statements have ended with `flow`. After the last statement of a script, local inserts run until a signal.
+    pub(super) async fn finish(&mut self, mut flow: Result<Flow, Failure>) -> Result<Flow, Failure> {
+        if matches!(flow, Ok(Flow::Continue)) {
+            flow = tokio::select! {
+                error = self.inserts.next_failure() => match error {
+                    Some(error) => Err(with_restore_hint(self.failure(&error))),
+                    None => Ok(Flow::Continue),
+                },
+                flow = next_signal(&mut self.signals) => Ok(flow),
+            };
+        }
+        self.inserts.stop();
+        let mut errors = Vec::new();
+        let ended = async {
+            while let Some(error) = self.inserts.next_failure().await {
+                errors.push(error);
+            }
+        };
+        self.signals.unless_again(ended).await;
+        errors.iter().for_each(|error| _ = self.failure(error).report());
+        flow
+    }
+
     async fn perform(&mut self, action: Action) -> Result<Flow, Failure> {
         let format = self.arguments.output;
         let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
         let signals = &mut self.signals;
-        if let Action::Insert(job) = &action {
-            job.plan.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
-            if has_aggregates(job) && cluster.restore()?.is_some() {
-                eprintln!("note: any aggregate that was added or changed since the savepoint counts from now on");
-            }
+        if let Action::Insert(job) | Action::Explain(job) = &action {
+            warnings(&job.plan).iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
+        let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
             Action::Done => Ok(Flow::Continue),
             Action::Quit => Ok(Flow::Exit(Exit::Done)),
@@ -83,11 +113,13 @@ impl<'a> Runner<'a> {
                 print_rows(describe_connector(&name, at).map_err(|error| self.failure(&error))?, format)
             }
             Action::Query(job) => self.run_here(job).await,
-            Action::Insert(job) if self.arguments.local => self.run_here(job).await,
-            Action::Insert(job) => {
-                let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
-                interruptible(signals, Box::pin(cluster.insert(&job, waits))).await
+            // Later statements may read what a bounded insert has written.
+            Action::Insert(job) if self.arguments.local && (waits || is_bounded(&job.plan)) => self.run_here(job).await,
+            Action::Insert(job) if self.arguments.local => {
+                self.inserts.start(job, self.config.overrides());
+                Ok(Flow::Continue)
             }
+            Action::Insert(job) => interruptible(signals, Box::pin(cluster.insert(&job, waits))).await,
             Action::Explain(job) => {
                 print_text(job.plan.explain(), format)?;
                 interruptible(signals, Box::pin(cluster.check_savepoint(&job))).await
@@ -114,7 +146,8 @@ impl<'a> Runner<'a> {
         let mut running = perennial_base::spawn_blocking(move || {
             let mut out = stdout();
             let columns = job.result_columns();
-            let mut printer = Printer::new(&mut out, style, columns.unwrap_or_default(), Some(&job.plan.settings.zone));
+            let printer = Printer::new(&mut out, style, columns.unwrap_or_default(), Some(&job.plan.settings.zone));
+            let mut printer = printer.with_order(job.plan.result_order());
             let mut printed = Ok(());
             let ended = run_local(&job, options, &mut |rows| {
                 printed = printer.push(rows);
@@ -127,6 +160,11 @@ impl<'a> Runner<'a> {
         });
         tokio::select! {
             ended = &mut running => after_printing(ended.context("the query crashed")?.map_err(|error| self.failure(&error))?),
+            Some(error) = self.inserts.next_failure() => {
+                cancel.cancel();
+                self.signals.unless_again(async { drop(running.await) }).await;
+                Err(self.failure(&error))
+            }
             flow = next_signal(&mut self.signals) => {
                 cancel.cancel();
                 let mut error = None;
@@ -138,19 +176,14 @@ impl<'a> Runner<'a> {
     }
 }
 
-fn has_aggregates(job: &Job) -> bool {
-    let mut operators = job.plan.steps.iter().map(|step| &step.operator);
-    operators.any(|it| matches!(it, Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Over(_)))
-}
-
 /// The engine's advice is for jobs written in Rust. Its error arrives as text, also from a cluster.
 fn with_restore_hint(failure: Failure) -> Failure {
     if !["another uid", "their uids"].iter().any(|advice| failure.reason().contains(advice)) {
         return failure;
     }
     failure.hint(
-        "SQL sets uids itself, and this query no longer fits the savepoint: undo the change, start without the \
-         savepoint, or rename the sink table and pass -n, which keeps the sources' positions and starts the rest empty",
+        "SQL sets uids itself, and this query no longer fits the savepoint: undo the change, or start without the \
+         savepoint and with empty sinks",
     )
 }
 

@@ -43,6 +43,10 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     let client = settings::client(global, config)?;
     let scratch = tempfile::tempdir().context("no temporary directory")?;
     let prepared = connect_during(&client, Box::pin(spec::prepare(&file, scratch.path(), config))).await?;
+    let operators = prepared.plan.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    for warning in operators.filter_map(|operator| operator.definition()).flat_map(|definition| definition.warnings) {
+        eprintln!("warning: {warning}");
+    }
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
     request.dry_run = options.change.dry_run;
     request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
@@ -75,6 +79,7 @@ async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &C
     if let Some(kept) = plan.kept_parallelism {
         eprintln!("note: the job keeps the parallelism {kept} of an earlier rescale; `perennial rescale` changes it");
     }
+    plan.differences.iter().for_each(|difference| eprintln!("warning: {difference}"));
     let mut answer = Answer { name, plan, outcome: None, reason: None, job: None, savepoint: None };
     let details = format!("perennial deployment get {} shows its revisions", answer.name);
     if !options.dry_run {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_client::Unavailable;
-use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare};
+use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare, differences};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
     stand_alone, write_metadata,
 };
-use perennial_types::{CheckpointMetadata, Configuration, Home, OperatorId, SnapshotKind, error_chain};
+use perennial_types::{CheckpointMetadata, Configuration, Home, JobGraph, OperatorId, SnapshotKind, error_chain};
 use serde::Serialize;
 
 use super::run::{location, prepare};
@@ -17,13 +17,46 @@ use crate::args::{Format, Global, JobChoice, SavepointCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
-pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let places = |path: &str| -> Result<Places, Failure> {
-        Ok(match Home::of(path) {
-            Home::Cluster => kept::places(config, settings::client(global, config)?),
-            Home::Storage => Places::new(config),
-        })
+fn places(path: &str, global: &Global, config: &Configuration) -> Result<Places, Failure> {
+    Ok(match Home::of(path) {
+        Home::Cluster => kept::places(config, settings::client(global, config)?),
+        Home::Storage => Places::new(config),
+    })
+}
+
+/// Prints how the results of a job that starts from this savepoint differ from those over all input.
+pub(super) async fn warn_of_differences(
+    path: &str,
+    graph: &JobGraph,
+    global: &Global,
+    config: &Configuration,
+) -> Result<(), Failure> {
+    let (places, place) = (places(path, global, config)?, directory(path)?);
+    let read = move || {
+        let metadata = read_metadata(&places, &place)?.metadata;
+        // Only a savepoint without definitions is compared by the layouts in its files.
+        let mut operators = metadata.vertices.iter().flat_map(|vertex| &vertex.operators);
+        let has_definitions = operators.any(|operator| operator.definition_text().is_some());
+        let states = if has_definitions { Vec::new() } else { check_files(&places, &place, &metadata)? };
+        Ok((metadata, states))
     };
+    let (metadata, states) =
+        blocking(move || read().map_err(|error: MetadataError| Failure::new(Exit::Refused, error))).await?;
+    warn(&Taken { metadata: &metadata, keyed: &Vec::from_iter(states.iter().map(StateHeader::written)) }, graph);
+    Ok(())
+}
+
+fn warn(taken: &Taken<'_>, graph: &JobGraph) {
+    differences(taken, graph).iter().for_each(|difference| eprintln!("warning: {}", difference.text));
+}
+
+/// The location of a savepoint, given that of its directory or its metadata.
+fn directory(path: &str) -> Result<String, Failure> {
+    location(path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path))
+}
+
+pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
+    let places = |path: &str| places(path, global, config);
     match command {
         SavepointCommand::List { output } => retained::list(&settings::client(global, config)?, output.format).await,
         SavepointCommand::Get { path, directory } => {
@@ -91,7 +124,7 @@ type Found = (String, CheckpointMetadata, Vec<StateHeader>);
 
 /// The metadata at a place, all of whose files are there.
 fn read(places: &Places, path: &str) -> Result<Found, Failure> {
-    let place = location(path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path))?;
+    let place = directory(path)?;
     let read = read_metadata(places, &place).and_then(|EncodedMetadata { metadata, .. }| {
         let states = check_files(places, &place, &metadata)?;
         Ok((metadata, states))
@@ -220,7 +253,10 @@ async fn check(
         output::table(["UID", "TAKEN AT", "NOW AT", "STATE"], lines.iter().cloned())
     })?;
     match adapted {
-        Ok(()) => Ok(Exit::Done),
+        Ok(()) => {
+            warn(&taken, &graph);
+            Ok(Exit::Done)
+        }
         Err(error) => Err(Failure::new(Exit::Refused, anyhow::anyhow!("the job cannot start from it: {error}"))),
     }
 }

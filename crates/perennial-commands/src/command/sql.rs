@@ -42,6 +42,14 @@ pub async fn submit(
         let hint = "name a running cluster with -m HOST:PORT, or run the statement in this process with --local";
         if failure.is_unavailable() { failure.hint(hint) } else { failure }
     })?;
+    let accepted = restore.as_ref().filter(|restore| restore.allow_non_restored);
+    if let Some(RestoreSettings { path, .. }) = accepted {
+        // The cluster may be able to read a savepoint that this machine cannot.
+        let listed = savepoint::warn_of_differences(path, &prepared.plan.graph, global, config).await;
+        listed.unwrap_or_else(|_| {
+            eprintln!("warning: {path} cannot be read here, so changes of the query are not listed")
+        });
+    }
     run::submit_with_savepoint(&client, &prepared, restore, config).await
 }
 

@@ -4,7 +4,7 @@
 //! where its key groups go now; the elements of lists are dealt out in turn, unless there are as many subtasks as before:
 //! then each gets its own. The pending transactions of a sink subtask stay together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use perennial_types::layout::TRANSACTIONS;
@@ -14,6 +14,7 @@ use perennial_types::{
 };
 
 use super::StoredCheckpoint;
+use super::changes::Moves;
 use super::fit::{CannotRestore, adapt_vertex, taken_as};
 
 /// The vertex that an operator with state was part of.
@@ -64,7 +65,7 @@ impl StateAssigner {
                 && divided.max_parallelism == max_parallelism
         };
         if !self.vertices.get(&vertex.id).is_some_and(is_current) {
-            let subtasks = divide(of, vertex)?;
+            let subtasks = divide(of, graph, vertex)?;
             self.vertices.insert(vertex.id, Divided { checkpoint: Arc::clone(of), max_parallelism, subtasks });
         }
         let divided = self.vertices.get(&vertex.id);
@@ -73,20 +74,22 @@ impl StateAssigner {
 }
 
 /// What each subtask of a vertex starts from.
-fn divide(of: &StoredCheckpoint, vertex: &JobVertex) -> Result<Vec<TaskRestore>, CannotRestore> {
+fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result<Vec<TaskRestore>, CannotRestore> {
     let StoredCheckpoint { metadata, location, .. } = of;
-    adapt_vertex(metadata, &mut JobVertex { max_parallelism_is_set: true, ..vertex.clone() })?;
+    let moves = &Moves::new(metadata, graph);
+    let finished = finished_tasks(metadata, moves, graph);
+    adapt_vertex(metadata, moves, &mut JobVertex { max_parallelism_is_set: true, ..vertex.clone() })?;
     let stateless = |subtask| TaskRestore {
         checkpoint: metadata.checkpoint,
         job_went_on: !metadata.kind.is_recovery_point(),
         origin: None,
         operators: Vec::new(),
         // A job that was stopped has nothing to do but to commit what it has written.
-        finished: of.kind.ends_job() || had_finished(metadata, vertex, subtask),
+        finished: of.kind.ends_job() || finished.contains(&(vertex.id, subtask)),
     };
     let mut tasks: Vec<TaskRestore> = (0..vertex.parallelism).map(stateless).collect();
     for operator in &vertex.operators {
-        let id = taken_as(metadata, operator);
+        let Some(id) = taken_as(metadata, moves, operator) else { continue };
         let Some(taken) = taken_with(metadata, id) else { continue };
         let common = OperatorRestore {
             operator: operator.id,
@@ -165,11 +168,36 @@ fn keep_own_broadcast(taken: &VertexSnapshot, operator: OperatorId, shares: &mut
     }
 }
 
+/// The subtasks that had finished, as had all their producers. In a changed graph, a producer may be one that is still running.
+fn finished_tasks(metadata: &CheckpointMetadata, moves: &Moves, graph: &JobGraph) -> BTreeSet<(VertexId, u32)> {
+    let mut finished = BTreeSet::new();
+    if !metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks).any(|subtask| subtask.finished) {
+        return finished;
+    }
+    for (index, vertex) in graph.vertices.iter().enumerate() {
+        let mut own: BTreeSet<u32> =
+            (0..vertex.parallelism).filter(|subtask| had_finished(metadata, moves, vertex, *subtask)).collect();
+        let inputs = graph.edges.iter().filter(|edge| edge.target == index);
+        for (source, ship) in inputs.filter_map(|edge| Some((graph.vertices.get(edge.source)?, edge.ship))) {
+            for running in (0..source.parallelism).filter(|producer| !finished.contains(&(source.id, *producer))) {
+                let fed = ship.targets(running, source.parallelism, vertex.parallelism);
+                own.retain(|subtask| !fed.contains(subtask));
+            }
+        }
+        finished.extend(own.into_iter().map(|subtask| (vertex.id, subtask)));
+    }
+    finished
+}
+
 /// Whether the input of a subtask had ended: its own, or that of all subtasks when there were more or fewer.
-fn had_finished(metadata: &CheckpointMetadata, vertex: &JobVertex, subtask: u32) -> bool {
+fn had_finished(metadata: &CheckpointMetadata, moves: &Moves, vertex: &JobVertex, subtask: u32) -> bool {
+    let head = vertex.operators.first();
+    let origin = head.map(|head| moves.origin(head.id));
+    if origin == Some(None) {
+        return false;
+    }
     let holds_head = |taken: &&VertexSnapshot| {
-        let head = vertex.operators.first();
-        let heads = [head.map(|head| head.id), head.and_then(|head| head.numbered_id())];
+        let heads = [origin.flatten(), head.and_then(|head| head.numbered_id())];
         taken.operators.iter().any(|operator| heads.contains(&Some(operator.id)))
     };
     let by_id = || metadata.vertices.iter().find(|taken| taken.vertex == vertex.id);
@@ -183,7 +211,9 @@ fn had_finished(metadata: &CheckpointMetadata, vertex: &JobVertex, subtask: u32)
 #[cfg(test)]
 mod tests {
     use perennial_types::layout::StateLayout;
-    use perennial_types::{CheckpointId, JobId, OperatorInfo, SnapshotKind, StateFile, TaskSnapshot};
+    use perennial_types::{
+        CheckpointId, JobEdge, JobId, OperatorInfo, ShipStrategy, SnapshotKind, StateFile, TaskSnapshot,
+    };
 
     use super::super::fit::{Taken, adapt, compare};
     use super::*;
@@ -362,6 +392,17 @@ mod tests {
         assert!(share(&taken(&two, &[], &[(0, 0), (0, 1)]), &three, 2).2);
         let partly = taken(&two, &[], &[(0, 0)]);
         assert_eq!(share(&partly, &three, 1), (vec!["count-1".to_owned()], vec![vec![1, 1]], false));
+    }
+
+    #[test]
+    fn a_finished_task_runs_again_behind_a_running_producer() {
+        let mut graph = job(&[(1, &["backfill"]), (1, &["live"]), (1, &["sink"])]);
+        let stored = taken(&graph, &[], &[(0, 0), (2, 0)]);
+        let attempt = ExecutionAttemptId { vertex: graph.vertices[2].id, subtask: 0, attempt: 0 };
+        for (source, is_finished) in [(0, true), (1, false)] {
+            graph.edges = vec![JobEdge { source, target: 2, ship: ShipStrategy::Hash }];
+            assert_eq!(assign(&stored, &graph, attempt).unwrap().finished, is_finished);
+        }
     }
 
     #[test]

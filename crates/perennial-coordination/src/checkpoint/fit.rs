@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::layout::{Unreadable, WrittenState};
+use perennial_types::layout::{REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, MaxParallelism, OperatorId,
     OperatorInfo, VertexSnapshot,
 };
 
 use super::assign::taken_with;
+use super::changes::{Moves, compute_the_same, differences};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -89,6 +90,45 @@ pub enum CannotRestore {
         /// Of another.
         second: u32,
     },
+    /// The results would differ from those of the job over all input, and the user has not accepted that.
+    #[error(
+        "the query has changed, and its results would not be those over all input: {}. To accept this, pass --allowNonRestoredState, \
+         or set `allow-non-restored-state: true` in a job file. To compute everything again, start without state and with empty sinks",
+        listed(differences)
+    )]
+    Changed {
+        /// What would differ.
+        differences: Vec<String>,
+    },
+    /// Later results would be wrong too.
+    #[error(
+        "{}. Start without state, or read the changelog from its beginning through a table with another name",
+        listed(differences)
+    )]
+    Unsound {
+        /// What would differ.
+        differences: Vec<String>,
+    },
+    /// A changed query has no place for records that wait for a lookup.
+    #[error(
+        "{count} records wait for their lookups in `{uid}`, and the changed query would drop them; `perennial stop` finishes them, \
+         and its savepoint can be used"
+    )]
+    PendingRecords {
+        /// The operator of the checkpoint.
+        uid: String,
+        /// How many.
+        count: usize,
+    },
+    /// A sink that no longer uses transactions could not commit those of the checkpoint.
+    #[error(
+        "`{uid}` may have uncommitted rows, and would drop them because it no longer uses transactions; `perennial stop` commits \
+         them, and its savepoint can be used"
+    )]
+    PendingTransactions {
+        /// The sink.
+        uid: String,
+    },
     /// The metadata makes no sense.
     #[error("its metadata says max parallelism {0}, which cannot be")]
     Nonsense(u32),
@@ -97,6 +137,15 @@ pub enum CannotRestore {
 fn named(operators: &[String]) -> String {
     let operators: Vec<String> = operators.iter().map(|uid| format!("`{uid}`")).collect();
     operators.join(", ")
+}
+
+/// Differences that an error names.
+const LISTED_MAX: usize = 8;
+
+fn listed(differences: &[String]) -> String {
+    let more = differences.len().saturating_sub(LISTED_MAX);
+    let shown = differences.iter().take(LISTED_MAX).cloned();
+    Vec::from_iter(shown.chain((more > 0).then(|| format!("and {more} more")))).join("; ")
 }
 
 /// What becomes of the state of one operator.
@@ -148,8 +197,8 @@ impl Taken<'_> {
     }
 
     /// How an operator of the job reads its states; whether any is converted.
-    fn read(&self, operator: &OperatorInfo, allow_non_restored: bool) -> Result<bool, Unreadable> {
-        let id = taken_as(self.metadata, operator);
+    fn read(&self, operator: &OperatorInfo, moves: &Moves, allow_non_restored: bool) -> Result<bool, Unreadable> {
+        let Some(id) = taken_as(self.metadata, moves, operator) else { return Ok(false) };
         let infos = self.metadata.vertices.iter().flat_map(|vertex| &vertex.operators).filter(|info| info.id == id);
         let plain = infos.flat_map(|info| info.states.iter().map(|state| state.written(info)));
         let mut is_converted = false;
@@ -164,8 +213,13 @@ impl Taken<'_> {
     }
 }
 
-/// The id under which a checkpoint has the state of an operator.
-pub(super) fn taken_as(metadata: &CheckpointMetadata, operator: &OperatorInfo) -> OperatorId {
+/// The id under which a checkpoint has the state of an operator; `None` if the state under its own id belongs to another one.
+pub(super) fn taken_as(metadata: &CheckpointMetadata, moves: &Moves, operator: &OperatorInfo) -> Option<OperatorId> {
+    moves.origin(own_id(metadata, operator))
+}
+
+/// The id of an operator in the release that wrote the checkpoint.
+fn own_id(metadata: &CheckpointMetadata, operator: &OperatorInfo) -> OperatorId {
     match operator.numbered_id() {
         Some(numbered) if taken_with(metadata, operator.id).is_none() && taken_with(metadata, numbered).is_some() => {
             numbered
@@ -184,7 +238,7 @@ fn check_uids(taken: &Taken<'_>, graph: &JobGraph, allow_non_restored: bool) -> 
         Err(CannotRestore::OtherGraph { taken, now })
     };
     // Of a release that numbered them: names are all that it has kept of the graph.
-    let numbered = without_uid().filter(|operator| taken_as(taken.metadata, operator) != operator.id);
+    let numbered = without_uid().filter(|operator| own_id(taken.metadata, operator) != operator.id);
     let numbered: Vec<String> = numbered.filter_map(|operator| operator.numbered_uid.clone()).collect();
     if !numbered.is_empty() {
         let mut before: Vec<&String> = infos().map(|info| &info.uid).collect();
@@ -210,14 +264,14 @@ fn check_uids(taken: &Taken<'_>, graph: &JobGraph, allow_non_restored: bool) -> 
 /// Every operator of the job, in its order, then those that only the checkpoint has. Operators without state on either side count
 /// as new, or are left out.
 pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
-    let mut taken = checkpoint.operators();
+    let (mut taken, moves) = (checkpoint.operators(), Moves::new(checkpoint.metadata, graph));
     let mut fits = Vec::new();
     for vertex in &graph.vertices {
         for operator in &vertex.operators {
-            let id = taken_as(checkpoint.metadata, operator);
-            let taken = taken.remove(&id).map(|(vertex, _)| vertex.subtasks.len() as u32);
+            let id = taken_as(checkpoint.metadata, &moves, operator);
+            let taken = id.and_then(|id| taken.remove(&id)).map(|(vertex, _)| vertex.subtasks.len() as u32);
             let (uid, wanted) = (operator.uid.clone(), Some(vertex.parallelism));
-            let values = match checkpoint.read(operator, true) {
+            let values = match checkpoint.read(operator, &moves, true) {
                 Ok(false) => Values::Same,
                 Ok(true) => Values::Converted,
                 Err(_) => Values::Unreadable,
@@ -239,23 +293,66 @@ pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
 /// way.
 pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
     check_uids(taken, graph, allow_non_restored)?;
-    let fits = compare(taken, graph);
-    let left_out: Vec<String> = fits.into_iter().filter(|fit| fit.wanted.is_none()).map(|fit| fit.uid).collect();
-    if !left_out.is_empty() && !allow_non_restored {
-        return Err(CannotRestore::NoSuchOperators { operators: left_out });
+    let left_out: Vec<OperatorFit> = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none()).collect();
+    let changed = differences(taken, graph);
+    if changed.iter().any(|difference| !difference.is_acceptable) {
+        let differences = changed.into_iter().filter(|it| !it.is_acceptable).map(|it| it.text).collect();
+        return Err(CannotRestore::Unsound { differences });
     }
+    if !left_out.is_empty() && !allow_non_restored && changed.is_empty() {
+        return Err(CannotRestore::NoSuchOperators { operators: left_out.into_iter().map(|fit| fit.uid).collect() });
+    }
+    let moves = Moves::new(taken.metadata, graph);
     for vertex in &mut graph.vertices {
         for operator in &vertex.operators {
-            taken.read(operator, allow_non_restored)?;
+            taken.read(operator, &moves, allow_non_restored)?;
         }
-        adapt_vertex(taken.metadata, vertex)?;
+        adapt_vertex(taken.metadata, &moves, vertex)?;
+    }
+    // After the errors that no flag overcomes, because this one recommends a flag.
+    if !changed.is_empty() && !allow_non_restored {
+        let dropped = left_out.iter().map(|fit| format!("the state of `{}` is dropped", fit.uid));
+        return Err(CannotRestore::Changed {
+            differences: changed.into_iter().map(|it| it.text).chain(dropped).collect(),
+        });
+    }
+    check_pending_records(taken, graph)
+}
+
+/// The author of a program decides which of its operators may be dropped. The author of a query does not see them.
+fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), CannotRestore> {
+    let operators = || graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    if operators().all(|it| it.definition_text().is_none()) {
+        return Ok(());
+    }
+    let has = |operator: &OperatorInfo, name| operator.states.iter().any(|state| state.name == name);
+    for (id, (vertex, before)) in taken.operators() {
+        let snapshots = vertex.subtasks.iter().flat_map(|subtask| &subtask.operators);
+        let count = snapshots.filter(|it| it.operator == id).map(|it| it.list.len()).sum();
+        let Some(before) = before.filter(|_| count > 0) else { continue };
+        let (now, uid) = (operators().find(|operator| operator.id == id), before.uid.clone());
+        let is_same = |now| before.definition_text().is_none() || compute_the_same(before, now);
+        if has(before, REQUESTS) && !now.is_some_and(is_same) {
+            return Err(CannotRestore::PendingRecords { uid, count });
+        }
+        if has(before, TRANSACTIONS)
+            && now.is_some_and(|now| !has(now, TRANSACTIONS))
+            && !taken.metadata.kind.ends_job()
+        {
+            return Err(CannotRestore::PendingTransactions { uid });
+        }
     }
     Ok(())
 }
 
-pub(super) fn adapt_vertex(metadata: &CheckpointMetadata, vertex: &mut JobVertex) -> Result<(), CannotRestore> {
+pub(super) fn adapt_vertex(
+    metadata: &CheckpointMetadata,
+    moves: &Moves,
+    vertex: &mut JobVertex,
+) -> Result<(), CannotRestore> {
     let name = || vertex.name.clone();
-    let sources = vertex.operators.iter().filter_map(|operator| taken_with(metadata, taken_as(metadata, operator)));
+    let sources =
+        vertex.operators.iter().filter_map(|operator| taken_with(metadata, taken_as(metadata, moves, operator)?));
     let mut counts = sources.map(|taken| taken.max_parallelism);
     let Some(taken) = counts.next() else { return Ok(()) };
     if let Some(second) = counts.find(|count| *count != taken) {
@@ -276,7 +373,7 @@ pub(super) fn adapt_vertex(metadata: &CheckpointMetadata, vertex: &mut JobVertex
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::layout::{Migration, StateLayout, kept};
+    use perennial_types::layout::{Definition, Migration, StateLayout, kept};
     use perennial_types::{JobId, OperatorSnapshot, SnapshotKind, TaskSnapshot};
 
     use super::*;
@@ -362,6 +459,32 @@ mod tests {
         let refused = goes_on(&before, &job(&[a, named, b, ("P-cc", Some("P-3"))]), false).unwrap_err();
         assert!(refused.contains(".uid(\"P\")"), "{refused}");
         assert_eq!(goes_on(&before, &job(&[("P", None), named, ("P-2", None), ("new", None)]), false), Ok(3));
+    }
+
+    #[test]
+    fn a_changed_query_drops_no_pending_records_and_gives_none_to_another_operator() {
+        let query = |states: &[&str], table: &str| {
+            let (mut graph, mut definition) = (job(&[("last", None)]), Definition::default());
+            definition.parts.insert("table".to_owned(), table.to_owned());
+            let states = states.iter().map(|name| StateLayout::opaque(name));
+            graph.vertices[0].operators[0].states = states.chain([definition.to_state()]).collect();
+            graph
+        };
+        let stop = SnapshotKind::Suspend { drain: false };
+        for (state, kind, after, refusal) in [
+            (REQUESTS, SnapshotKind::Checkpoint, query(&[REQUESTS], "a"), None),
+            (REQUESTS, SnapshotKind::Checkpoint, query(&[REQUESTS], "b"), Some("wait for their lookups")),
+            (TRANSACTIONS, SnapshotKind::Checkpoint, query(&[TRANSACTIONS], "b"), None),
+            (TRANSACTIONS, SnapshotKind::Checkpoint, query(&[], "a"), Some("uncommitted rows")),
+            (TRANSACTIONS, stop, query(&[], "a"), None),
+        ] {
+            let mut metadata = CheckpointMetadata { kind, ..savepoint(&query(&[state], "a"), false) };
+            metadata.vertices[0].subtasks[0].operators[0].list.push(Vec::new());
+            match (goes_on(&metadata, &after, true), refusal) {
+                (Err(error), Some(refusal)) => assert!(error.contains(refusal), "{error}"),
+                (result, _) => assert_eq!(result.is_ok(), refusal.is_none(), "{state} of {kind:?}: {result:?}"),
+            }
+        }
     }
 
     /// The same for state with keys, which files describe, and without, which the metadata describes.

@@ -38,6 +38,21 @@ pub(super) fn failed(job: &JobSummary, now_ms: u64) -> Option<Reason> {
     has_failed.then(|| reason(ReasonKind::JobFailed, job, "has failed", "exceptions").detail(first_line(&job.failure)))
 }
 
+/// Without checkpoints a job restarts empty, while its sources may continue where they were.
+pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
+    let operators = job.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    let has_keyed_state = operators.flat_map(|operator| &operator.states).any(|state| state.key.is_some());
+    (has_keyed_state && !job.takes_checkpoints && job.summary.status == JobStatus::Running).then(|| {
+        let detail = match job.summary.restarts {
+            0 => "a restart would lose its state",
+            _ => "it has restarted without its state, so its results may be wrong",
+        };
+        let mut reason = Reason::new(ReasonKind::NoCheckpoints, &job.summary.name, "takes no checkpoints");
+        reason.job = Some(job.summary.job);
+        reason.detail(detail).next_step("Set `execution.checkpointing.interval`.")
+    })
+}
+
 /// Why a job makes no progress. Only the first reason counts: a job that is down completes no checkpoints either.
 pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
     let status = job.summary.status;

@@ -2,6 +2,7 @@
 
 use perennial_rpc::dispatcher::MemberSummary;
 use perennial_rpc::dispatcher::query::{StoredAt, Verdict};
+use perennial_types::layout::{StateLayout, kept};
 use perennial_types::metrics::CURRENT_CALL_TIME;
 use perennial_types::{
     CertificateEnd, CheckpointId, CheckpointProgress, CheckpointStats, ExceptionEntry, ExceptionKind, ExecutionState,
@@ -211,7 +212,14 @@ fn warnings_leave_the_cluster_healthy() {
     fn failed(cluster: &mut Cluster, minutes: u64) {
         (cluster.job.summary.status, cluster.job.summary.end_ms) = (JobStatus::Failed, Some(NOW_MS - minutes * 60_000));
     }
+    fn with_keyed_state(cluster: &mut Cluster, takes_checkpoints: bool) {
+        cluster.job.takes_checkpoints = takes_checkpoints;
+        cluster.job.graph.vertices[0].operators[0].states.push(StateLayout::keyed::<u64, u64>("sums", kept::<u64>));
+    }
     check(&[
+        (|it| with_keyed_state(it, true), "healthy"),
+        (|it| with_keyed_state(it, false), "healthy; job orders takes no checkpoints"),
+        (|it| it.job.takes_checkpoints = false, "healthy"),
         (|it| it.member(2).own.maintenance = true, "healthy; jm-1 is in maintenance"),
         (|it| it.round_trip_ms = 200, "healthy; jm-2 is far from the leader"),
         (|it| expires(it, 1), "healthy; jm-0 needs a new certificate"),

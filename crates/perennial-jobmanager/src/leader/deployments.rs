@@ -28,7 +28,7 @@ use perennial_types::{ClaimMode, JobId, Parallelism, RequestId, RestoreSettings}
 
 use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
-use crate::checkpoints::{self, CannotStart};
+use crate::checkpoints::{self, CannotStart, Check, Fit};
 use crate::job_master::crash_points;
 use crate::settings::{autoscaling, checkpointing};
 
@@ -61,8 +61,9 @@ impl Leader {
     /// Checks a spec and stores it as the next revision.
     pub(crate) async fn apply_deployment(
         self: &Arc<Self>,
-        apply: ApplyDeployment,
+        mut apply: ApplyDeployment,
     ) -> Result<DeploymentPlan, DeploymentError> {
+        self.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph);
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
@@ -246,9 +247,12 @@ impl Leader {
         let is_rescale = action == DeploymentAction::Rescale;
         let checkpoint_interval = self.check_version(&target, job.filter(|_| !is_rescale)).await?;
         let mut plan = DeploymentPlan::new(action, target.revision);
-        if !is_rescale && let Some((location, fits)) = self.check_fit(&known, &target).await? {
+        let check =
+            if job.is_some_and(JobState::is_live) && from_savepoint.is_none() { Check::Preview } else { Check::Final };
+        if !is_rescale && let Some((location, fit)) = self.check_fit(&known, &target, check).await? {
             plan.checked_against = Some(location);
-            plan.operators = fits.into_iter().map(operator_plan).collect();
+            plan.operators = fit.operators.into_iter().map(operator_plan).collect();
+            plan.differences = fit.differences;
         }
         let is_kept = target.parallelism != spec.graph.parallelism();
         plan.kept_parallelism = is_kept.then(|| highest(&target.parallelism));
@@ -345,7 +349,8 @@ impl Leader {
         &self,
         known: &Deployment,
         version: &Version,
-    ) -> Result<Option<(String, Vec<OperatorFit>)>, FitError> {
+        check: Check,
+    ) -> Result<Option<(String, Fit)>, FitError> {
         let latest = || -> Result<_, Unavailable> {
             let job = observe::job(&self.meta.state(), known).map_err(unreadable)?;
             Ok(deployment::restore_point(known, job.as_ref(), version).map(|restore| restore.location))
@@ -357,10 +362,12 @@ impl Leader {
             let places = self.settings.places.clone();
             let restore = restore_settings(version, location.clone());
             let mut graph = version.graph();
-            let opened =
-                spawn_blocking(move || checkpoints::open_and_compare(&places, &restore, &mut graph, read_states)).await;
+            let opened = spawn_blocking(move || {
+                checkpoints::open_and_compare(&places, &restore, &mut graph, check, read_states)
+            })
+            .await;
             match opened.map_err(|panic| Unavailable::Store { reason: panic.to_string() })? {
-                Ok((_, fits)) => return Ok(Some((location, fits))),
+                Ok((_, fit)) => return Ok(Some((location, fit))),
                 // A newer checkpoint has replaced it.
                 Err(CannotStart::Metadata(_)) if latest()?.as_ref() != Some(&location) => {}
                 Err(error) => return Err(error.into()),

@@ -81,6 +81,7 @@ impl Leader {
             None => None,
         };
         self.drop_cluster_directory(&mut submit.plan);
+        self.default_to_checkpoints(&submit.plan, &mut submit.graph);
         // Its first checkpoint may be due before a member that is down has failed to answer.
         self.cluster_places.known().await;
         let job = submit.job.unwrap_or_else(JobId::random);

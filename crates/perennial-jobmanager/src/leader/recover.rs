@@ -27,6 +27,9 @@ use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
 use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
 
+/// The same as with `perennial sql --local`.
+const SQL_CHECKPOINT_INTERVAL: &str = "10 s";
+
 /// Time for an object store to complete the requests that an executor had sent when it ended.
 const LATE_UPLOADS: Duration = Duration::from_secs(10);
 
@@ -111,6 +114,16 @@ impl Leader {
         config.extend(plan.config.clone());
         config.extend(graph.config.clone());
         config
+    }
+
+    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the option, so every leader agrees on it.
+    pub(super) fn default_to_checkpoints(&self, plan: &PlanRequest, graph: &mut JobGraph) {
+        let key = options::CHECKPOINTING_INTERVAL.key;
+        if graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key)
+            && !self.effective_config(plan, graph).contains_key(key)
+        {
+            graph.config.insert(key.to_owned(), SQL_CHECKPOINT_INTERVAL.to_owned());
+        }
     }
 
     /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.

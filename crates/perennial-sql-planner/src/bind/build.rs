@@ -110,7 +110,8 @@ pub(super) fn field_for(expr: &Expr, input: &[Field]) -> Field {
 
 /// Moves a relation out, to put an operation on top of it.
 pub(super) fn take(relation: &mut Relation) -> Relation {
-    let empty = Relation { node: Node::Union, inputs: Vec::new(), columns: Vec::new(), span: relation.span };
+    let empty =
+        Relation { node: Node::Union, inputs: Vec::new(), columns: Vec::new(), span: relation.span, ttls: [None; 2] };
     std::mem::replace(relation, empty)
 }
 

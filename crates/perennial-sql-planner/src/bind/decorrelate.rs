@@ -18,6 +18,10 @@ pub(super) fn is_correlated(expr: &Expr) -> bool {
     build::uses(expr, &|column| column >= OUTER)
 }
 
+fn is_inner(expr: &Expr) -> bool {
+    build::uses(expr, &|column| column < OUTER)
+}
+
 fn has_correlation(relation: &Relation) -> bool {
     build::expressions(&relation.node).into_iter().any(is_correlated) || relation.inputs.iter().any(has_correlation)
 }
@@ -64,10 +68,19 @@ impl Decorrelated {
         Ok(self)
     }
 
+    /// Whether each condition that reads the subquery equates a value of it with one of the outer query.
+    pub(super) fn has_only_equalities(&self) -> bool {
+        self.conditions.iter().filter(|condition| is_inner(condition)).all(|condition| match &condition.kind {
+            ExprKind::Call("=" | "IS NOT DISTINCT FROM", sides) => {
+                !sides.iter().all(is_inner) && !sides.iter().all(is_correlated)
+            }
+            _ => false,
+        })
+    }
+
     /// Aggregates `values`. The inner side of each condition becomes another key, so an outer row matches whole groups.
     pub(super) fn group(self, binder: Binder, keys: &[usize], calls: &[AggregateCall]) -> Result<Self> {
         let Self { relation, mut conditions, mut values } = self;
-        let is_inner = |expr: &Expr| build::uses(expr, &|column| column < OUTER);
         let mut all_keys = keys.to_vec();
         for condition in conditions.iter_mut().filter(|condition| is_inner(condition)) {
             let sides = match &mut condition.kind {

@@ -7,6 +7,19 @@ use super::block::Block;
 use super::{Result, build};
 use crate::SqlError;
 
+/// The name of a comparison, and that of its negation.
+fn comparison(operator: &BinaryOperator) -> Option<(&'static str, &'static str)> {
+    Some(match operator {
+        BinaryOperator::Eq => ("=", "<>"),
+        BinaryOperator::NotEq => ("<>", "="),
+        BinaryOperator::Lt => ("<", ">="),
+        BinaryOperator::LtEq => ("<=", ">"),
+        BinaryOperator::Gt => (">", "<="),
+        BinaryOperator::GtEq => (">=", "<"),
+        _ => return None,
+    })
+}
+
 impl Block<'_> {
     pub(super) fn expr(&mut self, expr: &Syntax) -> Result<Expr> {
         let enclosing = self.binder;
@@ -82,12 +95,15 @@ impl Block<'_> {
                 (self.in_list(expr, items)?, *negated)
             }
             Syntax::In { expr, target: ast::InTarget::Subquery(query), negated, global: false } => {
-                (self.in_subquery(expr, query)?, *negated)
+                (self.any_subquery(expr, "=", query)?, *negated)
             }
-            Syntax::AnyOp { left, compare_op: BinaryOperator::Eq, right, is_some: _ }
-            | Syntax::AllOp { left, compare_op: BinaryOperator::NotEq, right } => {
-                let Syntax::Subquery(query) = &**right else { return Err(self.unsupported(expr)) };
-                (self.in_subquery(left, query)?, matches!(expr, Syntax::AllOp { .. }))
+            Syntax::AnyOp { left, compare_op, right, is_some: _ } | Syntax::AllOp { left, compare_op, right } => {
+                let is_all = matches!(expr, Syntax::AllOp { .. });
+                let (Syntax::Subquery(query), Some((operator, opposite))) = (&**right, comparison(compare_op)) else {
+                    return Err(self.unsupported(expr));
+                };
+                // `x > ALL (…)` is `NOT x <= ANY (…)`.
+                (self.any_subquery(left, if is_all { opposite } else { operator }, query)?, is_all)
             }
             Syntax::Exists { subquery, negated } => (self.exists(subquery)?, *negated),
             _ => return Err(self.unsupported(expr)),
@@ -157,10 +173,30 @@ impl Block<'_> {
             Eq | NotEq | Lt | LtEq | Gt | GtEq | Plus | Minus | Multiply | Divide | Modulo | StringConcat => {
                 self.apply(&operator.to_string(), &[left, right])
             }
+            BinaryOperator::Overlaps => {
+                let ([start, end], [other_start, other_end]) = (self.period(left)?, self.period(right)?);
+                binder.and(vec![binder.call("<=", vec![start, other_end])?, binder.call(">=", vec![end, other_start])?])
+            }
             _ => Err(binder
                 .unsupported(format!("the operator {operator}"))
                 .hint("write it with comparisons, AND and OR")),
         }
+    }
+
+    /// The earlier and the later end of `(time, time)` or `(time, interval)`.
+    fn period(&mut self, pair: &Syntax) -> Result<[Expr; 2]> {
+        let binder = self.binder.at_expr(pair);
+        let Ok([first, mut second]) = <[Expr; 2]>::try_from(self.exprs(binder.row_items(pair)?)?) else {
+            return Err(binder
+                .error("OVERLAPS needs a period on each side")
+                .hint("write (start, end) or (start, interval)"));
+        };
+        if matches!(second.ty, DataType::IntervalMillis | DataType::IntervalMonths) {
+            second = binder.call("+", vec![binder.copy(&first)?, second])?;
+        }
+        let is_ordered = binder.call("<=", vec![binder.copy(&first)?, binder.copy(&second)?])?;
+        let either = |a, b| binder.call("CASE", vec![binder.copy(&is_ordered)?, binder.copy(a)?, binder.copy(b)?]);
+        Ok([either(&first, &second)?, either(&second, &first)?])
     }
 
     fn between(&mut self, value: &Syntax, low: &Syntax, high: &Syntax) -> Result<Expr> {
@@ -185,7 +221,11 @@ impl Block<'_> {
         let mut alternatives = Vec::new();
         for item in items {
             let binder = self.binder.at_expr(item);
-            alternatives.push(binder.and(binder.equalities(&values, &self.exprs(binder.row_items(item)?)?)?)?);
+            alternatives.push(binder.and(binder.comparisons(
+                &values,
+                "=",
+                &self.exprs(binder.row_items(item)?)?,
+            )?)?);
         }
         self.binder.or(alternatives)
     }

@@ -28,7 +28,14 @@ impl Source {
 /// An item of `FROM`. The parts that depend on the items before it are not bound yet.
 pub(super) enum Factor<'a> {
     Table { source: Box<Source>, as_of: Option<&'a ast::Expr> },
-    Unnest { arguments: &'a [ast::FunctionArg], alias: Option<&'a ast::TableAlias> },
+    Unnest(UnnestCall<'a>),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct UnnestCall<'a> {
+    pub(super) arguments: &'a [ast::FunctionArg],
+    pub(super) alias: Option<&'a ast::TableAlias>,
+    pub(super) with_ordinality: bool,
 }
 
 pub(super) fn position(factor: &TableFactor) -> Span {
@@ -91,7 +98,7 @@ impl Binder<'_> {
                 inheritance,
             } => {
                 self.refuse(&[
-                    (*with_ordinality, "WITH ORDINALITY"),
+                    (*with_ordinality && args.is_none(), "WITH ORDINALITY"),
                     (sample.is_some(), "TABLESAMPLE"),
                     (!with_hints.is_empty() || !index_directives.is_empty(), "this form of hint"),
                     (!partitions.is_empty() || json_path.is_some() || inheritance.is_some(), "reading part of a table"),
@@ -100,7 +107,12 @@ impl Binder<'_> {
                     (None, None) => None,
                     (None, Some(ast::TableVersion::ForSystemTimeAsOf(time))) => Some(time),
                     (Some(ast::TableFunctionArgs { args, settings: None }), None) => {
-                        return self.table_function(&syntax::function_name(name), args, alias.as_ref());
+                        return self.table_function(
+                            &syntax::function_name(name),
+                            args,
+                            alias.as_ref(),
+                            *with_ordinality,
+                        );
                     }
                     _ => {
                         return Err(self
@@ -122,8 +134,7 @@ impl Binder<'_> {
             }
             TableFactor::TableFunction { expr, alias } => return self.table_call(expr, alias.as_ref()),
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
-                self.refuse(&[(*with_ordinality, "WITH ORDINALITY")])?;
-                return self.table_function(&syntax::function_name(name), args, alias.as_ref());
+                return self.table_function(&syntax::function_name(name), args, alias.as_ref(), *with_ordinality);
             }
             _ => return Err(self.unsupported("this kind of table").hint("write a name or a subquery")),
         };
@@ -148,7 +159,7 @@ impl Binder<'_> {
         };
         let call = binder.call_syntax(function)?;
         binder.check_plain(&call)?;
-        binder.table_function(&call.name, call.arguments, alias)
+        binder.table_function(&call.name, call.arguments, alias, false)
     }
 
     fn table_function<'e>(
@@ -156,10 +167,12 @@ impl Binder<'_> {
         name: &str,
         arguments: &'e [ast::FunctionArg],
         alias: Option<&'e ast::TableAlias>,
+        with_ordinality: bool,
     ) -> Result<Factor<'e>> {
+        self.refuse(&[(with_ordinality && name != "UNNEST", "WITH ORDINALITY")])?;
         match (name, arguments) {
             ("TABLE", [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(call))]) => self.table_call(call, alias),
-            ("UNNEST", _) => Ok(Factor::Unnest { arguments, alias }),
+            ("UNNEST", _) => Ok(Factor::Unnest(UnnestCall { arguments, alias, with_ordinality })),
             _ => self.aliased(self.window_function(name, arguments)?, alias, None),
         }
     }

@@ -6,12 +6,12 @@ use perennial_sql_expr::{DataType, Expr, Field};
 use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator};
 
 use super::block::{Block, Clause};
-use super::from::{self, Factor, Source};
+use super::from::{self, Factor, Source, UnnestCall};
 use super::scope::{Scope, Visible};
 use super::{Binder, Result, build, syntax};
 use crate::SqlError;
 use crate::calls::JoinKind;
-use crate::logical::Node;
+use crate::logical::{Node, Relation};
 
 impl Binder<'_> {
     /// Joins the items from left to right. As in Flink, a comma has the precedence of `CROSS JOIN`.
@@ -67,9 +67,7 @@ impl Binder<'_> {
         constraint: &JoinConstraint,
     ) -> Result<Source> {
         match (left, self.factor(factor)?) {
-            (left, Factor::Unnest { arguments, alias }) => {
-                self.unnest(self.or_unit(left)?, arguments, alias, kind, constraint)
-            }
+            (left, Factor::Unnest(call)) => self.unnest(self.or_unit(left)?, call, kind, constraint),
             (None, Factor::Table { source, as_of: None }) => Ok(*source),
             (None, Factor::Table { .. }) => Err(self
                 .unsupported("FOR SYSTEM_TIME AS OF on the first table")
@@ -77,9 +75,11 @@ impl Binder<'_> {
             (Some(Source { mut relation, scope }), Factor::Table { source: right, as_of }) => {
                 let time = as_of.map(|time| self.scalar(time, &scope, "FOR SYSTEM_TIME AS OF")).transpose()?;
                 let as_of = time.map(|time| self.materialize_one(&mut relation, time)).transpose()?;
+                let ttls = [self.ttl_of(&scope), self.ttl_of(&right.scope)];
                 let (scope, condition) =
                     self.constrain(scope, right.scope.shifted(relation.columns.len()), kind, constraint)?;
-                Ok(Source { relation: self.join(kind, [relation, right.relation], condition, as_of)?, scope })
+                let joined = self.join(kind, [relation, right.relation], condition, as_of)?;
+                Ok(Source { relation: Relation { ttls, ..joined }, scope })
             }
         }
     }
@@ -150,15 +150,14 @@ impl Binder<'_> {
     fn unnest(
         self,
         left: Source,
-        arguments: &[ast::FunctionArg],
-        alias: Option<&ast::TableAlias>,
+        UnnestCall { arguments, alias, with_ordinality }: UnnestCall,
         kind: JoinKind,
         constraint: &JoinConstraint,
     ) -> Result<Source> {
         let [argument] = *self.positional(arguments)? else {
             return Err(self.error("UNNEST takes one argument").hint("write one UNNEST for each collection"));
         };
-        let collection = self.scalar(argument, &left.scope, "UNNEST")?;
+        let mut collection = self.scalar(argument, &left.scope, "UNNEST")?;
         let mut added = match &collection.ty {
             DataType::Map(key, value) => {
                 vec![Field::new("KEY", (**key).clone()), Field::new("VALUE", (**value).clone())]
@@ -174,6 +173,10 @@ impl Binder<'_> {
                 return Err(error.hint("SPLIT makes an array of a string"));
             }
         };
+        if with_ordinality {
+            added.push(Field::new("ORDINALITY", DataType::Int));
+            collection = self.call("WITH ORDINALITY", vec![collection])?;
+        }
         let right = self.alias(Scope::of(&added), alias)?.shifted(left.relation.columns.len());
         added.iter_mut().zip(&right.columns).for_each(|(field, column)| field.name.clone_from(&column.name));
         let (scope, condition) = self.constrain(left.scope, right, kind, constraint)?;

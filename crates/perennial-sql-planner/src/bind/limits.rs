@@ -62,7 +62,7 @@ impl Binder<'_> {
         self.check_columns(columns.len())?;
         self.charge(own_size(&node, &columns))?;
         super::build::make_unique(&mut columns);
-        let relation = Relation { node, inputs, columns, span: self.span };
+        let relation = Relation { node, inputs, columns, span: self.span, ttls: [None; 2] };
         self.check(operations(&relation), OPERATIONS_MAX, "operations")?;
         self.check(relation_depth(&relation), DEPTH_MAX, "consecutive operations")?;
         Ok(relation)

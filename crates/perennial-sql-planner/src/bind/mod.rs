@@ -29,6 +29,7 @@ mod tests;
 mod window;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use perennial_sql_expr::{Expr, Field};
 use sqlparser::ast;
@@ -75,13 +76,15 @@ struct Binder<'a> {
     outer: &'a [&'a Scope],
     /// The rows go to another query, which cannot observe their order.
     is_nested: bool,
+    /// The tables of the current `FROM` that a hint gives a TTL.
+    ttls: &'a [(String, Duration)],
     /// The position of the errors and operations that it creates.
     span: Span,
 }
 
 impl<'a> Binder<'a> {
     fn new(catalog: Option<&'a Catalog>, budget: &'a Budget) -> Self {
-        Self { catalog, budget, common_tables: &[], outer: &[], is_nested: false, span: Span::default() }
+        Self { catalog, budget, common_tables: &[], outer: &[], is_nested: false, ttls: &[], span: Span::default() }
     }
 
     /// Moves to a position, if that is known.
@@ -99,6 +102,12 @@ impl<'a> Binder<'a> {
 
     fn nested(self) -> Self {
         Self { is_nested: true, ..self }
+    }
+
+    /// The hinted TTL of an input that consists of one table.
+    fn ttl_of(self, input: &Scope) -> Option<Duration> {
+        let [[.., name]] = *input.tables() else { return None };
+        self.ttls.iter().rfind(|(table, _)| table == name).map(|(_, ttl)| *ttl)
     }
 
     fn error(self, message: impl Into<String>) -> SqlError {

@@ -6,15 +6,20 @@ use sqlparser::ast::{self, Ident, SelectItem};
 use super::block::{Block, Clause, Deferred, Output};
 use super::from::Source;
 use super::order::Ordering;
+use super::scope::Scope;
 use super::stage::Stage;
 use super::{Binder, Result, syntax};
 use crate::SqlError;
 use crate::logical::Relation;
+use crate::parse::query::hints;
 
 impl Binder<'_> {
     pub(super) fn select(self, select: &ast::Select, ordering: &Ordering) -> Result<Relation> {
         let keys = self.check_clauses(select)?;
-        let Source { relation, scope } = self.nested().from(&select.from)?;
+        let ttls = hints::state_ttls(&select.optimizer_hints)?;
+        let hinted = Binder { ttls: &ttls, ..self.nested() };
+        let Source { relation, scope } = hinted.from(&select.from)?;
+        let is_distinct = matches!(select.distinct, Some(ast::Distinct::Distinct));
         let mut block = Block { windows: &select.named_window, ..Block::new(self, &scope, Clause::Select) };
         let explain = |error| explain_alias(error, &select.projection);
         let outputs = block.select_list(&select.projection).map_err(explain)?;
@@ -33,8 +38,10 @@ impl Binder<'_> {
             block.placeholders.iter().find(|each| !matches!(each.value, Deferred::Over(_) | Deferred::Subquery(_)));
         let grouped_at =
             keys.first().or(select.having.as_ref()).map(syntax::position).or(aggregate.map(|each| each.span));
+        hinted.check_ttls(&scope, grouped_at.is_some() || is_distinct)?;
         if let Some(span) = grouped_at {
             stage.group(self.at(span), &grouping)?;
+            stage.relation.ttls = [hinted.ttl_of(&scope), None];
         }
         if let Some((binder, condition)) = having {
             stage.filter(binder, condition)?;
@@ -43,10 +50,25 @@ impl Binder<'_> {
         if let Some((binder, condition)) = qualify {
             stage.filter(binder, condition)?;
         }
-        if matches!(select.distinct, Some(ast::Distinct::Distinct)) {
+        if is_distinct {
             stage.distinct(ordering, &order)?;
+            stage.relation.ttls = [hinted.ttl_of(&scope), None];
         }
         stage.finish(ordering, &order)
+    }
+
+    /// Refuses a `STATE_TTL` hint that would have no effect.
+    fn check_ttls(self, from: &Scope, is_grouped: bool) -> Result<()> {
+        let names: Vec<&String> = from.tables().into_iter().filter_map(<[String]>::last).collect();
+        if let Some((name, _)) = self.ttls.iter().find(|(name, _)| !names.contains(&name)) {
+            return Err(self.error(format!("STATE_TTL names `{name}`, which is not in FROM")).suggest(name, names));
+        }
+        if !self.ttls.is_empty() && names.len() == 1 && !is_grouped {
+            return Err(self
+                .error("STATE_TTL needs a join or GROUP BY in its SELECT")
+                .hint("use SET 'table.exec.state.ttl'"));
+        }
+        Ok(())
     }
 
     /// Refuses the clauses of other dialects, and returns the items of `GROUP BY`.
@@ -62,7 +84,7 @@ impl Binder<'_> {
             qualify: _,
             window_before_qualify: _,
             top_before_distinct: _,
-            optimizer_hints,
+            optimizer_hints: _,
             distinct,
             select_modifiers,
             top,
@@ -83,7 +105,7 @@ impl Binder<'_> {
         }
         self.refuse(&[
             (matches!(distinct, Some(ast::Distinct::On(_))), "DISTINCT ON"),
-            (!optimizer_hints.is_empty() || select_modifiers.is_some() || value_table_mode.is_some(), "a modifier"),
+            (select_modifiers.is_some() || value_table_mode.is_some(), "a modifier"),
             (top.is_some(), "TOP"),
             (exclude.is_some(), "EXCLUDE"),
             (into.is_some(), "SELECT INTO"),

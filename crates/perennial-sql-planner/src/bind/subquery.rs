@@ -1,5 +1,6 @@
 //! Subqueries in expressions, as joins.
 
+use perennial_sql_expr::functions::is_deterministic;
 use perennial_sql_expr::{DataType, Expr};
 use sqlparser::ast;
 
@@ -9,6 +10,7 @@ use super::stage::Stage;
 use super::{Binder, Result, build};
 use crate::calls::{AggregateCall, AggregateFunction, JoinKind};
 use crate::logical::{Node, Relation};
+use crate::table::ColumnKind;
 
 #[derive(PartialEq)]
 pub(super) struct Subquery {
@@ -21,8 +23,8 @@ pub(super) struct Subquery {
 pub(super) enum Test {
     Scalar,
     Exists,
-    /// With the left side, in terms of outer columns.
-    In(Vec<Expr>),
+    /// The left side, in terms of outer columns, and its comparison. `IN` is `= ANY`.
+    Any(Vec<Expr>, &'static str),
 }
 
 impl Block<'_> {
@@ -47,9 +49,16 @@ impl Block<'_> {
         self.defer(Deferred::Subquery(Subquery { relation, test: Test::Exists }), DataType::Boolean, self.binder.span)
     }
 
-    pub(super) fn in_subquery(&mut self, left: &ast::Expr, query: &ast::Query) -> Result<Expr> {
+    pub(super) fn any_subquery(
+        &mut self,
+        left: &ast::Expr,
+        operator: &'static str,
+        query: &ast::Query,
+    ) -> Result<Expr> {
         let left = self.exprs(self.binder.row_items(left)?)?;
-        let test = Test::In(left.iter().map(|value| value.remap(&|column| OUTER + column)).collect());
+        self.binder
+            .refuse(&[(left.len() > 1 && operator != "=", "this comparison of several columns with ANY or ALL")])?;
+        let test = Test::Any(left.iter().map(|value| value.remap(&|column| OUTER + column)).collect(), operator);
         let relation = self.subquery(query)?;
         self.defer(Deferred::Subquery(Subquery { relation, test }), DataType::Boolean, self.binder.span)
     }
@@ -91,6 +100,22 @@ fn has_window(relation: &Relation) -> bool {
     matches!(relation.node, Node::Window { .. }) || relation.inputs.iter().any(has_window)
 }
 
+/// Whether two copies of it end with the same rows, whenever and in whatever order their input arrives.
+fn is_repeatable(relation: &Relation) -> bool {
+    use AggregateFunction::{Count, Max, Min};
+    let is_repeatable_itself = match &relation.node {
+        Node::Scan(table) => table.columns.iter().all(|column| match &column.kind {
+            ColumnKind::Computed(expr) => is_deterministic(expr),
+            _ => true,
+        }),
+        Node::Aggregate { calls, .. } => calls.iter().all(|call| matches!(call.function, Count | Min | Max)),
+        Node::Window { .. } | Node::RowNumber { .. } | Node::Over { .. } | Node::Sort { .. } => false,
+        Node::Join { as_of: Some(_), .. } => false,
+        node => build::expressions(node).into_iter().all(is_deterministic),
+    };
+    is_repeatable_itself && relation.inputs.iter().all(is_repeatable)
+}
+
 /// Whether it is an aggregate without `GROUP BY` and `HAVING`.
 fn is_global_aggregate(relation: &Relation) -> bool {
     match &relation.node {
@@ -102,13 +127,16 @@ fn is_global_aggregate(relation: &Relation) -> bool {
 
 impl Binder<'_> {
     /// Compares two rows field by field.
-    pub(super) fn equalities(self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>> {
+    pub(super) fn comparisons(self, left: &[Expr], operator: &str, right: &[Expr]) -> Result<Vec<Expr>> {
         if left.len() != right.len() {
             let error =
                 self.error(format!("the sides of the comparison have {} and {} columns", left.len(), right.len()));
             return Err(error.hint("give both the same number of columns"));
         }
-        left.iter().zip(right).map(|(left, right)| self.call("=", vec![self.copy(left)?, self.copy(right)?])).collect()
+        left.iter()
+            .zip(right)
+            .map(|(left, right)| self.call(operator, vec![self.copy(left)?, self.copy(right)?]))
+            .collect()
     }
 }
 
@@ -121,11 +149,11 @@ impl Stage<'_> {
             return Ok(());
         }
         let mut rows = binder.decorrelate(&subquery.relation)?;
-        if let Test::In(left) = &subquery.test {
-            for equal in binder.equalities(left, &rows.values)? {
+        if let Test::Any(left, operator) = &subquery.test {
+            for holds in binder.comparisons(left, operator, &rows.values)? {
                 // A comparison with null makes NOT IN unknown, which removes the row as a match does.
                 let condition =
-                    if negated { binder.not_if(true, binder.call("IS FALSE", vec![equal])?)? } else { equal };
+                    if negated { binder.not_if(true, binder.call("IS FALSE", vec![holds])?)? } else { holds };
                 rows.conditions.push(condition);
             }
         }
@@ -138,10 +166,10 @@ impl Stage<'_> {
             Test::Scalar => Ok(self.single_row(binder, relation)?.pop().unwrap_or(build::null(DataType::Null))),
             Test::Exists if is_global_aggregate(relation) => Ok(build::boolean(true)),
             Test::Exists => self.has_rows(binder, binder.decorrelate(relation)?),
-            Test::In(left) => {
+            Test::Any(left, operator) => {
                 let own = left.iter().map(|value| self.lower_outer(value)).collect::<Result<Vec<_>>>()?;
                 if is_global_aggregate(relation) {
-                    return binder.and(binder.equalities(&own, &self.single_row(binder, relation)?)?);
+                    return binder.and(binder.comparisons(&own, operator, &self.single_row(binder, relation)?)?);
                 }
                 if left.len() > 1 {
                     let error = binder.unsupported("IN with several columns as a value or under OR");
@@ -152,7 +180,7 @@ impl Stage<'_> {
                     let conditions = conditions(&rows.values)?;
                     self.has_rows(binder, rows.filter(binder, conditions)?)
                 };
-                let found = any(&|values| binder.equalities(left, values))?;
+                let found = any(&|values| binder.comparisons(left, operator, values))?;
                 let right_is_null = any(&|values| Ok(vec![binder.call("IS NULL", values.to_vec())?]))?;
                 let left_is_null = binder.and(vec![binder.call("IS NULL", own)?, any(&|_| Ok(Vec::new()))?])?;
                 let unknown =
@@ -190,6 +218,7 @@ impl Stage<'_> {
     fn aggregates(&mut self, binder: Binder, rows: Decorrelated, calls: &[AggregateCall]) -> Result<Vec<Expr>> {
         // An uncorrelated count is null while it has no row. With 0, `x / (SELECT COUNT(*) …)` would fail at the start.
         let is_correlated = !rows.conditions.is_empty();
+        let rows = self.with_equalities_only(binder, rows)?;
         let results = self.join(binder, JoinKind::Left, rows.group(binder, &[], calls)?)?;
         let or_zero = |(result, call): (Expr, &AggregateCall)| match call.function {
             AggregateFunction::Count if is_correlated => binder.call("COALESCE", vec![result, build::bigint(0)]),
@@ -200,8 +229,38 @@ impl Stage<'_> {
 
     /// Joins a flag, not the count, so that the outer rows are updated only when the answer changes.
     fn has_rows(&mut self, binder: Binder, rows: Decorrelated) -> Result<Expr> {
+        let rows = self.with_equalities_only(binder, rows)?;
         let flag = Decorrelated { values: vec![build::boolean(true)], ..rows }.group(binder, &[0], &[])?;
         binder.call("IS TRUE", self.join(binder, JoinKind::Left, flag)?)
+    }
+
+    /// Prepares a subquery for [`Decorrelated::group`] if it has other conditions on this query than equalities: joins it with the
+    /// distinct values that these conditions read, which the outer rows then match.
+    fn with_equalities_only(&mut self, binder: Binder, rows: Decorrelated) -> Result<Decorrelated> {
+        if rows.has_only_equalities() || !is_repeatable(&self.relation) {
+            return Ok(rows);
+        }
+        let mut outer = Vec::new();
+        for condition in &rows.conditions {
+            condition.visit(&mut |part| {
+                if part.as_column().is_some_and(|column| column >= OUTER) {
+                    build::intern(&mut outer, part.clone());
+                }
+            });
+        }
+        let values = outer.iter().map(|column| self.lower_outer(column)).collect::<Result<Vec<_>>>()?;
+        let fields = values.iter().map(|value| build::field_for(value, &self.relation.columns)).collect();
+        let domain = binder.distinct(binder.project(binder.copy_relation(&self.relation)?, values, fields)?)?;
+        let width = rows.relation.columns.len();
+        let position = |column| outer.iter().position(|known| known.as_column() == Some(column));
+        let place = |column| position(column).map_or(column, |position| width + position);
+        let condition = binder.and(rows.conditions)?.remap(&place);
+        let same = |column: &Expr| binder.call("IS NOT DISTINCT FROM", vec![column.remap(&place), column.clone()]);
+        Ok(Decorrelated {
+            relation: binder.join(JoinKind::Inner, [rows.relation, domain], condition, None)?,
+            conditions: outer.iter().map(same).collect::<Result<_>>()?,
+            values: rows.values,
+        })
     }
 
     /// Returns the subquery's values over the result of the join.

@@ -102,13 +102,33 @@ fn columns(declaration: &Declaration) -> Result<Vec<Column>, SqlError> {
             }
             Content::Computed(expression) => {
                 let expr = bind::scalar(&expression.tree, &fields)?;
-                let expr = expr.remap(&|field| indexes.get(field).copied().unwrap_or(field));
+                let mut expr = expr.remap(&|field| indexes.get(field).copied().unwrap_or(field));
+                if declaration.watermark.as_ref().is_some_and(|(column, _)| column.value == name.value) {
+                    expr = in_milliseconds(expr);
+                }
                 (expr.ty.clone(), ColumnKind::Computed(expr))
             }
         };
         Ok(Column { name: name.value.clone(), ty, not_null: *not_null, kind, span: span(name.span) })
     };
     declaration.columns.iter().map(column).collect()
+}
+
+/// Limits the times that an event time parses to milliseconds, whatever their pattern: a watermark has no more digits.
+fn in_milliseconds(expr: Expr) -> Expr {
+    let parses = |part: &Expr| {
+        matches!(&part.kind, ExprKind::Call("TO_TIMESTAMP_LTZ", operands) if operands.len() == 3)
+            && part.ty != DataType::TimestampLtz(3)
+    };
+    let mut has_more_digits = false;
+    expr.visit(&mut |part| has_more_digits |= parses(part));
+    match expr.ty {
+        _ if parses(&expr) => Expr { ty: DataType::TimestampLtz(3), ..expr },
+        DataType::TimestampLtz(4..) if has_more_digits => {
+            Expr { kind: ExprKind::Call("CAST", vec![expr]), ty: DataType::TimestampLtz(3) }
+        }
+        _ => expr,
+    }
 }
 
 fn find<'a>(columns: &'a [Column], name: &Ident) -> Result<(usize, &'a Column), SqlError> {

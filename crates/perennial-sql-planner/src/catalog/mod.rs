@@ -72,6 +72,16 @@ impl Catalog {
         self.used.take();
     }
 
+    /// The number of tables and views that were ever created.
+    pub(crate) fn created(&self) -> u64 {
+        self.created
+    }
+
+    /// Drops those that were created after the first `count`.
+    pub(crate) fn drop_since(&mut self, count: u64) {
+        self.definitions.retain(|_, definition| definition.number <= count);
+    }
+
     fn visible(&self, path: &Path) -> Option<&Definition> {
         [true, false].into_iter().find_map(|is_temporary| self.definitions.get(&(path.clone(), is_temporary)))
     }

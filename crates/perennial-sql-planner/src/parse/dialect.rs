@@ -10,7 +10,7 @@ mod operand;
 pub(super) mod words;
 
 use sqlparser::ast;
-use sqlparser::dialect::Dialect;
+use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 
@@ -42,6 +42,10 @@ impl Dialect for FlinkDialect {
     }
 
     fn supports_group_by_expr(&self) -> bool {
+        true
+    }
+
+    fn supports_comment_optimizer_hint(&self) -> bool {
         true
     }
 
@@ -77,7 +81,14 @@ impl Dialect for FlinkDialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Parsed<u8>> {
+        if interval::is_at_qualifier(parser) {
+            return Some(Ok(self.prec_value(Precedence::DoubleColon)));
+        }
         (!words::is_operator(&parser.peek_token_ref().token)).then_some(Ok(0))
+    }
+
+    fn parse_infix(&self, parser: &mut Parser, left: &ast::Expr, _precedence: u8) -> Option<Parsed<ast::Expr>> {
+        interval::is_at_qualifier(parser).then(|| interval::difference(parser, left))
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Parsed<ast::Expr>> {

@@ -25,13 +25,26 @@ const RECURSION_MAX: usize = 256;
 /// A parser of one statement's tokens, which include whitespace and comments.
 pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>, SqlError> {
     let mut rewritten = Vec::new();
-    for TokenWithSpan { token, span } in tokens {
+    let mut tokens = tokens.into_iter();
+    while let Some(TokenWithSpan { token, span }) = tokens.next() {
+        let follows_select = rewritten.last().is_some_and(|last: &TokenWithSpan| words::is_any(&last.token, "SELECT"));
+        let starts_query = words::is_any(&token, "TABLE")
+            && expects_query(&rewritten)
+            && tokens
+                .as_slice()
+                .iter()
+                .find(|next| !matches!(next.token, Token::Whitespace(_)))
+                .is_some_and(|next| matches!(next.token, Token::Word(_)) && !words::is_reserved(&next.token));
         let mut push = |token| rewritten.push(TokenWithSpan::new(token, span));
         match token {
             Token::Whitespace(Whitespace::MultiLineComment(text)) => {
-                hints::tokens(&text, span)?.into_iter().for_each(push)
+                hints::tokens(&text, span, follows_select)?.into_iter().for_each(push)
             }
             Token::Whitespace(_) | Token::EOF => {}
+            // `sqlparser` reads neither hints nor a position in `TABLE t`.
+            _ if starts_query => {
+                [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")].into_iter().for_each(push)
+            }
             // The end of `ARRAY<ARRAY<INT>>`.
             Token::ShiftRight => [Token::Gt, Token::Gt].into_iter().for_each(push),
             Token::Word(word) if word.value.chars().count() > NAME_MAX => {
@@ -46,6 +59,15 @@ pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>, SqlE
     }
     check_depth(&rewritten)?;
     Ok(unchecked_parser(rewritten))
+}
+
+/// Whether `TABLE` after these tokens can only begin a query, and is neither a table function nor the argument of one.
+fn expects_query(before: &[TokenWithSpan]) -> bool {
+    match before {
+        [] => true,
+        [.., word, last] if last.token == Token::LParen => words::is_any(&word.token, "FROM JOIN AS IN EXISTS"),
+        [.., last] => words::is_any(&last.token, "AS UNION ALL INTERSECT EXCEPT"),
+    }
 }
 
 fn unchecked_parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {

@@ -16,6 +16,8 @@ const BUILT_IN_ONLY: &str = "Java and Python code cannot run here; SHOW FUNCTION
 
 pub(crate) enum Command {
     CreateTable(Target, Box<Declaration>, Option<Like>),
+    /// With the text of the query.
+    CreateTableAs(Target, Box<Declaration>, Box<ast::Query>, String),
     CreateView(Target, Vec<Ident>, Box<ast::Query>),
     CreateDatabase(Target),
     /// With its default database.
@@ -28,7 +30,7 @@ pub(crate) enum Command {
     UseCatalog(ObjectName),
     UseDatabase(ObjectName),
     Set(TableOption),
-    Reset(Option<(String, Span)>),
+    Reset(Option<String>),
     Show(Listing, Option<Filter>),
     ShowCreate(Object, ObjectName),
     ShowJobs,
@@ -112,7 +114,7 @@ fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
     let (verb, rest) = text.split_once(char::is_whitespace)?;
     let rest = Some(rest.trim()).filter(|rest| rest.starts_with(char::is_alphabetic) && !rest.contains('\n'))?;
     match (verb.to_ascii_uppercase().as_str(), rest.split_once('=')) {
-        ("RESET", None) => Some(Command::Reset(Some((rest.to_owned(), *span)))),
+        ("RESET", None) => Some(Command::Reset(Some(rest.to_owned()))),
         ("SET", Some((key, value))) => {
             let value = value.trim();
             let quoted = value.strip_prefix('\'').and_then(|value| value.strip_suffix('\''));
@@ -145,7 +147,9 @@ fn command(cursor: &mut Cursor) -> Result<Command, SqlError> {
         "STOP" => stop,
         "USE" => use_namespace,
         "SET" => set,
-        "RESET" => |cursor| Ok(Command::Reset((!cursor.is_at(&Token::EOF)).then(|| cursor.string()).transpose()?)),
+        "RESET" => |cursor| {
+            Ok(Command::Reset((!cursor.is_at(&Token::EOF)).then(|| cursor.string()).transpose()?.map(|(key, _)| key)))
+        },
         "HELP" => |_| Ok(Command::Help),
         "QUIT" | "EXIT" => |_| Ok(Command::Quit),
         _ => return cursor.with_text(pipeline).map(|(pipeline, text)| Command::Run { pipeline, text, explain: false }),
@@ -179,7 +183,14 @@ fn target(cursor: &mut Cursor, verb: &str, condition: &str) -> Result<(Object, T
 fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
     let (object, target) = target(cursor, "CREATE", "IF NOT EXISTS")?;
     match object {
-        Object::Table => table::table(cursor).map(|(table, like)| Command::CreateTable(target, Box::new(table), like)),
+        Object::Table => {
+            let (table, like) = table::table(cursor)?;
+            if like.is_some() || !cursor.accept("AS") {
+                return Ok(Command::CreateTable(target, Box::new(table), like));
+            }
+            let (query, text) = cursor.with_text(Cursor::query)?;
+            Ok(Command::CreateTableAs(target, Box::new(table), query, text))
+        }
         Object::View => {
             let columns = column_list(cursor)?;
             cursor.comment()?;

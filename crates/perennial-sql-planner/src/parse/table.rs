@@ -1,6 +1,6 @@
 //! The syntax of `CREATE TABLE`, after the name.
 
-use perennial_sql_expr::DataType;
+use perennial_sql_expr::{DataType, Field};
 use sqlparser::ast::{self, Ident, ObjectName};
 use sqlparser::tokenizer::Token;
 
@@ -85,7 +85,6 @@ pub(super) fn table(cursor: &mut Cursor) -> Result<(Declaration, Option<Like>), 
         table.partitioned_by = cursor.list(Cursor::identifier)?;
     }
     table.options = options(cursor)?;
-    cursor.refuse("CREATE TABLE", "AS", "create the table with its columns, then use INSERT INTO")?;
     Ok((table, cursor.accept("LIKE").then(|| like(cursor)).transpose()?))
 }
 
@@ -213,6 +212,22 @@ impl Declaration {
         };
         self.columns.push(ColumnDeclaration { name, content, not_null, comment: cursor.comment()? });
         Ok(())
+    }
+
+    /// Adds the columns of the query of `CREATE TABLE AS`. As in Flink, they follow the other declared ones, and keep a declared type.
+    pub(crate) fn add_columns(&mut self, fields: &[Field]) {
+        for Field { name, ty } in fields {
+            let column = match self.columns.iter().position(|column| column.name.value == *name) {
+                Some(declared) => self.columns.remove(declared),
+                None => ColumnDeclaration {
+                    name: Ident::new(name),
+                    content: Content::Stored { ty: ty.clone(), type_text: ty.to_string(), metadata: None },
+                    not_null: false,
+                    comment: None,
+                },
+            };
+            self.columns.push(column);
+        }
     }
 
     /// What follows the name in a `CREATE TABLE` that needs no other table.

@@ -5,6 +5,7 @@
 //! stateless steps are shared. Stateful steps are not: an edit to one of their users would leave the other without state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use perennial_sql_expr::Field;
 
@@ -12,8 +13,9 @@ use super::tree::Tree;
 use crate::physical::{JoinStrategy, Operator, Step, TopN};
 use crate::table::Table;
 
-pub(super) fn assemble(trees: Vec<Tree>) -> Vec<Step> {
-    let mut graph = Graph::default();
+/// `ttl` applies wherever no hint sets one.
+pub(super) fn assemble(trees: Vec<Tree>, ttl: Option<Duration>) -> Vec<Step> {
+    let mut graph = Graph { ttl, ..Graph::default() };
     for tree in trees {
         let sink = if let Operator::Sink(table) = &tree.operator { table.name.clone() } else { "select".to_owned() };
         let query = unique(&mut graph.queries, &sink);
@@ -26,6 +28,7 @@ pub(super) fn assemble(trees: Vec<Tree>) -> Vec<Step> {
 
 #[derive(Default)]
 struct Graph {
+    ttl: Option<Duration>,
     steps: Vec<Step>,
     queries: BTreeSet<String>,
     /// The operators of each kind in the current query so far.
@@ -34,7 +37,7 @@ struct Graph {
 
 impl Graph {
     fn add(&mut self, tree: Tree, query: &str) -> usize {
-        let Tree { operator, inputs, mut columns, changes, .. } = tree;
+        let Tree { operator, mut inputs, mut columns, changes, ttls, .. } = tree;
         let kind = kind(&operator);
         let uid = if matches!(operator, Operator::Sink(_) | Operator::Collect) {
             format!("{query}/{kind}")
@@ -42,8 +45,15 @@ impl Graph {
             make_names_unique(&mut columns);
             format!("{query}/{kind}-{}", self.numbers.entry(kind).and_modify(|number| *number += 1).or_insert(1))
         };
+        // A `Normalize` that expired earlier than its consumer would not retract the rows that the consumer still has.
+        for (input, hinted) in inputs.iter_mut().zip(ttls.into_iter().cycle()) {
+            if input.operator.is_stateless() || matches!(input.operator, Operator::Normalize(_)) {
+                input.ttls = [hinted; 2];
+            }
+        }
         let inputs = inputs.into_iter().map(|input| self.add(input, query)).collect();
-        let step = Step { operator, inputs, columns, changes, uid };
+        let ttls = ttls.map(|hinted| hinted.or(self.ttl).filter(|ttl| !ttl.is_zero()));
+        let step = Step { operator, inputs, columns, changes, uid, ttls };
         self.steps.iter().position(|earlier| can_share(earlier, &step)).unwrap_or_else(|| {
             self.steps.push(step);
             self.steps.len() - 1

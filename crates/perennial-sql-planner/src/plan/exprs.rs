@@ -147,7 +147,7 @@ fn is_null(expr: &Expr, nulls: &Range<usize>) -> bool {
         ExprKind::Call("AND" | "OR", _) => operands.all(|null| null),
         ExprKind::Call(
             "=" | "<>" | "<" | "<=" | ">" | ">=" | "+" | "-" | "*" | "/" | "%" | "MOD" | "NEGATE" | "||" | "NOT"
-            | "CAST" | "LIKE" | "UPPER" | "LOWER",
+            | "CAST" | "AS TIME" | "LIKE" | "UPPER" | "LOWER",
             _,
         ) => operands.any(|null| null),
         _ => false,

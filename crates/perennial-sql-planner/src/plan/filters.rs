@@ -50,9 +50,13 @@ fn push(mut relation: Relation, mut conditions: Vec<Condition>) -> Relation {
     let blamed = conditions.iter().min_by_key(|condition| is_deterministic(&condition.expr));
     let span = blamed.map_or(relation.span, |condition| condition.span);
     match conjunction(conditions.into_iter().map(|condition| condition.expr)) {
-        Some(all) => {
-            Relation { node: Node::Filter(all), columns: relation.columns.clone(), inputs: vec![relation], span }
-        }
+        Some(all) => Relation {
+            node: Node::Filter(all),
+            columns: relation.columns.clone(),
+            inputs: vec![relation],
+            span,
+            ttls: [None; 2],
+        },
         None => relation,
     }
 }

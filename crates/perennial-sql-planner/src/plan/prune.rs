@@ -5,7 +5,8 @@ use perennial_sql_expr::Expr;
 use super::exprs::{self, Columns};
 use super::tree::Tree;
 use crate::calls::{AggregateCall, JoinKind};
-use crate::physical::{Calc, Join, JoinStrategy, Operator, Time, Windowing};
+use crate::physical::{Aggregate, Calc, Join, JoinStrategy, Operator, Source, Time, WindowAggregate, Windowing};
+use crate::table::ColumnKind;
 
 pub(super) fn prune(tree: Tree) -> Tree {
     let all = tree.all_columns();
@@ -21,6 +22,14 @@ fn narrow(mut tree: Tree, required: &Columns) -> Tree {
 
     // Columns of the inputs, numbered as in a join condition.
     let mut read: Columns = required.range(..forwarded).copied().collect();
+    // These store something for each arrival of a row, and a retraction has to find that of its own row.
+    if matches!(
+        tree.operator,
+        Operator::Lookup(_)
+            | Operator::WindowAggregate(WindowAggregate { windowing: Windowing::Assign(_, Time::Processing), .. })
+    ) {
+        read.extend(tree.inputs.iter().filter(|input| input.is_updating()).flat_map(identifying_columns));
+    }
     let mut references = References::of(&mut tree.operator);
     read.extend(references.columns(left_width));
     outputs.extend(read.range(..forwarded));
@@ -38,6 +47,31 @@ fn narrow(mut tree: Tree, required: &Columns) -> Tree {
         inputs.map(|(side, input)| narrow(input, if is_join && side == 1 { &right } else { &left })).collect();
     retain(&mut tree.columns, 0, &outputs);
     select(tree, required.iter().map(|column| position(&outputs, *column)).collect())
+}
+
+/// The columns that tell rows apart, as far as the tree still has them.
+fn identifying_columns(tree: &Tree) -> Columns {
+    let of_input = |side: usize| tree.inputs.get(side).map(identifying_columns).unwrap_or_default();
+    match &tree.operator {
+        Operator::Source(Source { table, .. }) if table.primary_key.is_empty() => {
+            let columns = table.columns.iter().zip(0..tree.width());
+            columns.filter(|(column, _)| column.kind == ColumnKind::Physical).map(|(_, index)| index).collect()
+        }
+        Operator::Source(source) => source.table.primary_key.iter().copied().collect(),
+        Operator::Aggregate(Aggregate { keys, .. }) => (0..keys.len()).collect(),
+        Operator::WindowAggregate(_) => tree.all_columns(),
+        Operator::Calc(calc) => {
+            let below = of_input(0);
+            let is_copy = |expr: &Expr| expr.operands().is_empty() && !exprs::reads([expr]).is_disjoint(&below);
+            calc.projection.iter().enumerate().filter(|(_, expr)| is_copy(expr)).map(|(index, _)| index).collect()
+        }
+        Operator::Join(_) => {
+            let left_width = tree.inputs.first().map_or(0, Tree::width);
+            let right = of_input(1).into_iter().map(|column| column + left_width);
+            of_input(0).into_iter().chain(right).filter(|column| *column < tree.width()).collect()
+        }
+        _ => of_input(0),
+    }
 }
 
 /// Projects the tree to these columns, and merges the `Calc`s at its top.

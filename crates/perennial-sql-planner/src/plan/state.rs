@@ -3,8 +3,9 @@
 use super::explain::duration;
 use super::exprs;
 use crate::calls::{AggregateCall, AggregateFunction, Frame};
-use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time};
+use crate::physical::{Aggregate, Join, JoinStrategy, Operator, Plan, Step, Time};
 use crate::table::Changes;
+use crate::updates::{Expiry, expiry};
 
 const UNTIL_WINDOW_ENDS: &str = "until the window ends";
 
@@ -20,47 +21,6 @@ impl Plan {
         Some(format!("{}; {place}; kept {}", self.contents(step)?, self.retention(step)))
     }
 
-    /// What is likely to become a problem when the job runs for long.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for step in &self.steps {
-            let Operator::Join(Join { strategy: JoinStrategy::Regular, keys, .. }) = &step.operator else { continue };
-            let uid = &step.uid;
-            if self.settings.state_ttl.is_none() {
-                warnings
-                    .push(format!("`{uid}` keeps both inputs forever: set 'table.exec.state.ttl', or add time bounds"));
-            }
-            if keys.is_empty() {
-                warnings.push(format!("`{uid}` has no equality to partition by, so one subtask compares all pairs"));
-            }
-        }
-        let assigns_by_clock =
-            |step: &Step| matches!(&step.operator, Operator::AssignWindows(assign) if assign.time == Time::Processing);
-        if self.steps.iter().any(assigns_by_clock) && self.settings.state_ttl.is_none() {
-            let warning = "only a GROUP BY directly above a processing-time window frees its state when the window ends: \
-                           for other uses, set 'table.exec.state.ttl' or use event time";
-            warnings.push(warning.to_owned());
-        }
-        warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
-        warnings
-    }
-
-    /// A subtask without a file is not idle by itself: the next file could have earlier rows, which would then be late.
-    fn idleness_warning(&self, step: &Step) -> Option<String> {
-        let Operator::Source(Source { table, .. }) = &step.operator else { return None };
-        let has_timeout = self.settings.idle_timeout.is_some_and(|timeout| !timeout.is_zero())
-            || table.option("scan.watermark.idle-timeout").is_some();
-        let is_serial = step.changes != Changes::InsertOnly
-            || table.option("scan.parallelism").is_some_and(|option| option.value == "1");
-        let is_monitored = table.option("source.monitor-interval").is_some();
-        (is_monitored && table.watermark.is_some() && !has_timeout && !is_serial).then(|| {
-            format!(
-                "at a parallelism above 1, the watermark of `{}` stops while a subtask gets no file: set 'table.exec.source.idle-timeout'",
-                table.name
-            )
-        })
-    }
-
     /// The columns by which a step's first input is partitioned.
     pub(super) fn key_names(&self, step: &Step) -> String {
         let keys = match &step.operator {
@@ -70,10 +30,16 @@ impl Plan {
             Operator::Over(over) => &over.partition,
             Operator::Deduplicate(rows) => &rows.keys,
             Operator::TopN(top) => &top.partition,
+            Operator::Lookup(_) if self.takes_updates(step) => &(0..self.input_columns(step, 0).len()).collect(),
             Operator::Join(join) => &join.keys.iter().map(|key| key.left).collect(),
             _ => &Vec::new(),
         };
         exprs::names(self.input_columns(step, 0), keys)
+    }
+
+    /// Whether any input of a step can retract rows.
+    pub(super) fn takes_updates(&self, step: &Step) -> bool {
+        step.inputs.iter().filter_map(|input| self.steps.get(*input)).any(|input| input.changes != Changes::InsertOnly)
     }
 
     fn contents(&self, step: &Step) -> Option<&'static str> {
@@ -92,6 +58,10 @@ impl Plan {
             Operator::TopN(top) if top.order.is_empty() && !retracts => "a row count",
             Operator::TopN(_) if !retracts => "the rows up to the last rank",
             Operator::TopN(_) | Operator::TemporalSort(_) | Operator::Materialize(_) => "all rows",
+            Operator::Lookup(_) if retracts => "each row with its matches",
+            Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) if retracts => {
+                "versions of the right row, and each left row with its match"
+            }
             Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) => {
                 "left rows and versions of the right row"
             }
@@ -101,13 +71,21 @@ impl Plan {
     }
 
     fn retention(&self, step: &Step) -> String {
-        let by_ttl = match self.settings.state_ttl {
+        let [by_ttl, of_right] = step.ttls.map(|ttl| match ttl {
             Some(ttl) => {
                 format!("for {} after the last write", duration(ttl.as_millis().try_into().unwrap_or(i64::MAX)))
             }
             None => "forever".to_owned(),
-        };
+        });
         match &step.operator {
+            Operator::Normalize(_) | Operator::Materialize(_) if expiry(&self.steps, step) == Expiry::Never => {
+                "forever".to_owned()
+            }
+            Operator::Aggregate(Aggregate { calls, .. })
+                if step.has_ttl() && keeps_values(calls, self.takes_updates(step)) =>
+            {
+                by_ttl + " to the group, so the values of a busy group never expire"
+            }
             Operator::WindowAggregate(_) => UNTIL_WINDOW_ENDS.to_owned(),
             Operator::TopN(top) if top.window.is_some() => UNTIL_WINDOW_ENDS.to_owned(),
             Operator::TopN(top) if top.partition.is_empty() && step.changes == Changes::InsertOnly => {
@@ -119,26 +97,30 @@ impl Plan {
                 _ => by_ttl,
             },
             Operator::Join(join) => match join.strategy {
-                JoinStrategy::Regular => by_ttl,
+                JoinStrategy::Regular if by_ttl == of_right => by_ttl,
+                JoinStrategy::Regular => format!("{by_ttl} on the left, {of_right} on the right"),
                 JoinStrategy::Interval(..) => "until time has passed their bounds".to_owned(),
                 JoinStrategy::Window(..) => UNTIL_WINDOW_ENDS.to_owned(),
-                JoinStrategy::Temporal(..) => format!("until the watermark passes them, the latest version {by_ttl}"),
+                JoinStrategy::Temporal(..) => format!("until the watermark passes them, the latest version {of_right}"),
             },
             _ => by_ttl,
         }
     }
 }
 
-fn accumulators(calls: &[AggregateCall], retracts: bool) -> &'static str {
+fn keeps_values(calls: &[AggregateCall], retracts: bool) -> bool {
     use AggregateFunction::{Collect, FirstValue, LastValue, ListAgg, Max, Min};
-    let keeps_values = |call: &AggregateCall| match call.function {
+    calls.iter().any(|call| match call.function {
         Collect | ListAgg(_) => true,
         Min | Max | FirstValue | LastValue => retracts,
         _ => call.distinct,
-    };
+    })
+}
+
+fn accumulators(calls: &[AggregateCall], retracts: bool) -> &'static str {
     match calls {
         [] => "a row count",
-        _ if calls.iter().any(keeps_values) => "accumulators and the aggregated values",
+        _ if keeps_values(calls, retracts) => "accumulators and the aggregated values",
         _ => "accumulators",
     }
 }

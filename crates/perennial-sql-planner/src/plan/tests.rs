@@ -2,6 +2,7 @@
 
 use crate::physical::{Operator, Plan};
 use crate::table::{Changes, Connectors, Table};
+use crate::updates::{Expiry, expiry, needs_transactions};
 use crate::{Action, Session, SqlError};
 
 const TABLES: &str = "
@@ -204,7 +205,7 @@ fn refusals_have_a_position_and_a_way_out() {
         INSERT INTO files SELECT k, v FROM t ON CONFLICT DO DEDUPLICATE => needs a primary key;
         SELECT 1 FROM dim GROUP BY TUMBLE(since, INTERVAL '1' DAY) => add `WATERMARK FOR since;
         SELECT 1 FROM t, dim GROUP BY TUMBLE(ts, INTERVAL '1' DAY) => regular joins;
-        SELECT 1 FROM cdc GROUP BY SESSION(ts, INTERVAL '1' DAY) => but the table `cdc` produces updates;
+        SELECT 1 FROM (SELECT PROCTIME() AS pt FROM cdc) GROUP BY SESSION(pt, INTERVAL '1' DAY) => but the table `cdc` produces updates;
         SELECT SUM(v) OVER (ORDER BY ts) FROM cdc => OVER takes only inserts;
         SELECT ROW_NUMBER() OVER (ORDER BY v) FROM t => upper limit;
         SELECT 1 FROM (SELECT ts, SUM(v) OVER (ORDER BY window_time) FROM w) GROUP BY TUMBLE(ts, INTERVAL '1' DAY)
@@ -287,4 +288,61 @@ fn a_monitored_directory_without_an_idle_timeout_gets_a_warning() {
     assert!(plan(query).warnings().concat().contains("table.exec.source.idle-timeout"));
     assert!(plan(&format!("SET 'table.exec.source.idle-timeout' = '1 s'; {query}")).warnings().is_empty());
     assert!(plan(&query.replace("FROM t", "FROM dim")).warnings().is_empty());
+}
+
+#[test]
+fn a_hint_sets_the_ttl_of_each_input() {
+    check_explains(
+        "SELECT /*+ STATE_TTL('t' = '2 h', 'x' = '0') */ 1 FROM t JOIN u x USING (k)
+            => kept for 2 h after the last write on the left, forever on the right;
+        SELECT /*+ BROADCAST(t), STATE_TTL(t = '2 h') */ COUNT(*) FROM t GROUP BY k => kept for 2 h after the last write;
+        SELECT /*+ STATE_TTL('t' = '2 h') */ COUNT(DISTINCT v) FROM t => the values of a busy group never expire;",
+    );
+}
+
+#[test]
+fn a_hint_also_applies_to_the_latest_rows_of_its_table() {
+    let query = "SELECT /*+ STATE_TTL('l' = '0') */ 1 FROM t JOIN latest l ON t.k = l.v";
+    let steps = plan(&format!("SET 'table.exec.state.ttl' = '1 h'; {query}")).steps;
+    assert_eq!(steps.iter().find(|step| matches!(step.operator, Operator::Normalize(_))).unwrap().ttl(), None);
+}
+
+#[test]
+fn a_changelog_keeps_its_key_where_results_depend_on_the_time_of_arrival() {
+    let table = "CREATE TABLE orders (pt AS PROCTIME()) LIKE cdc";
+    for query in [
+        "SELECT dim.v FROM orders o JOIN dim FOR SYSTEM_TIME AS OF o.pt ON o.v = dim.k",
+        "SELECT COUNT(*) FROM TUMBLE(TABLE orders, DESCRIPTOR(pt), INTERVAL '1' MINUTE) GROUP BY window_start, window_end",
+    ] {
+        let steps = plan(&format!("{table}; {query}")).steps;
+        let step = steps.iter().find(|it| matches!(it.operator, Operator::Lookup(_) | Operator::WindowAggregate(_)));
+        assert!(steps[step.unwrap().inputs[0]].columns.iter().any(|column| column.name == "k"), "{query}");
+    }
+}
+
+#[test]
+fn a_keyed_sink_gets_the_deletion_of_an_expired_row() {
+    for (query, expected) in [
+        ("SELECT k, v FROM latest", Expiry::ForwardsDeletions),
+        ("SELECT k, v FROM latest WHERE v > 0", Expiry::Never),
+        ("SELECT v, k FROM latest", Expiry::Never),
+        ("SELECT v, COUNT(*) FROM latest GROUP BY v", Expiry::IgnoresDeletions),
+    ] {
+        let steps = plan(&format!("INSERT INTO db {query}")).steps;
+        let normalize = steps.iter().find(|step| matches!(step.operator, Operator::Normalize(_))).unwrap();
+        assert_eq!(expiry(&steps, normalize), expected, "{query}");
+    }
+}
+
+#[test]
+fn a_sink_needs_transactions_if_a_replay_may_not_delete_its_rows() {
+    for (query, expected) in [
+        ("SELECT k, n FROM counts", false),
+        ("SELECT k, v FROM positive", false),
+        ("SELECT n, k FROM counts", true),
+        ("SELECT c.k, n FROM cdc c JOIN counts o ON v = o.k", true),
+    ] {
+        let steps = plan(&format!("INSERT INTO db {query}")).steps;
+        assert_eq!(needs_transactions(&steps, steps.last().unwrap()), expected, "{query}");
+    }
 }

@@ -1,5 +1,7 @@
 //! The operators of one query, before they are shared and named.
 
+use std::time::Duration;
+
 use perennial_sql_expr::{Expr, Field, functions};
 
 use super::exprs::{self, Columns};
@@ -15,6 +17,8 @@ pub(super) struct Tree {
     pub(super) changes: Changes,
     /// Where an error about this operator points.
     pub(super) span: Span,
+    /// For each input, the TTL that a hint sets. Zero is forever.
+    pub(super) ttls: [Option<Duration>; 2],
 }
 
 impl Tree {
@@ -32,12 +36,19 @@ impl Tree {
 
     /// Adds an operator that keeps the columns.
     pub(super) fn then(self, operator: Operator, changes: Changes) -> Self {
-        Self { operator, columns: self.columns.clone(), changes, span: self.span, inputs: vec![self] }
+        Self { operator, columns: self.columns.clone(), changes, span: self.span, inputs: vec![self], ttls: [None; 2] }
     }
 
     /// Adds a `Calc`.
     pub(super) fn calc(self, calc: Calc, columns: Vec<Field>, span: Span) -> Self {
-        Self { operator: Operator::Calc(calc), columns, changes: self.changes, span, inputs: vec![self] }
+        Self {
+            operator: Operator::Calc(calc),
+            columns,
+            changes: self.changes,
+            span,
+            inputs: vec![self],
+            ttls: [None; 2],
+        }
     }
 
     /// Adds a `Calc`, merged with those below it where possible, unless it changes nothing.

@@ -8,14 +8,16 @@ mod tests;
 use std::collections::BTreeMap;
 
 use options::Options;
-use perennial_sql_expr::Field;
+use perennial_sql_expr::{DataType, Field};
 pub use show::Rows;
+use sqlparser::ast::{Ident, Query};
 
-use crate::catalog::{Catalog, Entry};
+use crate::catalog::{Catalog, Entry, name_span};
 use crate::logical::Output;
-use crate::parse::statement::{Command, Insert, Object, Pipeline, parse};
+use crate::parse::statement::{Command, Insert, Object, Pipeline, Target, parse};
+use crate::parse::table::Declaration;
 use crate::physical::{Operator, Plan};
-use crate::script::{Sources, Statement, check_size, tidy};
+use crate::script::{Sources, Statement, check_size, quote_name, tidy};
 use crate::table::{Connectors, TableOption};
 use crate::{Span, SqlError, bind, plan, secrets};
 
@@ -27,6 +29,7 @@ Statements end with a semicolon.
   CREATE TABLE | VIEW | DATABASE | CATALOG ...   declare an object for this session; DROP removes it
   SELECT ...                                     run a query in this process; Ctrl-C stops it
   INSERT INTO table SELECT ...                   submit a job
+  CREATE TABLE name WITH (...) AS SELECT ...     declare a table and submit the job that fills it
   EXECUTE STATEMENT SET BEGIN INSERT ...; END    submit several inserts as one job
   EXPLAIN SELECT | INSERT ...                    show the operators and their state
   SHOW TABLES | VIEWS | DATABASES | CATALOGS | FUNCTIONS | JOBS
@@ -151,6 +154,9 @@ impl Session {
         catalog.begin_statement();
         match parse(statement)? {
             Command::CreateTable(target, declaration, like) => catalog.create_table(&target, *declaration, like)?,
+            Command::CreateTableAs(target, declaration, query, text) => {
+                return self.create_and_insert(&target, *declaration, query, &text, connectors).map(Action::Insert);
+            }
             Command::CreateView(target, columns, query) => {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
             }
@@ -165,7 +171,9 @@ impl Session {
             Command::Set(option) => {
                 return Ok(self.options.set(&option, &self.initial)?.map_or(Action::Done, Action::Warn));
             }
-            Command::Reset(Some((key, at))) => self.options.reset(&key, at, &self.initial)?,
+            Command::Reset(Some(key)) => {
+                return Ok(self.options.reset(&key, &self.initial).map_or(Action::Done, Action::Warn));
+            }
             Command::Reset(None) => self.options = self.initial.clone(),
             Command::Show(listing, filter) => return self.show(listing, filter).map(Action::Rows),
             Command::ShowCreate(object, name) => {
@@ -187,6 +195,36 @@ impl Session {
             Command::Quit => return Ok(Action::Quit),
         }
         Ok(Action::Done)
+    }
+
+    /// `CREATE TABLE AS`. Its job has the script of the two separate statements.
+    fn create_and_insert(
+        &mut self,
+        target: &Target,
+        mut declaration: Declaration,
+        query: Box<Query>,
+        text: &str,
+        connectors: &dyn Connectors,
+    ) -> Result<Job, SqlError> {
+        let span = name_span(&target.name);
+        let fields = bind::query(&query, &self.catalog)?.columns;
+        let has_no_column_type =
+            |field: &&Field| matches!(field.ty, DataType::Null | DataType::IntervalMillis | DataType::IntervalMonths);
+        if let Some(Field { name, ty }) = fields.iter().find(has_no_column_type) {
+            return Err(SqlError::new(span, format!("the column `{name}` cannot be of type {ty}")).hint("add a CAST"));
+        }
+        declaration.add_columns(&fields);
+        let created = self.catalog.created();
+        // A table does not depend on what its query has resolved.
+        self.catalog.begin_statement();
+        self.catalog.create_table(target, declaration, None)?;
+        let names = Vec::from_iter(fields.iter().map(|field| quote_name(&field.name))).join(", ");
+        let text = format!("INSERT INTO {} ({names}) {text}", target.name);
+        let columns = fields.into_iter().map(|field| Ident::new(field.name)).collect();
+        let insert =
+            Insert { table: target.name.clone(), span, columns, partition: Vec::new(), query, deduplicate: false };
+        self.job(&Pipeline::Inserts(vec![insert]), &text, span, connectors)
+            .inspect_err(|_| self.catalog.drop_since(created))
     }
 
     fn job(&self, pipeline: &Pipeline, text: &str, span: Span, connectors: &dyn Connectors) -> Result<Job, SqlError> {

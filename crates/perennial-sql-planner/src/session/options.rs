@@ -19,13 +19,16 @@ pub const TIME_ZONE: &str = "table.local-time-zone";
 pub const DML_SYNC: &str = "table.dml-sync";
 /// The key that chooses how results are shown.
 pub const RESULT_MODE: &str = "sql-client.execution.result-mode";
+/// The key that makes changelogs count by their primary keys.
+pub const REPEATED_CHANGES: &str = "table.exec.source.cdc-events-duplicate";
+const MATERIALIZE: &str = "table.exec.sink.upsert-materialize";
 const STATE_TTL: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 const NOT_NULL_ENFORCER: &str = "table.exec.sink.not-null-enforcer";
 const RUNTIME_MODE: &str = "execution.runtime-mode";
 
 /// Key, default and description of each option of SQL, for the reference.
-pub const SESSION_OPTIONS: [(&str, &str, &str); 7] = [
+pub const SESSION_OPTIONS: [(&str, &str, &str); 8] = [
     (
         TIME_ZONE,
         "",
@@ -34,6 +37,11 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 7] = [
     (STATE_TTL, "0", "How long state is kept after its last update; 0 is forever"),
     (IDLE_TIMEOUT, "0", "A source without rows for this long no longer holds back the watermark; 0 is never"),
     (NOT_NULL_ENFORCER, "error", "A null for a `NOT NULL` column fails the job (`error`) or drops the row (`drop`)"),
+    (
+        REPEATED_CHANGES,
+        "false",
+        "Stores the last row of each primary key of a changelog, so that repeated changes and incomplete old rows do no harm",
+    ),
     (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
     (
         RESULT_MODE,
@@ -54,7 +62,7 @@ const CHOICES: [(&str, &str); 13] = [
     ("table.exec.legacy-cast-behaviour", "disabled"),
     ("table.exec.sink.type-length-enforcer", "ignore"),
     ("table.exec.sink.nested-constraint-enforcer", "ignore"),
-    ("table.exec.source.cdc-events-duplicate", "false"),
+    (REPEATED_CHANGES, "false true"),
     ("table.exec.emit.early-fire.enabled", "false"),
     ("table.exec.emit.late-fire.enabled", "false"),
     ("table.exec.deduplicate.insert-update-after-sensitive-enabled", "true"),
@@ -104,15 +112,19 @@ impl Options {
             (_, Some(values)) if values.split(' ').any(|known| known.eq_ignore_ascii_case(value)) => {}
             (RUNTIME_MODE, _) => return Err(invalid("'streaming', which also ends when its input ends")),
             (_, Some(values)) => return Err(invalid(&format!("'{}'", values.replace(' ', "' or '")))),
-            (TIME_ZONE, _) if value == "default" => return self.reset(key, option.key_span, initial).map(|()| None),
+            (TIME_ZONE, _) if value == "default" => return Ok(self.reset(key, initial)),
             (TIME_ZONE, _) => {
                 _ = Zone::parse(value).ok_or_else(|| invalid("a zone such as 'Europe/Berlin' or 'GMT+08:00'"))?
             }
             (STATE_TTL | IDLE_TIMEOUT, _) => {
                 _ = parse_duration(value).map_err(|_| invalid("a duration such as '30 min'"))?
             }
+            (MATERIALIZE, _) => {
+                let effect = "a sink key with several rows always gets the latest one that remains, as with 'AUTO'";
+                return Ok(Some(format!("{}: {effect}", no_effect(key))));
+            }
             _ if is_ignored(key) => return Ok(Some(no_effect(key))),
-            _ if Self::is_sql_key(key) => return Err(unknown(key, option.key_span)),
+            _ if Self::is_sql_key(key) => return Ok(Some(unknown(key))),
             _ => return self.set_job_option(key, option),
         }
         self.0.insert(key.to_owned(), value.to_owned());
@@ -125,28 +137,32 @@ impl Options {
         }
         let mut loader = Loader::new();
         loader.flag(&format!("{key}={}", option.value));
-        let loaded = loader.finish().map_err(|failed| match failed.errors.first() {
-            Some(LoadError::Set(SetError::BadValue { expected, .. })) => {
-                SqlError::new(option.value_span, format!("invalid value for `{key}`"))
-                    .hint(format!("expected {expected}"))
+        let loaded = match loader.finish() {
+            Ok(loaded) => loaded,
+            Err(failed) => {
+                let Some(LoadError::Set(SetError::BadValue { expected, .. })) = failed.errors.first() else {
+                    return Ok(Some(unknown(key)));
+                };
+                let error = SqlError::new(option.value_span, format!("invalid value for `{key}`"));
+                return Err(error.hint(format!("expected {expected}")));
             }
-            _ => unknown(key, option.key_span),
-        })?;
+        };
         let translated = perennial_config::translated(key, option.value.trim());
         self.0.extend(translated.map(|(key, value)| (key.to_owned(), value.into_owned())));
         Ok(loaded.warnings.first().map(|_| no_effect(key)))
     }
 
-    pub(super) fn reset(&mut self, key: &str, at: Span, initial: &Self) -> Result<(), SqlError> {
+    /// Returns a warning if there is no such option.
+    pub(super) fn reset(&mut self, key: &str, initial: &Self) -> Option<String> {
         let key = current_key(key);
         let mut loader = Loader::new();
         loader.flag(&format!("{key}="));
         if options::find(key).is_none() && loader.finish().is_err() {
-            return Err(unknown(key, at));
+            return Some(unknown(key));
         }
         self.0.remove(key);
         self.0.extend(initial.0.get(key).map(|value| (key.to_owned(), value.clone())));
-        Ok(())
+        None
     }
 
     fn duration(&self, key: &str) -> Option<Duration> {
@@ -159,6 +175,7 @@ impl Options {
             state_ttl: self.duration(STATE_TTL),
             idle_timeout: self.duration(IDLE_TIMEOUT),
             drop_nulls: self.is(NOT_NULL_ENFORCER, "drop"),
+            has_repeated_changes: self.0.contains_key(REPEATED_CHANGES).then(|| self.is(REPEATED_CHANGES, "true")),
         }
     }
 
@@ -186,9 +203,10 @@ fn no_effect(key: &str) -> String {
     format!("`{key}` is an option of Flink that has no effect here")
 }
 
-fn unknown(key: &str, at: Span) -> SqlError {
+/// Flink accepts any key, and scripts have many that belong to other tools.
+fn unknown(key: &str) -> String {
     let known = CHOICES.iter().map(|(key, _)| *key).chain([TIME_ZONE, STATE_TTL, IDLE_TIMEOUT]);
-    SqlError::unsupported(at, format!("the option `{key}`"))
-        .hint("remove the statement")
-        .suggest(key, known.chain(options::all().map(|option| option.key)))
+    let warning = SqlError::new(Span::default(), format!("the option `{key}` is unknown, and has no effect"))
+        .suggest(key, known.chain(options::all().map(|option| option.key)));
+    [warning.message].into_iter().chain(warning.hint).collect::<Vec<_>>().join("; ")
 }

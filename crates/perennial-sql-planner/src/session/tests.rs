@@ -56,7 +56,15 @@ fn answer(script: &str) -> String {
     }
 }
 
-const ANSWERS: [(&str, &str); 13] = [
+const ANSWERS: [(&str, &str); 15] = [
+    (
+        "SET 'table.exec.state.tll' = '1 h'",
+        "the option `table.exec.state.tll` is unknown, and has no effect; did you mean `table.exec.state.ttl`?",
+    ),
+    (
+        "CREATE TABLE u (ms DOUBLE, note STRING) AS SELECT id, ms FROM t; DESC u",
+        "note|STRING|TRUE|||,id|INT|TRUE|||,ms|DOUBLE|TRUE|||",
+    ),
     ("CREATE VIEW v AS SELECT 1; SHOW TABLES NOT ILIKE 'S%'", "t,v"),
     ("CREATE VIEW v (a) AS SELECT 1; DESC v", "a|INT|TRUE|||"),
     ("SHOW COLUMNS FROM t LIKE 'i_'", "id|INT|FALSE|PRI(id)||"),
@@ -102,7 +110,7 @@ fn refusals_have_a_position_and_a_reason() {
         ("^SELEC 1", "did you mean `SELECT`?"),
         ("^ALTER TABLE t ADD x INT", "ALTER TABLE is not supported"),
         ("CREATE TEMPORARY ^FUNCTION f AS 'a.B'", "CREATE FUNCTION is not supported"),
-        ("CREATE TABLE u ^AS SELECT 1", "CREATE TABLE AS is not supported"),
+        ("CREATE TABLE ^u AS SELECT NULL AS n", "add a CAST"),
         ("CREATE CATALOG c WITH ('type' = ^'hive')", "`hive` is not supported"),
         ("CREATE TABLE ^t (x INT)", "already exists"),
         ("CREATE TABLE u (x INT^,)", "comma"),
@@ -121,7 +129,6 @@ fn refusals_have_a_position_and_a_reason() {
         ("INSERT INTO sink VALUES (1, 1) ON CONFLICT ^DO NOTHING", "DO NOTHING is not supported"),
         ("BEGIN STATEMENT SET; INSERT INTO sink VALUES (1, 1);^", "`END;`"),
         ("SET 'execution.runtime-mode' = ^'batch'", "'streaming'"),
-        ("SET ^'table.exec.state.tll' = '1 h'", "`table.exec.state.ttl`"),
         ("SET 'parallelism.default' = ^'0'", "at least 1"),
     ] {
         let error = answer(&script.replace('^', ""));
@@ -130,7 +137,8 @@ fn refusals_have_a_position_and_a_reason() {
     }
 }
 
-const JOBS: [&str; 3] = [
+const JOBS: [&str; 4] = [
+    "CREATE TABLE `a copy` WITH ('a' = '1') AS SELECT /*+ STATE_TTL('t' = '1 h') */ r, SUM(twice) FROM t GROUP BY r",
     "SET 'table.local-time-zone' = 'Asia/Taipei'; SET 'table.exec.state.ttl' = '1 h';
      INSERT INTO sink /*+ OPTIONS('password' = 'hunter2') */ PARTITION (p = 1) (n) (SELECT SUM(twice) FROM t)",
     "CREATE CATALOG c WITH ('type' = 'generic_in_memory'); CREATE DATABASE c.d; CREATE TABLE c.d.t LIKE sink;
@@ -151,6 +159,13 @@ fn the_script_of_a_job_is_complete_and_minimal() {
         assert_eq!(again.plan.explain(), job.plan.explain());
         assert!(!job.plan.explain().contains("hunter2"));
     }
+}
+
+#[test]
+fn a_table_whose_query_cannot_be_planned_is_not_created() {
+    let mut session = Session::of(TABLES);
+    assert!(session.run("q.sql", "CREATE TABLE u AS SELECT id FROM t ORDER BY id").is_err());
+    assert!(session.run("q.sql", "DESC u").is_err());
 }
 
 #[test]

@@ -110,7 +110,7 @@ impl<M: Copy> Layout<M> {
         }
         let is_in_place = positions.iter().copied().eq(0..positions.len());
         let layout = Self { width: scan.table.columns.len(), positions, is_in_place, metadata: filled, casts };
-        Ok((layout, format.reader(scan.usage, &requested)?))
+        Ok((layout, format.reader(scan.usage, &requested)?.counting(&scan.nulled).by_key(scan.is_by_key)))
     }
 
     /// Moves the values of a row to their columns, and adds metadata. Other columns are null.

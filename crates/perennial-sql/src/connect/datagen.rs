@@ -70,7 +70,14 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let add = move |env: &StreamExecutionEnvironment, _: &Context<'_>| {
         DataStream::clone(&env.generate(row).count(count).rate(rate as f64))
     };
-    Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial: false, add: Box::new(add) })
+    let is_bounded = count != u64::MAX;
+    Ok(TableSource {
+        changes: Changes::InsertOnly,
+        emit: Emit::Periodic,
+        is_serial: false,
+        is_bounded,
+        add: Box::new(add),
+    })
 }
 
 #[derive(Clone)]

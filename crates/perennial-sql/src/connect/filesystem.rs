@@ -7,7 +7,7 @@ use std::time::Duration;
 use perennial::{DataStream, SuppressRestarts};
 use perennial_connectors::{BucketAssigner, FileSink, FileSinks, FileSource, FileSources, RollingPolicy};
 use perennial_formats::FormatError;
-use perennial_sql_expr::{DataType, Row, Value, Zone};
+use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
 use perennial_types::ByteSize;
@@ -15,7 +15,7 @@ use perennial_types::ByteSize;
 use super::columns::{Layout, fatal, physical, set, written_metadata};
 use super::partition::{DEFAULT_NAME, Partitioning};
 use super::watermark::{self, Emit};
-use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, partition_by};
+use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target, partition_by};
 use crate::formats::{Format, Transport};
 use crate::options::{OptionSpec, Options};
 
@@ -54,6 +54,7 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new("format", "", "Required"),
     OptionSpec::new("partition.default-name", DEFAULT_NAME, "The partition of null and of blank text"),
+    OptionSpec::new("source.charset", "UTF-8", "The encoding of text files, such as `windows-1252`. Not in Flink"),
     OptionSpec::new("source.monitor-interval", "", "Looks for new files this often and never ends"),
     OptionSpec::new(
         "sink.rolling-policy.file-size",
@@ -127,13 +128,17 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     if format.skips_bad_rows() {
         source = source.skip_bad_rows();
     }
+    if let Some(charset) = options.text("source.charset") {
+        source = source.with_charset(charset);
+    }
     let (source, emit) = match options.get("source.monitor-interval")? {
         Some(interval) => (source.monitor_continuously(interval), Emit::Both),
         None => (source.with_block_size(BLOCK_BYTES).with_watermarks_per_file(), Emit::OnProgress),
     };
     let changes = format.changes();
     let is_serial = changes != Changes::InsertOnly;
-    Ok(TableSource { changes, emit, is_serial, add: Box::new(|env, _| env.read_files(source)) })
+    let is_bounded = emit == Emit::OnProgress;
+    Ok(TableSource { changes, emit, is_serial, is_bounded, add: Box::new(|env, _| env.read_files(source)) })
 }
 
 /// Fills the columns that are the same for all rows of a file.
@@ -182,7 +187,7 @@ impl FileColumns {
     }
 }
 
-fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let (format, columns) = format(table)?;
     written_metadata::<Metadata>(table, &[], zone)?;
@@ -197,7 +202,7 @@ fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
             // The files of two jobs would have no order, so this sink refuses the second.
             _ => rows.global().sink_to_files(sink.with_rolling_policy(RollingPolicy::on_checkpoint())),
         };
-        return Ok(TableSink { changes, add: Box::new(add) });
+        return Ok(TableSink::new(changes, Box::new(add)));
     }
     if changes != Changes::InsertOnly {
         let error = SqlError::unsupported(table.span, "writing a changelog to a partitioned table");
@@ -212,7 +217,7 @@ fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
         let rows = rows.try_filter(check).name("PartitionCheck");
         sink.append(&if shuffles { partition_by(&rows, columns) } else { rows })
     };
-    Ok(TableSink { changes, add: Box::new(add) })
+    Ok(TableSink::new(changes, Box::new(add)))
 }
 
 fn rolling_policy(table: &Table) -> Result<RollingPolicy, SqlError> {

@@ -7,7 +7,7 @@ mod values;
 use std::time::Duration;
 
 use perennial::{DataStream, Record};
-use perennial_connectors::{PostgresSink, PostgresSinks};
+use perennial_connectors::{DeliveryGuarantee, PostgresSink, PostgresSinks, is_postgres_table_name};
 use perennial_sql_expr::{DataType, Row, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
@@ -15,7 +15,8 @@ use serde::{Serialize, Serializer};
 
 use super::columns::physical;
 use super::registry::delivery_guarantee;
-use super::{ConnectorSpec, SINK_PARALLELISM, TableSink};
+use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
+use crate::operators::upserts::Buffering;
 use crate::options::{OptionSpec, Options};
 
 pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
@@ -49,8 +50,8 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new(
         "sink.delivery-guarantee",
-        "at-least-once",
-        "With `exactly-once`, rows appear with checkpoints. Not in Flink",
+        "",
+        "With `exactly-once`, rows appear with checkpoints. The [default](sql-queries.md#delivery-guarantees) depends on the query. Not in Flink",
     ),
     OptionSpec::new("sink.buffer-flush.max-rows", "1000", "Writes a batch of this size; 0 for no limit"),
     OptionSpec::new("sink.buffer-flush.interval", "1 s", "Writes a batch of this age; 0 for the default"),
@@ -112,9 +113,15 @@ impl Database {
             let name = quoted.map_or_else(|| column.name.to_ascii_lowercase(), str::to_owned);
             columns.push(StoredColumn { index, name, ty: column.ty.clone() });
         }
+        let name = options.require("table-name")?;
+        if !is_postgres_table_name(name) {
+            let error =
+                options.error("table-name", "must be a name such as visits, shop.visits or shop.\"Page views\"");
+            return Err(error.hint("to read a query, create a view of it in the database"));
+        }
         Ok(Self {
             address: url::address(&options)?,
-            table: options.require("table-name")?.to_owned(),
+            table: name.to_owned(),
             columns,
             width: table.columns.len(),
             cache: query::Cache::of(table)?,
@@ -136,11 +143,17 @@ impl Serialize for Change {
     }
 }
 
-fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let Database { address, table: name, columns, zone, .. } = Database::of(table, zone)?;
-    let mut sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name))
-        .with_delivery_guarantee(delivery_guarantee(&options)?);
+    let sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name)).with_documents_as_text();
+    let guarantee = delivery_guarantee(&options)?;
+    let mut sink = match guarantee {
+        Some(guarantee) => sink.with_delivery_guarantee(guarantee),
+        None if needs_transactions => sink.with_exactly_once_if_possible(),
+        None => sink,
+    };
+    let is_transactional = guarantee.map_or(needs_transactions, |it| it == DeliveryGuarantee::ExactlyOnce);
     if let Some(rows) = options.get::<u32>("sink.buffer-flush.max-rows")? {
         sink = sink.with_batch_size(if rows == 0 { usize::MAX } else { rows as usize });
     }
@@ -167,5 +180,6 @@ fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
         }
         encoded.forward().sink_to_postgres(sink)
     };
-    Ok(TableSink { changes, add: Box::new(add) })
+    let buffering = Buffering { is_transactional, compaction: None };
+    Ok(TableSink { buffering, ..TableSink::new(changes, Box::new(add)) })
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use perennial_kafka::settings::{Settings, SettingsError};
 use perennial_sql_expr::DataType;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::{Changes, Table};
+use perennial_sql_planner::table::{Changes, Table, TableOption};
 
 use super::columns::physical;
 use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, watermark};
@@ -22,7 +22,7 @@ pub(super) const KAFKA: ConnectorSpec = ConnectorSpec {
     metadata: "`timestamp` (TIMESTAMP_LTZ(3)), `headers` (MAP<STRING, BYTES>) and `topic` (STRING); read-only: `partition` (INT), \
                `offset` (BIGINT), and the value format's, after `value.`.",
     options: &[COMMON_OPTIONS, KAFKA_OPTIONS, watermark::OPTIONS, watermark::ALIGNMENT_OPTIONS],
-    unsupported: &[("topic-pattern", "list the topics in 'topic', separated by semicolons")],
+    unsupported: &[],
     table_keys: |table| {
         let Topics { key, value, .. } = Topics::of(table)?;
         let formats: Vec<_> = key.iter().chain([&value]).map(Part::format).collect::<Result<_, _>>()?;
@@ -41,10 +41,11 @@ pub(super) const UPSERT_KAFKA: ConnectorSpec = ConnectorSpec {
 };
 
 const COMMON_OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new("topic", "", "Several are separated by semicolons; a sink then needs the metadata column `topic`"),
     OptionSpec::new(
-        "topic",
+        "topic-pattern",
         "",
-        "Required. Several are separated by semicolons; a sink then needs the metadata column `topic`",
+        "Instead of `topic`, for a source: a regular expression for whole names. Later topics are read from their beginning",
     ),
     OptionSpec::new("properties.bootstrap.servers", "", "Required: `host:port`, separated by commas"),
     OptionSpec::new("properties.group.id", "", "The consumer group to which checkpoints commit their offsets"),
@@ -71,7 +72,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.topic-partition-discovery.interval",
         "5 min",
-        "How often to look for new partitions; 0 for never",
+        "How often to look for new topics and partitions; 0 for never",
     ),
     OptionSpec::new(
         "sink.delivery-guarantee",
@@ -98,7 +99,7 @@ const KAFKA_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.startup.specific-offsets",
         "",
-        "As `scan.bounded.specific-offsets`. Others start at their earliest offset",
+        "As `scan.bounded.specific-offsets`. Others start at the group's offset, or else at their earliest",
     ),
     OptionSpec::new(
         "sink.partitioner",
@@ -110,8 +111,12 @@ const KAFKA_OPTIONS: &[OptionSpec] = &[
 ];
 
 const UPSERT_OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("sink.buffer-flush.max-rows", "", "No effect: every change is written"),
-    OptionSpec::new("sink.buffer-flush.interval", "", "No effect"),
+    OptionSpec::new(
+        "sink.buffer-flush.max-rows",
+        "",
+        "With the next option, buffers up to so many keys and writes only the last change of each",
+    ),
+    OptionSpec::new("sink.buffer-flush.interval", "", "How long a change is buffered"),
 ];
 
 /// The key or the value of a record.
@@ -180,6 +185,9 @@ impl<'a> Topics<'a> {
     }
 
     fn names(&self) -> Result<Vec<&'a str>, SqlError> {
+        if self.options.text("topic-pattern").is_some() {
+            return Err(self.options.error("topic-pattern", "is only for a source without `topic`"));
+        }
         let is_legal = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
         let mut names: Vec<_> = split_list(self.options.require("topic")?).collect();
         if names.is_empty() || !names.iter().all(|name| name.chars().all(is_legal)) {
@@ -201,17 +209,12 @@ impl<'a> Topics<'a> {
         let mut properties = Vec::new();
         for option in &self.table.options {
             let key = match option.key.strip_prefix("properties.") {
-                // Many older scripts have it, and Java's client ignores it.
-                Some("zookeeper.connect") => continue,
                 Some(key) => key,
                 None if option.key == "sink.transactional-id-prefix" => &option.key,
                 None => continue,
             };
             match Settings::new([(key, option.value.as_str())]) {
-                Err(SettingsError::Unknown { nearest, .. }) => {
-                    let error = SqlError::new(option.key_span, format!("the Kafka client has no property `{key}`"));
-                    return Err(error.hint(format!("remove it, or did you mean `properties.{nearest}`?")));
-                }
+                Err(SettingsError::Unknown { .. }) => {}
                 Err(SettingsError::Invalid { expected, .. }) => {
                     return Err(self.options.error(&option.key, format!("must be {expected}")));
                 }
@@ -220,6 +223,21 @@ impl<'a> Topics<'a> {
         }
         Ok(properties)
     }
+}
+
+/// A warning for each property that the client does not know. Java's client ignores those too.
+pub(super) fn unknown_properties(table: &Table) -> Vec<String> {
+    let warning = |option: &TableOption| {
+        let key = option.key.strip_prefix("properties.")?;
+        let Err(SettingsError::Unknown { nearest, .. }) = Settings::new([(key, option.value.as_str())]) else {
+            return None;
+        };
+        Some(format!(
+            "the Kafka property `{key}` of `{}` is unknown, and has no effect; did you mean `{nearest}`?",
+            table.name
+        ))
+    };
+    table.options.iter().filter_map(warning).collect()
 }
 
 fn split_list(text: &str) -> impl Iterator<Item = &str> {

@@ -7,9 +7,11 @@ mod datagen;
 mod filesystem;
 mod jdbc;
 mod kafka;
+mod nulled;
 mod partition;
 mod print;
 mod registry;
+mod warnings;
 mod watermark;
 
 use std::num::NonZeroU32;
@@ -17,12 +19,17 @@ use std::num::NonZeroU32;
 use perennial::{DataStream, DataStreamSink, Key, StreamExecutionEnvironment, SuppressRestarts};
 use perennial_sql_expr::{Row, RowKey, Zone};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::{Lookup, Operator, Source, Usage};
+use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
+use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 
 pub use registry::{CONNECTORS, ConnectorSpec, Registry};
+pub use warnings::warnings;
 
+use crate::formats::NulledFields;
 use crate::operators::Context;
+use crate::operators::sorted::results;
+use crate::operators::upserts::{self, Buffering};
 use crate::options::{OptionSpec, Options};
 use watermark::Emit;
 
@@ -40,9 +47,17 @@ struct Scan<'a> {
     /// By column. Columns beyond its end are read whole.
     usage: &'a [Usage],
     zone: &'a Zone,
+    /// Whether the plan takes upserts, also of a format that has retractions.
+    is_by_key: bool,
+    nulled: NulledFields,
 }
 
-impl Scan<'_> {
+impl<'a> Scan<'a> {
+    /// Of all columns.
+    fn new(table: &'a Table, zone: &'a Zone) -> Self {
+        Self { table, usage: &[], zone, is_by_key: false, nulled: NulledFields::new(&table.name) }
+    }
+
     fn uses(&self, column: usize) -> bool {
         self.usage.get(column) != Some(&Usage::Unused)
     }
@@ -59,13 +74,47 @@ struct TableSource {
     emit: Emit,
     /// One subtask has to read everything, because the order of all rows matters.
     is_serial: bool,
+    /// Whether its input ends.
+    is_bounded: bool,
     add: AddSource,
+}
+
+/// A table that a query writes.
+struct Target<'a> {
+    table: &'a Table,
+    zone: &'a Zone,
+    /// See [`needs_transactions`].
+    needs_transactions: bool,
 }
 
 /// A sink whose options are valid.
 struct TableSink {
     changes: Changes,
+    /// The columns by which a changelog without a primary key keeps its order, if not all.
+    order_key: Vec<usize>,
+    buffering: Buffering,
     add: AddSink,
+}
+
+impl TableSink {
+    fn new(changes: Changes, add: AddSink) -> Self {
+        Self { changes, order_key: Vec::new(), buffering: Buffering::default(), add }
+    }
+}
+
+/// Whether the connector itself gives and takes upserts.
+pub(crate) fn is_upsert_table(table: &Table) -> bool {
+    table.option("connector").is_some_and(|option| option.value == kafka::UPSERT_KAFKA.name)
+}
+
+/// Whether all sources of a plan end.
+pub fn is_bounded(plan: &Plan) -> bool {
+    plan.steps.iter().all(|step| match &step.operator {
+        Operator::Source(source) => {
+            registry::source(&Scan::new(&source.table, &plan.settings.zone)).is_ok_and(|source| source.is_bounded)
+        }
+        _ => true,
+    })
 }
 
 /// The rows of a table, with its watermarks.
@@ -75,7 +124,8 @@ pub(crate) fn source(
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
     let table = &*source.table;
-    let scan = Scan { table, usage: &source.usage, zone: &context.settings.zone };
+    let is_by_key = context.step.changes == Changes::Upsert;
+    let scan = Scan { usage: &source.usage, is_by_key, ..Scan::new(table, &context.settings.zone) };
     let TableSource { emit, is_serial, add, .. } = registry::source(&scan)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
     let scale = |stream: DataStream<Row>| match parallelism {
@@ -83,29 +133,40 @@ pub(crate) fn source(
         Some(parallelism) => stream.set_parallelism(parallelism),
         None => stream,
     };
-    let rows = scale(add(env, context).uid(&context.step.uid).name(&context.name));
-    let rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
+    let rows = scale(context.identify(&add(env, context)).name(&context.name));
+    let mut rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
+    if scan.nulled.is_in_use() {
+        rows = scale(nulled::report(&rows, scan.nulled));
+    }
     // The identity has the job's parallelism, so later operators can forward its rows, which keeps them in order.
     Ok(if is_serial { rows.global().map(|row| row).name("Changelog") } else { rows })
 }
 
 /// Writes rows that have the table's columns.
 pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
-    let TableSink { changes, add } = registry::sink(table, &context.settings.zone)?;
+    let needs_transactions = needs_transactions(context.steps, context.step);
+    let target = Target { table, zone: &context.settings.zone, needs_transactions };
+    let TableSink { changes, order_key, buffering, add } = registry::sink(&target)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
     let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
     let key = &table.primary_key;
     let is_materialized =
         context.inputs.iter().any(|input| matches!(&input.operator, Operator::Materialize(by) if by == key));
-    let rows = match parallelism {
+    let mut rows = match parallelism {
         None if is_materialized => rows.forward(),
         _ if !key.is_empty() && changes != Changes::InsertOnly => partition_by(&rows, key.clone()),
         _ if !context.is_updating(0) => rows,
+        Some(_) if !order_key.is_empty() => partition_by(&rows, order_key),
         // A retraction equals the row that it removes, so both reach the same subtask.
         Some(_) => partition_by(&rows, (0..table.columns.len()).collect()),
         None => rows.forward(),
     };
+    if changes == Changes::Upsert && (buffering.compaction.is_some() || splits_updates(context.steps, context.step)) {
+        let buffered = upserts::build(&rows, key, buffering);
+        rows = parallelism.map_or_else(|| buffered.clone(), |count| buffered.set_parallelism(count)).forward();
+    }
     let sink = add(&rows).uid(&context.step.uid).name(&context.name);
+    context.definition.into_iter().for_each(|definition| _ = sink.defined_as(definition));
     if let Some(parallelism) = parallelism {
         sink.set_parallelism(parallelism);
     }
@@ -118,10 +179,13 @@ pub(crate) fn lookup(
     lookup: &Lookup,
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
-    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup)?;
+    let is_updating = context.is_updating(0);
+    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup, is_updating)?;
     // Rows that wait for an answer are in savepoints. A query with other input columns must not restore them.
     let columns = context.describe_rows(0).key_hash();
-    Ok(joined.uid(&format!("{}-{columns:08x}", context.step.uid)).name(&context.name))
+    let joined = joined.uid(&format!("{}-{columns:08x}", context.step.uid)).name(&context.name);
+    context.definition.into_iter().for_each(|definition| _ = joined.defined_as(definition));
+    Ok(if is_updating { results::build(&joined, lookup.outer, context) } else { joined })
 }
 
 fn parallelism(table: &Table, option: OptionSpec) -> Result<Option<u32>, SqlError> {

@@ -5,10 +5,10 @@ use std::io::{Write, stderr, stdout};
 use perennial::{RuntimeContext, Sink, UserError};
 use perennial_sql_expr::{DataType, Row, Timestamp, Value, Zone, text};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::{Changes, Table};
+use perennial_sql_planner::table::Changes;
 
 use super::columns::physical;
-use super::{ConnectorSpec, SINK_PARALLELISM, TableSink};
+use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::options::{OptionSpec, Options};
 
 pub(super) const PRINT: ConnectorSpec = ConnectorSpec {
@@ -26,7 +26,7 @@ pub(super) const PRINT: ConnectorSpec = ConnectorSpec {
     sink: Some(sink),
 };
 
-fn sink(table: &Table, _: &Zone) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let printer = Printer {
         prefix: options.text("print-identifier").unwrap_or_default().to_owned(),
@@ -34,7 +34,7 @@ fn sink(table: &Table, _: &Zone) -> Result<TableSink, SqlError> {
         columns: physical(table).map(|(index, column)| (index, column.ty.clone())).collect(),
     };
     let changes = if table.primary_key.is_empty() { Changes::Retract } else { Changes::Upsert };
-    Ok(TableSink { changes, add: Box::new(|rows| rows.sink_to(move |_| printer.clone())) })
+    Ok(TableSink::new(changes, Box::new(|rows| rows.sink_to(move |_| printer.clone()))))
 }
 
 #[derive(Clone)]

@@ -7,12 +7,12 @@ use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
 
 use super::watermark::WatermarkOptions;
-use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource};
+use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
 use super::{datagen, filesystem, jdbc, kafka, parallelism, print};
 use crate::options::{OptionSpec, Options};
 
 type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
-type CheckSink = fn(&Table, &Zone) -> Result<TableSink, SqlError>;
+type CheckSink = fn(&Target<'_>) -> Result<TableSink, SqlError>;
 
 /// A value of the option `connector`.
 pub struct ConnectorSpec {
@@ -44,7 +44,7 @@ const BLACKHOLE: ConnectorSpec = ConnectorSpec {
     unsupported: &[],
     table_keys: |_| Ok(Vec::new()),
     source: None,
-    sink: Some(|_, _| Ok(TableSink { changes: Changes::Retract, add: Box::new(DataStream::discard) })),
+    sink: Some(|_| Ok(TableSink::new(Changes::Retract, Box::new(DataStream::discard)))),
 };
 
 impl ConnectorSpec {
@@ -113,10 +113,11 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     Ok(source)
 }
 
-pub(super) fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+pub(super) fn sink(target: &Target<'_>) -> Result<TableSink, SqlError> {
+    let table = target.table;
     let connector = ConnectorSpec::of(table)?;
     parallelism(table, SINK_PARALLELISM)?;
-    connector.sink.ok_or_else(|| connector.cannot(table, "written"))?(table, zone)
+    connector.sink.ok_or_else(|| connector.cannot(table, "written"))?(target)
 }
 
 pub(super) fn lookup(table: &Table, zone: &Zone) -> Result<jdbc::Database, SqlError> {
@@ -129,12 +130,12 @@ pub(super) fn lookup(table: &Table, zone: &Zone) -> Result<jdbc::Database, SqlEr
     jdbc::Database::of(table, zone)
 }
 
-/// `sink.delivery-guarantee`. No sink is faster for giving less than at least once.
-pub(super) fn delivery_guarantee(options: &Options<'_>) -> Result<DeliveryGuarantee, SqlError> {
+/// `sink.delivery-guarantee`, if it is set. No sink is faster for giving less than at least once.
+pub(super) fn delivery_guarantee(options: &Options<'_>) -> Result<Option<DeliveryGuarantee>, SqlError> {
     use DeliveryGuarantee::{AtLeastOnce, ExactlyOnce};
     let choices = [("at-least-once", AtLeastOnce), ("exactly-once", ExactlyOnce), ("none", AtLeastOnce)];
     let former = options.choice("sink.semantic", &choices)?;
-    Ok(options.choice("sink.delivery-guarantee", &choices)?.or(former).unwrap_or(AtLeastOnce))
+    Ok(options.choice("sink.delivery-guarantee", &choices)?.or(former))
 }
 
 /// Answers the planner's questions from [`CONNECTORS`].
@@ -143,11 +144,11 @@ pub struct Registry;
 
 impl Connectors for Registry {
     fn source(&self, table: &Table) -> Result<Changes, SqlError> {
-        Ok(source(&Scan { table, usage: &[], zone: &Zone::default() })?.changes)
+        Ok(source(&Scan::new(table, &Zone::default()))?.changes)
     }
 
     fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
-        Ok(sink(table, &Zone::default())?.changes)
+        Ok(sink(&Target { table, zone: &Zone::default(), needs_transactions: false })?.changes)
     }
 
     fn lookup(&self, table: &Table) -> Result<(), SqlError> {

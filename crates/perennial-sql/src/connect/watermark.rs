@@ -111,8 +111,9 @@ pub(super) fn assign(
     if let Some((group, drift)) = options.alignment {
         strategy = strategy.with_watermark_alignment_every(group, drift, options.update_interval);
     }
-    let timed = scale(rows.try_map(move |row| time.prepare(row)).name("EventTime"));
-    Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks")))
+    // Outside the source's task, the rows of all splits would share one watermark.
+    let timed = scale(rows.try_map(move |row| time.prepare(row)).name("EventTime").require_chaining());
+    Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks").require_chaining()))
 }
 
 /// The watermark of a row.
@@ -136,19 +137,10 @@ impl Formula {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the event time `{0}` of a row is null; declare the WATERMARK for a computed column that replaces null, such as with COALESCE"
-)]
-struct NullEventTime(String);
-
 /// Does what can fail, because a [`WatermarkGenerator`] cannot.
 #[derive(Clone)]
 struct EventTime {
-    name: String,
     column: usize,
-    /// The watermark depends on the event time. Otherwise the source may have skipped that column.
-    is_read: bool,
     computed: Option<Evaluator>,
     formula: Formula,
 }
@@ -163,8 +155,7 @@ impl EventTime {
         let mut is_read = false;
         expr.visit(&mut |part| is_read |= part.as_column() == Some(column));
         let computed = computed.filter(|_| is_read).map(|expr| Evaluator::new(expr, zone));
-        let name = format!("{}.{}", table.name, declared.name);
-        Some(Self { name, column, is_read, computed, formula: Formula::new(&expr, column, zone) })
+        Some(Self { column, computed, formula: Formula::new(&expr, column, zone) })
     }
 
     /// Stores a computed event time in its column, which is free until the next projection.
@@ -173,10 +164,6 @@ impl EventTime {
         if let Some(computed) = &self.computed {
             let time = computed.eval(&row.values).map_err(SuppressRestarts::new)?;
             set(&mut row.values, self.column, time);
-        }
-        // A delete may have only its key.
-        if self.is_read && row.get(self.column).is_null() && !row.kind.is_retraction() {
-            return Err(SuppressRestarts::new(NullEventTime(self.name.clone())));
         }
         if let Formula::Other(formula) = &self.formula {
             formula.eval(&row.values).map_err(SuppressRestarts::new)?;

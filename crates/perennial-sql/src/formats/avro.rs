@@ -1,9 +1,9 @@
-//! The formats `avro` and `avro-confluent`: their options, and the schema that Flink derives from a table.
+//! The formats `avro`, `avro-confluent` and `debezium-avro-confluent`: their options, and the schema that Flink derives from a table.
 
 use std::collections::BTreeSet;
 
 use perennial_formats::{Avro, AvroConfluent, AvroFile, FormatError, SchemaRegistry};
-use perennial_sql_expr::DataType;
+use perennial_sql_expr::{DataType, Field};
 use perennial_sql_planner::SqlError;
 use serde_json::{Value as Json, json};
 
@@ -31,6 +31,13 @@ pub(super) const CONFLUENT_SPEC: FormatSpec = FormatSpec {
     description: "Avro messages whose schemas are in a Confluent schema registry.",
     options: &[URL, SUBJECT, SCHEMA, CREDENTIALS, USER_INFO, OLD_URL, OLD_SUBJECT],
     kind: Kind::AvroConfluent,
+};
+
+pub(super) const DEBEZIUM_SPEC: FormatSpec = FormatSpec {
+    name: "debezium-avro-confluent",
+    description: "The changes of `debezium-json` as messages of `avro-confluent`, without metadata.",
+    kind: Kind::DebeziumAvro,
+    ..CONFLUENT_SPEC
 };
 
 const CODEC: OptionSpec = OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate`.");
@@ -102,7 +109,14 @@ fn with_schema<T>(format: &Format<'_>, build: impl FnOnce(&str) -> Result<T, For
     let mut schema =
         Derivation { is_legacy: options.get(LEGACY_TIMESTAMPS.key)?.unwrap_or(true), names: BTreeSet::new() };
     let columns = format.columns.iter().map(|(_, column)| (column.name.as_str(), &column.ty, column.not_null));
-    build(&schema.record(RECORD_NAME, columns).to_string())
+    let record = if format.spec.kind == Kind::DebeziumAvro {
+        let row = DataType::Row(columns.map(|(name, ty, _)| Field::new(name, ty.clone())).collect());
+        let envelope = [("before", &row, false), ("after", &row, false), ("op", &DataType::String, false)];
+        schema.record(RECORD_NAME, envelope.into_iter())
+    } else {
+        schema.record(RECORD_NAME, columns)
+    };
+    build(&record.to_string())
         .map_err(|error| SqlError::new(format.table.span, format!("the table has no valid Avro schema: {error}")))
 }
 

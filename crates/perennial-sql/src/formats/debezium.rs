@@ -1,7 +1,8 @@
-//! The format `debezium-json`: changes in an envelope of `before`, `after` and `op`.
+//! Debezium's changes, in an envelope of `before`, `after` and `op`, and the format `debezium-json`.
 
 use perennial_sql_expr::{DataType, Field, Row, RowKind, Value};
 use perennial_sql_planner::SqlError;
+use perennial_sql_planner::session::options::REPEATED_CHANGES;
 
 use super::error::{Problem, RowError};
 use super::node::{Member, Node, RowView};
@@ -14,6 +15,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
     options: &[
         SCHEMA_INCLUDE,
         IGNORE_PARSE_ERRORS,
+        json::MULTI_LINE,
         json::TIMESTAMPS,
         json::NULL_KEY_MODE,
         json::NULL_KEY_LITERAL,
@@ -74,69 +76,140 @@ pub(super) fn metadata() -> Vec<Field> {
     METADATA.iter().map(|(key, metadata)| Field::new(*key, metadata.ty())).collect()
 }
 
+/// Turns the fields of an envelope into changes.
 #[derive(Clone)]
-pub(super) struct Decoder {
-    json: json::Decoder,
-    has_schema: bool,
+pub(super) struct Envelope {
+    /// The positions of the primary key in a row.
+    key: Vec<usize>,
+    /// Gives upserts, which need no old row.
+    pub(super) is_by_key: bool,
     metadata: Vec<Metadata>,
-    prefix: String,
 }
 
-impl Decoder {
-    pub(super) fn new(format: &Format<'_>, columns: Vec<Member>, keys: &[&str]) -> Result<Self, SqlError> {
+impl Envelope {
+    /// Also returns the fields to read. `keys` are those of the requested metadata.
+    pub(super) fn new(
+        format: &Format<'_>,
+        columns: Vec<Member>,
+        keys: &[&str],
+    ) -> Result<(Self, Vec<Member>), SqlError> {
         let find = |key: &&str| match METADATA.iter().find(|(known, _)| known == key) {
             Some((_, metadata)) => Ok(*metadata),
             None => Err(SqlError::unsupported(format.table.span, format!("the metadata `{key}`"))),
         };
         let metadata: Vec<Metadata> = keys.iter().map(find).collect::<Result<_, _>>()?;
-        let optional = |name, ty, is_used| Member::of(name, if is_used { Node::new(&ty, None) } else { Node::Unused });
-        let mut members = vec![
-            Member::of("before", Node::Row(columns.clone())),
-            Member::of("after", Node::Row(columns)),
-            optional("source", Metadata::SourceProperties.ty(), keys.iter().any(|key| key.starts_with("source."))),
-            Member::of("op", Node::Scalar(DataType::String)),
-            optional("ts_ms", DataType::BigInt, metadata.contains(&Metadata::IngestionTime)),
-        ];
-        let has_schema = format.options.flag(SCHEMA_INCLUDE.key)?;
-        if has_schema {
-            let schema = optional("schema", DataType::String, metadata.contains(&Metadata::Schema));
-            members = vec![schema, Member::of("payload", Node::Row(members))];
-        }
-        Ok(Self { json: json::Decoder::new(format, members)?, has_schema, metadata, prefix: format.prefix.clone() })
+        let mut members = required_members(columns);
+        members.extend([
+            optional("source", &Metadata::SourceProperties.ty(), keys.iter().any(|key| key.starts_with("source."))),
+            optional("ts_ms", &DataType::BigInt, metadata.contains(&Metadata::IngestionTime)),
+        ]);
+        let key = format.columns.iter().enumerate().filter(|(_, (index, _))| format.table.primary_key.contains(index));
+        Ok((Self { key: key.map(|(position, _)| position).collect(), is_by_key: false, metadata }, members))
     }
 
-    pub(super) fn read(&self, message: &[u8], out: &mut Vec<Row>) -> Result<(), RowError> {
-        self.json.read(message, |mut envelope| match envelope.as_mut_slice() {
-            change if !self.has_schema => self.change(change, &Value::Null, out),
-            [schema, Value::List(change)] => self.change(change, schema, out),
-            _ => Err(self.other_envelope("payload")),
-        })
-    }
-
-    fn change(&self, change: &mut [Value], schema: &Value, out: &mut Vec<Row>) -> Result<(), RowError> {
-        let [before, after, source, Value::String(op), time] = change else { return Err(self.other_envelope("op")) };
-        let mut emit =
-            |kind: RowKind, row: &mut Value| match std::mem::take(row) {
-                Value::List(mut values) => {
-                    values.extend(self.metadata.iter().map(|key| key.read(schema, time, source).unwrap_or_default()));
-                    out.push(Row::new(kind, values));
-                    Ok(())
-                }
-                _ if kind.is_retraction() => Err(RowError::from(Problem::Incomplete("before"))
-                    .hint("a PostgreSQL table needs REPLICA IDENTITY FULL")),
-                _ => Err(Problem::Incomplete("after").into()),
-            };
+    pub(super) fn read(&self, fields: &mut [Value], schema: &Value, out: &mut Vec<Row>) -> Result<(), RowError> {
+        let [before, after, Value::String(op), source, time] = fields else {
+            return Err(Problem::Incomplete("op").into());
+        };
+        let changes_key = match (&*before, &*after) {
+            (Value::List(old), Value::List(new)) => self.key.iter().any(|at| old.get(*at) != new.get(*at)),
+            _ => false,
+        };
+        let mut emit = |kind: RowKind, row: &mut Value| {
+            let Value::List(mut values) = std::mem::take(row) else { return Err(missing_row(kind)) };
+            values.extend(self.metadata.iter().map(|key| key.read(schema, time, source).unwrap_or_default()));
+            out.push(Row::new(kind, values));
+            Ok(())
+        };
         match op.as_str() {
             "c" | "r" => emit(RowKind::Insert, after),
+            "u" if self.is_by_key && !changes_key => emit(RowKind::UpdateAfter, after),
+            "u" if self.is_by_key => emit(RowKind::Delete, before).and_then(|()| emit(RowKind::Insert, after)),
             "u" => emit(RowKind::UpdateBefore, before).and_then(|()| emit(RowKind::UpdateAfter, after)),
             "d" => emit(RowKind::Delete, before),
             other => Err(RowError::invalid(other, "`op`").hint("expected c, r, u or d")),
         }
     }
+}
+
+/// The fields that every envelope has.
+pub(super) fn required_members(columns: Vec<Member>) -> Vec<Member> {
+    vec![
+        Member::of("before", Node::Row(columns.clone())),
+        Member::of("after", Node::Row(columns)),
+        Member::of("op", Node::Scalar(DataType::String)),
+    ]
+}
+
+/// The values of the [`required_members`] for a change.
+pub(super) fn required_values(kind: RowKind, row: RowView<'_>) -> [Value; 3] {
+    let row = Value::List(row.fields().map(|(_, value)| value.clone()).collect());
+    if kind.is_retraction() {
+        [row, Value::Null, Value::String("d".into())]
+    } else {
+        [Value::Null, row, Value::String("c".into())]
+    }
+}
+
+fn optional(name: &str, ty: &DataType, is_used: bool) -> Member {
+    Member::of(name, if is_used { Node::new(ty, None) } else { Node::Unused })
+}
+
+#[cold]
+fn missing_row(kind: RowKind) -> RowError {
+    if !kind.is_retraction() {
+        return Problem::Incomplete("after").into();
+    }
+    let hint = format!(
+        "a PostgreSQL table needs REPLICA IDENTITY FULL, or a PRIMARY KEY here and '{REPEATED_CHANGES}' = 'true'"
+    );
+    RowError::from(Problem::Incomplete("before")).hint(hint)
+}
+
+#[derive(Clone)]
+pub(super) struct Decoder {
+    pub(super) json: json::Decoder,
+    pub(super) envelope: Envelope,
+    has_schema: bool,
+    prefix: String,
+}
+
+impl Decoder {
+    pub(super) fn new(format: &Format<'_>, columns: Vec<Member>, keys: &[&str]) -> Result<Self, SqlError> {
+        let (envelope, mut members) = Envelope::new(format, columns, keys)?;
+        let has_schema = format.options.flag(SCHEMA_INCLUDE.key)?;
+        if has_schema {
+            let schema = optional("schema", &DataType::String, envelope.metadata.contains(&Metadata::Schema));
+            members = vec![schema, Member::of("payload", Node::Row(members))];
+        }
+        Ok(Self { json: json::Decoder::new(format, members)?, envelope, has_schema, prefix: format.prefix.clone() })
+    }
+
+    pub(super) fn read(&self, message: &[u8], out: &mut Vec<Row>) -> Result<(), RowError> {
+        self.json.read(message, |mut fields| match fields.as_mut_slice() {
+            [_, _, Value::Null, ..] => Err(self.other_envelope("op")),
+            fields if !self.has_schema => self.envelope.read(fields, &Value::Null, out),
+            [schema, Value::List(fields)] => self.envelope.read(fields, schema, out),
+            _ => Err(self.other_envelope("payload")),
+        })
+    }
 
     fn other_envelope(&self, missing: &'static str) -> RowError {
         let hint = format!("it may need '{}{}' = '{}'", self.prefix, SCHEMA_INCLUDE.key, !self.has_schema);
         RowError::from(Problem::Incomplete(missing)).hint(hint)
+    }
+}
+
+/// Names the setting of Debezium by whose default a value of this type cannot be read.
+#[cold]
+pub(super) fn with_hint(error: RowError, node: &Node) -> RowError {
+    match node {
+        Node::Scalar(DataType::Decimal(..)) => error.hint("set Debezium's `decimal.handling.mode` to `string`"),
+        Node::Scalar(DataType::Date | DataType::Time(_)) => error.hint(
+            "Debezium writes days since 1970, or time since midnight: declare a BIGINT and convert it, or set its \
+             `time.precision.mode` to `isostring`",
+        ),
+        _ => error,
     }
 }
 

@@ -13,7 +13,7 @@ pub(super) enum Problem {
     Invalid { found: String, expected: String },
     #[error("invalid JSON at byte {offset}: expected {expected}")]
     Syntax { offset: usize, expected: &'static str },
-    #[error("byte {0} is not valid UTF-8; convert the input to UTF-8")]
+    #[error("byte {0} is not valid UTF-8; convert the input to UTF-8, or set 'source.charset' for files")]
     NotUtf8(usize),
     #[error("the field is missing")]
     Missing,
@@ -69,6 +69,10 @@ impl RowError {
 
     pub(super) fn has_hint(&self) -> bool {
         self.0.hint.is_some()
+    }
+
+    pub(super) fn is_syntax(&self) -> bool {
+        matches!(self.0.problem, Problem::Syntax { .. })
     }
 
     /// An error that fails the job even if it skips bad rows, because it would skip them all.

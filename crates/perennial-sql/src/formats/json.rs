@@ -18,6 +18,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
     options: &[
         FAIL_ON_MISSING,
         IGNORE_PARSE_ERRORS,
+        MULTI_LINE,
         TIMESTAMPS,
         NULL_KEY_MODE,
         NULL_KEY_LITERAL,
@@ -30,6 +31,11 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
 
 const FAIL_ON_MISSING: OptionSpec =
     OptionSpec::new("fail-on-missing-field", "false", "Fails if a field that the query reads is missing.");
+pub(super) const MULTI_LINE: OptionSpec = OptionSpec::new(
+    "multi-line",
+    "false",
+    "Reads each file as a whole, so that objects and arrays may span lines. Not in Flink.",
+);
 pub(super) const TIMESTAMPS: OptionSpec =
     OptionSpec::new("timestamp-format.standard", "SQL", "`SQL` has a space between date and time, `ISO-8601` a `T`.");
 pub(super) const NULL_KEY_MODE: OptionSpec =

@@ -6,6 +6,7 @@ mod debezium;
 mod error;
 mod json;
 mod node;
+mod nulled;
 mod parquet;
 mod raw;
 mod reader;
@@ -22,6 +23,7 @@ use perennial_sql_planner::table::{Changes, Column, Table};
 use self::node::Member;
 use crate::options::{OptionSpec, Options};
 
+pub(crate) use nulled::NulledFields;
 pub(crate) use reader::Reader;
 pub(crate) use writer::Writer;
 
@@ -38,8 +40,16 @@ pub struct FormatSpec {
 }
 
 /// All formats.
-pub const FORMATS: &[FormatSpec] =
-    &[avro::SPEC, avro::CONFLUENT_SPEC, csv::SPEC, debezium::SPEC, json::SPEC, parquet::SPEC, raw::SPEC];
+pub const FORMATS: &[FormatSpec] = &[
+    avro::SPEC,
+    avro::CONFLUENT_SPEC,
+    csv::SPEC,
+    avro::DEBEZIUM_SPEC,
+    debezium::SPEC,
+    json::SPEC,
+    parquet::SPEC,
+    raw::SPEC,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -47,6 +57,7 @@ enum Kind {
     AvroConfluent,
     Csv,
     Debezium,
+    DebeziumAvro,
     Json,
     Parquet,
     Raw,
@@ -86,7 +97,7 @@ impl<'a> Format<'a> {
             (Kind::Parquet, Transport::Messages) => {
                 return Err(refuse(format!("the format `{name}` is only for files")).hint("use `avro` or `json`"));
             }
-            (Kind::AvroConfluent, Transport::Files) => {
+            (Kind::AvroConfluent | Kind::DebeziumAvro, Transport::Files) => {
                 return Err(refuse(format!("the format `{name}` is only for messages")).hint("use `avro`"));
             }
             _ => {}
@@ -105,7 +116,11 @@ impl<'a> Format<'a> {
 
     /// The changes that it reads and writes.
     pub(crate) fn changes(&self) -> Changes {
-        if self.spec.kind == Kind::Debezium { Changes::Retract } else { Changes::InsertOnly }
+        if matches!(self.spec.kind, Kind::Debezium | Kind::DebeziumAvro) {
+            Changes::Retract
+        } else {
+            Changes::InsertOnly
+        }
     }
 
     /// Whether the connector has to skip what the reader rejects as a bad record.
@@ -160,7 +175,7 @@ impl<'a> Format<'a> {
 const IGNORE_PARSE_ERRORS: OptionSpec = OptionSpec::new(
     "ignore-parse-errors",
     "false",
-    "Reads an invalid field as null and skips an invalid row, instead of failing the job.",
+    "Reads an invalid field as null and skips an invalid row, instead of failing the job. Both are counted and logged.",
 );
 
 #[cfg(test)]

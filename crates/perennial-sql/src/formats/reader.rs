@@ -7,13 +7,14 @@ use perennial_formats::dynamic::{TableFile, open_avro, open_parquet};
 use perennial_formats::{
     Avro, AvroConfluent, CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, OpenFile, SeekRead,
 };
-use perennial_sql_expr::Row;
+use perennial_sql_expr::{Row, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::Usage;
 
+use super::debezium::Envelope;
 use super::raw::Raw;
 use super::typed::Converter;
-use super::{Format, Kind, Transport, avro, csv, debezium, json, parquet};
+use super::{Format, Kind, NulledFields, Transport, avro, csv, debezium, json, parquet};
 
 type Open = fn(Box<dyn SeekRead>) -> Result<Box<dyn TableFile>, FormatError>;
 
@@ -27,6 +28,7 @@ enum Decoder {
     AvroConfluent(AvroConfluent<()>, Converter),
     Csv(csv::Decoder),
     Debezium(debezium::Decoder),
+    DebeziumAvro(AvroConfluent<()>, Converter, Envelope),
     File(Open, Converter),
     Json(json::Decoder),
     Raw(Raw),
@@ -43,6 +45,10 @@ impl Format<'_> {
             Kind::AvroConfluent => Decoder::AvroConfluent(avro::confluent_reader(self)?, Converter::new(self, members)),
             Kind::Csv => Decoder::Csv(csv::Decoder::new(self, members)?),
             Kind::Debezium => Decoder::Debezium(debezium::Decoder::new(self, members, metadata)?),
+            Kind::DebeziumAvro => {
+                let (envelope, members) = Envelope::new(self, members, metadata)?;
+                Decoder::DebeziumAvro(avro::confluent_reader(self)?, Converter::new(self, members), envelope)
+            }
             Kind::Json => Decoder::Json(json::Decoder::new(self, members)?),
             Kind::Parquet => {
                 parquet::check_time_zone(self)?;
@@ -54,12 +60,35 @@ impl Format<'_> {
 }
 
 impl Reader {
+    /// Counts the fields that it reads as null there, if it ignores errors.
+    pub(crate) fn counting(mut self, counts: &NulledFields) -> Self {
+        let nulled = match &mut self.0 {
+            Decoder::Csv(csv) => csv.nulled.as_mut(),
+            Decoder::Json(json) | Decoder::Debezium(debezium::Decoder { json, .. }) => json.nulled.as_mut(),
+            _ => None,
+        };
+        nulled.into_iter().for_each(|nulled| nulled.clone_from(counts));
+        self
+    }
+
+    /// Whether a format with retractions gives upserts by the table's primary key instead.
+    pub(crate) fn by_key(mut self, is_by_key: bool) -> Self {
+        if let Decoder::Debezium(debezium::Decoder { envelope, .. }) | Decoder::DebeziumAvro(.., envelope) = &mut self.0
+        {
+            envelope.is_by_key = is_by_key;
+        }
+        self
+    }
+
     fn append(&mut self, message: &[u8], out: &mut Vec<Row>) -> Result<(), FormatError> {
         match &mut self.0 {
             Decoder::Avro(avro, converter) => out.push(converter.message(avro.read_value(message)?)?),
             Decoder::AvroConfluent(avro, converter) => out.push(converter.message(avro.read_value(message)?)?),
             Decoder::Csv(csv) => csv.read_message(message, out)?,
             Decoder::Debezium(debezium) => debezium.read(message, out)?,
+            Decoder::DebeziumAvro(avro, converter, envelope) => {
+                envelope.read(&mut converter.message(avro.read_value(message)?)?.values, &Value::Null, out)?;
+            }
             Decoder::File(open, converter) => {
                 for row in converter.clone().file(open(Box::new(Cursor::new(message.to_vec())))?)? {
                     out.push(row?);
@@ -82,8 +111,11 @@ impl DeserializationSchema<Row> for Reader {
     }
 
     fn framing(&self) -> Framing {
-        match self.0 {
-            Decoder::Avro(..) | Decoder::AvroConfluent(..) => Framing::LengthPrefixed,
+        match &self.0 {
+            Decoder::Json(json) | Decoder::Debezium(debezium::Decoder { json, .. }) if json.is_multi_line => {
+                Framing::Whole
+            }
+            Decoder::Avro(..) | Decoder::AvroConfluent(..) | Decoder::DebeziumAvro(..) => Framing::LengthPrefixed,
             Decoder::Csv(_) => Framing::Rows,
             Decoder::File(..) => Framing::Whole,
             Decoder::Debezium(_) | Decoder::Json(_) | Decoder::Raw(_) => Framing::Lines,

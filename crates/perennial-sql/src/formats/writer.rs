@@ -25,6 +25,8 @@ enum Encoder {
     AvroFile(AvroFile<()>),
     Csv(csv::Encoder),
     Debezium(json::Encoder),
+    /// With the fields of the envelope.
+    DebeziumAvro(AvroConfluent<()>, Vec<Member>),
     Json(json::Encoder),
     Parquet(Parquet<()>),
     Raw(Raw),
@@ -40,6 +42,10 @@ impl Format<'_> {
             Kind::AvroConfluent => Encoder::AvroConfluent(avro::confluent_writer(self, subject)?),
             Kind::Csv => Encoder::Csv(csv::Encoder::new(self)?),
             Kind::Debezium => Encoder::Debezium(debezium::encoder(self)?),
+            Kind::DebeziumAvro => Encoder::DebeziumAvro(
+                avro::confluent_writer(self, subject)?,
+                debezium::required_members(self.members(&[])),
+            ),
             Kind::Json => Encoder::Json(json::Encoder::new(self)?),
             Kind::Parquet => Encoder::Parquet(parquet::writer(self)?),
             Kind::Raw => Encoder::Raw(Raw::new(self)?),
@@ -66,7 +72,11 @@ impl Writer {
 
 impl SerializationSchema<Row> for Writer {
     fn open(&mut self) -> Result<(), FormatError> {
-        if let Encoder::AvroConfluent(avro) = &mut self.encoder { avro.open() } else { Ok(()) }
+        if let Encoder::AvroConfluent(avro) | Encoder::DebeziumAvro(avro, _) = &mut self.encoder {
+            avro.open()
+        } else {
+            Ok(())
+        }
     }
 
     fn serialize(&mut self, row: &Row, out: &mut Vec<u8>) -> Result<(), FormatError> {
@@ -79,6 +89,9 @@ impl SerializationSchema<Row> for Writer {
             Encoder::AvroFile(avro) => avro.write_values(&[view], out)?,
             Encoder::Csv(csv) => csv.row(view, line)?,
             Encoder::Debezium(json) => debezium::write(json, row.kind, view, line)?,
+            Encoder::DebeziumAvro(avro, envelope) => {
+                avro.write_value(&RowView::new(envelope, &debezium::required_values(row.kind, view)), out)?
+            }
             Encoder::Json(json) => json.object(view, line)?,
             Encoder::Parquet(parquet) => parquet.write_values(&[view], out)?,
             Encoder::Raw(raw) => raw.write(view.get(0), out)?,
@@ -89,7 +102,7 @@ impl SerializationSchema<Row> for Writer {
 
     fn framing(&self) -> Framing {
         match self.encoder {
-            Encoder::Avro(_) | Encoder::AvroConfluent(_) => Framing::LengthPrefixed,
+            Encoder::Avro(_) | Encoder::AvroConfluent(_) | Encoder::DebeziumAvro(..) => Framing::LengthPrefixed,
             Encoder::AvroFile(_) | Encoder::Parquet(_) => Framing::Whole,
             Encoder::Csv(_) => Framing::Rows,
             Encoder::Debezium(_) | Encoder::Json(_) | Encoder::Raw(_) => Framing::Lines,

@@ -28,10 +28,10 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context)
     let function = GroupBy {
         aggregator: Aggregator::new(&calls, context.input_columns(0), needs),
         key_count: spec.keys.len(),
-        repeats_results: context.ttl().is_some() && context.step.changes != Changes::InsertOnly,
+        repeats_results: context.refreshes_state() && context.step.changes != Changes::InsertOnly,
     };
     let setup = setup(context, &spec.keys, &calls, needs, "aggregates");
-    key_by(rows, &spec.keys, context.ttl()).transform(setup, Keyed::new(function)).uid(&context.step.uid)
+    context.identify(&key_by(rows, &spec.keys, context.ttl()).transform(setup, Keyed::new(function)))
 }
 
 #[derive(Clone, Default, Record)]

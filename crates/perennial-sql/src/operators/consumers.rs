@@ -1,7 +1,8 @@
 //! Refuses a new stateful operator over a restored updating stream: it would get retractions of rows that it never had.
 //!
 //! A new operator has no state to compare, so the producer of the stream stores who consumes it. A keyed operator does that in its
-//! signature. A source has none, and is followed by a [`guard`].
+//! signature. A source has none, and is followed by a [`guard`]. The [definitions](crate::definition) refuse the same before the job
+//! starts, but not under a JobManager of release 0.1.3.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +28,8 @@ pub(super) fn of(context: &Context) -> Vec<String> {
     let mut uids = Vec::new();
     for (index, step) in context.steps.iter().enumerate() {
         if step.inputs.iter().any(|input| reached.contains(input)) {
-            match step.operator {
-                Operator::Calc(_)
-                | Operator::Union
-                | Operator::Unnest(_)
-                | Operator::AssignWindows(_)
-                | Operator::DropUpdateBefore => _ = reached.insert(index),
+            match &step.operator {
+                operator if operator.is_stateless() => _ = reached.insert(index),
                 Operator::Sink(_) | Operator::Collect => {}
                 _ => uids.push(step.uid.clone()),
             }

@@ -3,31 +3,35 @@
 use perennial::{DataStream, KeyState, Record, TimeDomain, Timer, UserError};
 use perennial_sql_expr::{Row, RowKind};
 use perennial_sql_planner::physical::{Deduplicate, Time};
+use perennial_sql_planner::updates::{Expiry, expiry};
 
-use super::keyed::{Call, Keyed, RowFunction};
+use super::keyed::{Call, Keyed, RowFunction, Side};
 use super::rows::StoredRow;
 use super::{Context, event_time, key_by};
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Deduplicate, context: &Context<'_>) -> DataStream<Row> {
     let order = format!("of {} by {}", context.describe_rows(0), context.describe_time(0, spec.time));
     let (operator, ttl, signature) = match spec.time {
-        time if spec.keep_last => (KeepLast::operator(time, context), context.ttl(), format!("last row {order}")),
+        time if spec.keep_last => {
+            (Keyed::new(KeepLast::new(time, context)), context.ttl(), format!("last row {order}"))
+        }
         Time::Processing => (Keyed::new(KeepFirstArrival), context.ttl(), "first row to arrive".to_owned()),
         Time::Event(column) => {
             (Keyed::new(KeepEarliest { column, ttl_ms: context.ttl_ms() }), None, format!("first row {order}"))
         }
     };
-    key_by(rows, &spec.keys, ttl)
-        .transform(context.keyed_setup(&spec.keys, &signature), operator)
-        .uid(&context.step.uid)
+    let operator = operator.requiring_time(Side::Left, context.required_time(0, spec.time));
+    context.identify(&key_by(rows, &spec.keys, ttl).transform(context.keyed_setup(&spec.keys, &signature), operator))
 }
 
 /// Turns upserts by `keys` into retractions.
 pub(crate) fn normalize(rows: &DataStream<Row>, keys: &[usize], context: &Context<'_>) -> DataStream<Row> {
     let setup = context.keyed_setup(keys, &format!("last upsert of {}", context.describe_rows(0)));
-    key_by(rows, keys, context.ttl())
-        .transform(setup, KeepLast::operator(Time::Processing, context))
-        .uid(&context.step.uid)
+    let expiry = expiry(context.steps, context.step);
+    let ttl = context.ttl().filter(|_| expiry != Expiry::Never);
+    let forwards_deletions = ttl.is_some() && expiry == Expiry::ForwardsDeletions;
+    let function = KeepLast { forwards_deletions, ..KeepLast::new(Time::Processing, context) };
+    context.identify(&key_by(rows, keys, ttl).transform(setup, Keyed::new(function)))
 }
 
 #[derive(Clone, Default, Record)]
@@ -43,11 +47,13 @@ struct KeepLast {
     time: Time,
     /// With a TTL, an unchanged row is emitted again to keep downstream state alive.
     skips_unchanged: bool,
+    /// Emits the deletion of a key without a row too, because the row may have expired.
+    forwards_deletions: bool,
 }
 
 impl KeepLast {
-    fn operator(time: Time, context: &Context<'_>) -> Keyed<Kept> {
-        Keyed::new(Self { time, skips_unchanged: context.settings.state_ttl.is_none() })
+    fn new(time: Time, context: &Context<'_>) -> Self {
+        Self { time, skips_unchanged: !context.refreshes_state(), forwards_deletions: false }
     }
 }
 
@@ -55,6 +61,7 @@ impl RowFunction<Kept> for KeepLast {
     fn on_row(&self, mut row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
         let old = if let Kept::Row(old) = &**state { Some(old.row()?.values) } else { None };
         if row.kind.is_retraction() {
+            let old = old.or(self.forwards_deletions.then_some(row.values));
             call.out.extend(old.map(|old| Row::new(RowKind::Delete, old)));
             state.clear();
             return Ok(());

@@ -7,17 +7,18 @@ mod temporal;
 mod tests;
 mod window;
 
-use perennial::{DataStream, KeyState, MapState, Record};
+use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig};
 use perennial_sql_expr::{EvalError, Evaluator, Row, RowKind, Value};
 use perennial_sql_planner::calls::JoinKind;
-use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy};
+use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy, Time};
 
 use self::interval::IntervalJoin;
 use self::regular::RegularJoin;
 use self::temporal::TemporalJoin;
 use self::window::WindowJoin;
-use super::keyed::{Keyed, Side};
+use super::keyed::{Call, Keyed, Side};
 use super::rows::{RowMap, Slot, StoredRow};
+use super::sorted::results;
 use super::window::upstream_windows;
 use super::{Context, describe_window, key_by};
 
@@ -28,33 +29,52 @@ pub(crate) fn build(
     context: &Context<'_>,
 ) -> DataStream<Row> {
     let matcher = Matcher::new(join, context);
-    let ttl_ms = context.ttl_ms();
+    let ttls_ms @ [_, ttl_ms] = context.ttls_ms();
+    let stores_results = matches!(join.strategy, JoinStrategy::Temporal(..)) && context.is_updating(0);
+    let requiring_times = |operator: Keyed<JoinState>, left, right| {
+        let operator = operator.requiring_time(Side::Left, context.required_time(0, left));
+        operator.requiring_time(Side::Right, context.required_time(1, right))
+    };
     let operator = match join.strategy.clone() {
-        JoinStrategy::Regular => Keyed::new(RegularJoin { matcher, ttl_ms }),
-        JoinStrategy::Interval(left, right, bounds) => Keyed::new(IntervalJoin { matcher, left, right, bounds }),
+        JoinStrategy::Regular => Keyed::new(RegularJoin { matcher, ttls_ms }),
+        JoinStrategy::Interval(left, right, bounds) => {
+            requiring_times(Keyed::new(IntervalJoin { matcher, left, right, bounds }), left, right)
+        }
         JoinStrategy::Window(left, right) => {
             Keyed::new(WindowJoin { matcher, left, right, zone: context.settings.zone.clone() })
         }
-        JoinStrategy::Temporal(left, right) => Keyed::new(TemporalJoin { matcher, left, right, ttl_ms }),
+        JoinStrategy::Temporal(left, right) => {
+            let operator = Keyed::new(TemporalJoin { matcher, left, right, ttl_ms, stores_results });
+            requiring_times(operator, Time::Event(left), Time::Event(right))
+        }
     };
     // The other strategies hold rows that wait for a watermark, which must not expire.
-    let ttl = context.ttl().filter(|_| join.strategy == JoinStrategy::Regular);
+    let ttl = match context.step.ttls {
+        [Some(left), Some(right)] if join.strategy == JoinStrategy::Regular => {
+            Some(StateTtlConfig::new(left.max(right)))
+        }
+        _ => None,
+    };
     let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.keys.iter().map(|key| (key.left, key.right)).unzip();
-    key_by(left, &left_keys, ttl)
-        .connect(&key_by(right, &right_keys, None))
-        .transform(context.keyed_setup(&left_keys, &signature(join, context)), operator)
-        .uid(&context.step.uid)
+    let both = key_by(left, &left_keys, ttl).connect(&key_by(right, &right_keys, None));
+    let rows = context.identify(&both.transform(context.keyed_setup(&left_keys, &signature(join, context)), operator));
+    if stores_results { results::build(&rows, join.kind == JoinKind::Left, context) } else { rows }
 }
 
-fn signature(join: &Join, context: &Context<'_>) -> String {
-    let kind = match join.kind {
+/// For signatures and definitions.
+pub(crate) fn describe(kind: JoinKind) -> &'static str {
+    match kind {
         JoinKind::Inner => "inner",
         JoinKind::Left => "left",
         JoinKind::Right => "right",
         JoinKind::Full => "full",
         JoinKind::Semi => "semi",
         JoinKind::Anti => "anti",
-    };
+    }
+}
+
+fn signature(join: &Join, context: &Context<'_>) -> String {
+    let kind = describe(join.kind);
     let mut parts = vec![format!("{kind} join of {} and {}", context.describe_rows(0), context.describe_rows(1))];
     for key in &join.keys {
         parts.push(format!(
@@ -96,7 +116,7 @@ struct JoinState {
     /// Probes that are unfinished or wait for an unfinished one, in order of arrival.
     backlog: MapState<u64, Probe>,
     sequence: u64,
-    /// The processing time at which the versions of a temporal join expire.
+    /// The processing time at which the versions of a temporal join expire, or the only side of a regular join that has a TTL.
     expires_at: i64,
 }
 
@@ -157,6 +177,17 @@ impl JoinState {
     fn pop_backlog(&mut self) -> Option<Probe> {
         let first = *self.backlog.first()?.0;
         self.backlog.remove(&first)
+    }
+
+    /// An idle key expires after 1 to 1.5 times the TTL, so that few rows move the timer.
+    fn postpone_expiry(&mut self, ttl_ms: Option<i64>, call: &mut Call<'_, '_>) {
+        let Some(ttl) = ttl_ms else { return };
+        let earliest = call.key.current_processing_time().saturating_add(ttl);
+        if self.expires_at < earliest {
+            call.key.delete_processing_time_timer(self.expires_at);
+            self.expires_at = earliest.saturating_add(ttl / 2);
+            call.key.register_processing_time_timer(self.expires_at);
+        }
     }
 
     /// Puts an unfinished probe at the front of the backlog.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use perennial::operator::Operator;
 use perennial::{
-    Collector, KeyContext, KeyState, KeyedCoProcessFunction, KeyedProcessFunction, Record, Timer, UserError,
+    Collector, KeyContext, KeyState, KeyedCoProcessFunction, KeyedProcessFunction, Record, SuppressRestarts, Timer,
+    UserError,
 };
 use perennial_sql_expr::Row;
 
 use super::StateKey;
+use super::window::TimeError;
 
 /// The rows that one call emits or changes before it leaves the rest to a timer. Both stay in memory until the call returns, and
 /// the task observes backpressure only between calls.
@@ -60,21 +62,45 @@ pub(super) trait RowFunction<S>: Send + Sync + 'static {
 
 /// A [`RowFunction`] as an operator with one or two inputs.
 #[derive(Clone)]
-pub(super) struct Keyed<S>(Arc<dyn RowFunction<S>>);
+pub(super) struct Keyed<S> {
+    function: Arc<dyn RowFunction<S>>,
+    /// For each input, the column of an event time that must not be null.
+    times: [Option<usize>; 2],
+}
 
 impl<S> Keyed<S> {
     pub(super) fn new(function: impl RowFunction<S>) -> Self {
-        Self(Arc::new(function))
+        Self { function: Arc::new(function), times: [None; 2] }
+    }
+
+    /// Fails at a row whose event time in this column is null, which would otherwise be dropped as late.
+    pub(super) fn requiring_time(mut self, side: Side, column: Option<usize>) -> Self {
+        let [left, right] = &mut self.times;
+        *side.pick(left, right) = column;
+        self
+    }
+
+    #[inline]
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, S>, call: Call<'_, '_>) -> Result<(), UserError>
+    where
+        S: 'static,
+    {
+        let [left, right] = self.times;
+        // A deletion may have only its key.
+        if call.side.pick(left, right).is_some_and(|column| row.get(column).is_null()) && !row.kind.is_retraction() {
+            return Err(SuppressRestarts::new(TimeError::Null).into());
+        }
+        self.function.on_row(row, state, call)
     }
 }
 
 impl<S: 'static> Operator<Row> for Keyed<S> {
     fn on_watermark(&mut self, watermark: i64, _: &mut Collector<'_, Row>) -> Result<i64, UserError> {
-        Ok(watermark.saturating_sub(self.0.watermark_delay()))
+        Ok(watermark.saturating_sub(self.function.watermark_delay()))
     }
 
     fn checkpoints_watermark(&self) -> bool {
-        self.0.uses_event_time()
+        self.function.uses_event_time()
     }
 }
 
@@ -86,7 +112,7 @@ impl<S: 'static> KeyedProcessFunction<StateKey, Row, S, Row> for Keyed<S> {
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.0.on_row(row, state, Call { key, out: out.records(), side: Side::Left })
+        self.on_row(row, state, Call { key, out: out.records(), side: Side::Left })
     }
 
     fn on_timer(
@@ -96,7 +122,7 @@ impl<S: 'static> KeyedProcessFunction<StateKey, Row, S, Row> for Keyed<S> {
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.0.on_timer(timer, state, Call { key, out: out.records(), side: Side::Left })
+        self.function.on_timer(timer, state, Call { key, out: out.records(), side: Side::Left })
     }
 }
 
@@ -118,7 +144,7 @@ impl<S: 'static> KeyedCoProcessFunction<StateKey, Row, Row, S, Row> for Keyed<S>
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.0.on_row(row, state, Call { key, out: out.records(), side: Side::Right })
+        self.on_row(row, state, Call { key, out: out.records(), side: Side::Right })
     }
 
     fn on_timer(

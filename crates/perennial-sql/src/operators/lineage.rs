@@ -12,6 +12,10 @@ use perennial_sql_planner::physical::{Lookup, Operator, Source, Step};
 use perennial_sql_planner::table::Changes;
 
 use super::Context;
+use crate::connect::is_upsert_table;
+
+/// Marks the rows of a changelog under `table.exec.source.cdc-events-duplicate`.
+const BY_KEY: &str = " by key";
 
 /// A longer description is replaced by its hash: nested projections could double it at each step.
 const DESCRIPTION_BYTES_MAX: usize = 200;
@@ -58,7 +62,7 @@ pub(super) fn calls(context: &Context, calls: &[AggregateCall]) -> Vec<Aggregate
     calls.iter().map(resolve).collect()
 }
 
-struct Lineage {
+pub(crate) struct Lineage {
     rows: String,
     /// Named by their definitions.
     columns: Vec<Field>,
@@ -104,6 +108,13 @@ fn of_step(step: &Step, steps: &[Step]) -> Option<Lineage> {
         }
         // These may pass columns on without storing them, and then have no signature for them.
         Operator::Deduplicate(_) | Operator::TopN(_) | Operator::Over(_) => (String::new(), inputs.next()?.names()),
+        // State that was fed by the changelog itself has rows that a new `Normalize` would not retract.
+        Operator::Source(Source { table, .. }) if step.changes == Changes::Upsert && !is_upsert_table(table) => {
+            (BY_KEY.to_owned(), Vec::new())
+        }
+        Operator::Normalize(_) if inputs.next().is_some_and(|input| input.rows == BY_KEY) => {
+            (BY_KEY.to_owned(), Vec::new())
+        }
         _ => (String::new(), Vec::new()),
     };
     let mut columns = step.columns.clone();
@@ -113,8 +124,13 @@ fn of_step(step: &Step, steps: &[Step]) -> Option<Lineage> {
 }
 
 impl Lineage {
+    /// For describing expressions over these columns, which are named by their definitions.
+    pub(crate) fn of_columns(columns: Vec<Field>) -> Self {
+        Self { rows: String::new(), columns }
+    }
+
     /// Gives the same text whether or not the planner has merged projections, which depends on the rest of the query.
-    fn describe(&self, expr: &Expr) -> String {
+    pub(crate) fn describe(&self, expr: &Expr) -> String {
         let display = |expr: &Expr| expr.display(&self.columns);
         let operands: Vec<_> = expr.operands().iter().map(|operand| self.describe(operand)).collect();
         let name =
@@ -130,6 +146,7 @@ impl Lineage {
                 operand.clone()
             }
             (ExprKind::Call(cast @ ("CAST" | "TRY_CAST"), _), [operand]) => format!("{cast}({operand} AS {})", expr.ty),
+            (ExprKind::Call("AS TIME", _), [operand]) => format!("CAST({operand} AS {})", expr.ty),
             (ExprKind::Call(sign, _), [left, right]) if !sign.starts_with(char::is_alphabetic) => {
                 format!("({left} {sign} {right})")
             }
@@ -138,7 +155,7 @@ impl Lineage {
         })
     }
 
-    fn describe_call(&self, call: &AggregateCall) -> String {
+    pub(crate) fn describe_call(&self, call: &AggregateCall) -> String {
         let name = |column: &usize| Some(self.columns.get(*column)?.name.clone());
         let mut arguments: Vec<_> = call.arguments.iter().filter_map(name).collect();
         match &call.function {
@@ -159,6 +176,6 @@ impl Lineage {
     }
 }
 
-fn shorten(description: String) -> String {
+pub(crate) fn shorten(description: String) -> String {
     if description.len() > DESCRIPTION_BYTES_MAX { format!(" #{:08x}", description.key_hash()) } else { description }
 }

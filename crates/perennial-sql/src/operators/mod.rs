@@ -6,7 +6,7 @@ pub(crate) mod consumers;
 pub(crate) mod deduplicate;
 pub(crate) mod join;
 mod keyed;
-mod lineage;
+pub(crate) mod lineage;
 pub(crate) mod over;
 mod paths;
 mod rows;
@@ -14,16 +14,19 @@ pub(crate) mod sorted;
 #[cfg(test)]
 mod test_driver;
 pub(crate) mod unnest;
+pub(crate) mod upserts;
 pub(crate) mod values;
 pub(crate) mod window;
 
 use std::any::TypeId;
+use std::collections::BTreeSet;
 
 use perennial::operator::{DynamicRecord, OperatorSetup, RecordLayout};
 use perennial::{DataStream, DecodeError, Key, KeySelector, KeyedStream, Record, Shape, StateTtlConfig, Types};
 use perennial_sql_expr::{Field, Row, RowKey, Value, Zone};
-use perennial_sql_planner::physical::{Settings, Step, Time, WindowEnd};
+use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step, Time, WindowEnd};
 use perennial_sql_planner::table::Changes;
+use perennial_types::layout::Definition;
 
 /// Stored with all keyed state. Raise it when the encoding of rows or keys, or the meaning of an operator's state, changes.
 const STATE_FORMAT: u32 = 1;
@@ -40,9 +43,25 @@ pub(crate) struct Context<'a> {
     pub(crate) settings: &'a Settings,
     /// The operator's name in the web UI and in errors.
     pub(crate) name: String,
+    /// What the step computes, unless it is stateless.
+    pub(crate) definition: Option<&'a Definition>,
 }
 
 impl Context<'_> {
+    /// Gives the operator that has the step's state its uid and its definition.
+    pub(crate) fn identify(&self, operator: &DataStream<Row>) -> DataStream<Row> {
+        let operator = operator.uid(&self.step.uid);
+        self.definition.map_or_else(|| operator.clone(), |definition| operator.defined_as(definition))
+    }
+
+    /// The same for a further stateful operator of the step.
+    fn identify_part(&self, operator: &DataStream<Row>, part: &str) -> DataStream<Row> {
+        let operator = operator.uid(&format!("{}/{part}", self.step.uid));
+        let Some(mut definition) = self.definition.cloned() else { return operator };
+        definition.scope += &format!("/{part}");
+        operator.defined_as(&definition)
+    }
+
     /// The columns of an input.
     pub(crate) fn input_columns(&self, input: usize) -> &[Field] {
         self.inputs.get(input).map_or(&[], |step| &step.columns)
@@ -87,14 +106,37 @@ impl Context<'_> {
         OperatorSetup::new(&self.name).with_layout::<SIGNATURE>(layout)
     }
 
-    /// `table.exec.state.ttl`.
-    pub(crate) fn ttl(&self) -> Option<StateTtlConfig> {
-        self.settings.state_ttl.map(StateTtlConfig::new)
+    /// The column of an input whose event time must not be null. An outer interval join pads it, and those rows count as late.
+    fn required_time(&self, input: usize, time: Time) -> Option<usize> {
+        let mut upstream = BTreeSet::from_iter(self.step.inputs.get(input));
+        while let Some(step) = upstream.pop_last().and_then(|index| self.steps.get(*index)) {
+            if matches!(&step.operator, Operator::Join(join) if matches!(join.strategy, JoinStrategy::Interval(..))) {
+                return None;
+            }
+            upstream.extend(&step.inputs);
+        }
+        if let Time::Event(column) = time { Some(column) } else { None }
     }
 
-    /// `table.exec.state.ttl` in milliseconds.
+    /// The TTL of the first input.
+    pub(crate) fn ttl(&self) -> Option<StateTtlConfig> {
+        self.step.ttl().map(StateTtlConfig::new)
+    }
+
+    /// The TTL of each input, in milliseconds.
+    fn ttls_ms(&self) -> [Option<i64>; 2] {
+        self.step.ttls.map(|ttl| ttl.map(|ttl| i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX)))
+    }
+
+    /// That of the first input.
     fn ttl_ms(&self) -> Option<i64> {
-        self.settings.state_ttl.map(|ttl| i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX))
+        let [first, _] = self.ttls_ms();
+        first
+    }
+
+    /// Whether any state of the job expires. Unchanged rows are then emitted again, to keep it alive.
+    fn refreshes_state(&self) -> bool {
+        self.steps.iter().any(Step::has_ttl)
     }
 }
 

@@ -28,16 +28,21 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Over, context: &Context) -> D
     let aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
     let function = Keyed::new(OverFunction { aggregator, time, frame, retention });
     let setup = setup(context, &spec.partition, &calls, needs, &signature(spec, context));
-    key_by(rows, &spec.partition, None).transform(setup, function).uid(&context.step.uid)
+    context.identify(&key_by(rows, &spec.partition, None).transform(setup, function))
 }
 
-fn signature(spec: &Over, context: &Context) -> String {
-    let frame = match spec.frame {
+/// For signatures and definitions.
+pub(crate) fn describe(frame: Frame) -> String {
+    match frame {
         Frame::Rows(None) => "ROWS UNBOUNDED".to_owned(),
         Frame::Rows(Some(count)) => format!("ROWS {count}"),
         Frame::Range(None) => "RANGE UNBOUNDED".to_owned(),
         Frame::Range(Some(millis)) => format!("RANGE {millis} ms"),
-    };
+    }
+}
+
+fn signature(spec: &Over, context: &Context) -> String {
+    let frame = describe(spec.frame);
     let keeps_rows = is_bounded(spec.frame) || spec.time != Time::Processing;
     let rows = if keeps_rows { context.describe_rows(0) } else { "no rows".to_owned() };
     format!("OVER {frame} PRECEDING on {}, keeping {rows}", context.describe_time(0, spec.time))

@@ -1,6 +1,8 @@
 //! Operators that keep the rows of a key in order: top-N, the sort by time, and the upsert materializer.
 
 pub(crate) mod materialize;
+pub(crate) mod results;
+pub(super) mod settle;
 pub(crate) mod temporal_sort;
 #[cfg(test)]
 mod tests;

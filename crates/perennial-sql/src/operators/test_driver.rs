@@ -68,6 +68,8 @@ pub(super) struct Setup {
     pub(super) changes: Changes,
     pub(super) output_width: usize,
     pub(super) ttl_ms: Option<u64>,
+    /// If the second input has another one.
+    pub(super) right_ttl_ms: Option<Option<u64>>,
 }
 
 /// Rows with the number of their input. They reach the operator as one batch for each input.
@@ -80,7 +82,7 @@ impl Setup {
             Field::new("n", DataType::Int),
             Field::new("t", DataType::Timestamp(3)),
         ];
-        Self { operator, columns, changes, output_width: 3, ttl_ms: None }
+        Self { operator, columns, changes, output_width: 3, ttl_ms: None, right_ttl_ms: None }
     }
 
     pub(super) fn start(&self) -> Driver {
@@ -96,6 +98,7 @@ impl Setup {
             columns: self.columns.clone(),
             changes: self.changes,
             uid: "input".to_owned(),
+            ttls: [None; 2],
         };
         let step = Step {
             operator: self.operator.clone(),
@@ -103,11 +106,12 @@ impl Setup {
             columns: self.columns.iter().cycle().take(self.output_width).cloned().collect(),
             changes: self.changes,
             uid: "tested".to_owned(),
+            ttls: [self.ttl_ms, self.right_ttl_ms.unwrap_or(self.ttl_ms)].map(|ttl| ttl.map(Duration::from_millis)),
         };
         let steps = &[input, step];
-        let settings = &Settings { state_ttl: self.ttl_ms.map(Duration::from_millis), ..Settings::default() };
-        let context =
-            Context { step: &steps[1], inputs: vec![&steps[0]; count], steps, settings, name: "Tested".to_owned() };
+        let settings = &Settings::default();
+        let (inputs, name) = (vec![&steps[0]; count], "Tested".to_owned());
+        let context = Context { step: &steps[1], inputs, steps, settings, name, definition: None };
         let input = |index| {
             batches
                 .flat_map(move |batch, out| out.extend(batch.into_iter().filter(|row| row.0 == index).map(|row| row.1)))

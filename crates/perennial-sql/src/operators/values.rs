@@ -10,6 +10,7 @@ pub(crate) fn build(env: &StreamExecutionEnvironment, rows: &[Vec<Expr>], contex
     let compile = |row: &Vec<Expr>| row.iter().map(|expr| Evaluator::new(expr, &context.settings.zone)).collect();
     let rows: Vec<Vec<Evaluator>> = rows.iter().map(compile).collect();
     let indexes = env.from_collection(0..rows.len() as u64).name(&context.name).uid(&context.step.uid);
+    context.definition.into_iter().for_each(|definition| _ = indexes.defined_as(definition));
     let evaluate = move |index: u64| {
         let values = rows.get(index as usize).into_iter().flatten().map(|value| value.eval(&[]));
         values.collect::<Result<_, EvalError>>().map(Row::insert)

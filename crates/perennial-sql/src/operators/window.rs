@@ -18,9 +18,10 @@ use perennial_sql_planner::calls::{Window, WindowKind};
 use perennial_sql_planner::physical::{self, Aggregate, AssignWindows, Time, WindowAggregate, Windowing};
 
 use self::geometry::Bounds;
-pub(super) use self::geometry::event_time;
-use self::panes::{Panes, Windows};
+pub(super) use self::geometry::{TimeError, event_time};
+use self::panes::{Late, Panes, Windows};
 use super::aggregate::{Aggregator, Needs, setup};
+use super::sorted::settle;
 use super::{Context, StateKey, key_by, lineage};
 
 /// The last watermark.
@@ -44,11 +45,19 @@ pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context:
         Windowing::Attached(..) => format!("attached {}", upstream_windows(context)),
     };
     let merge = window.as_ref().is_some_and(|window| window.kind != WindowKind::Tumble);
-    let needs = Needs { retract: context.is_updating(0), merge };
+    let settled = match &spec.windowing {
+        Windowing::Assign(Window { kind: WindowKind::Session, .. }, Time::Event(time)) if context.is_updating(0) => {
+            Some(settle::build(rows, keys, *time, context))
+        }
+        _ => None,
+    };
+    let needs = Needs { retract: context.is_updating(0) && settled.is_none(), merge };
+    let rows = settled.as_ref().unwrap_or(rows);
     let setup = setup(context, keys, calls, needs, &format!("{signature} in {}", zone.name()));
     let windows = Windows::new(Aggregator::new(calls, context.input_columns(0), needs), window, zone);
-    let operator = WindowOperator { windows, windowing: spec.windowing.clone(), now: i64::MIN };
-    key_by(rows, keys, None).transform(setup, operator).uid(&context.step.uid)
+    let operator =
+        WindowOperator { windows, windowing: spec.windowing.clone(), retracts: needs.retract, now: i64::MIN };
+    context.identify(&key_by(rows, keys, None).transform(setup, operator))
 }
 
 /// Windows over instants follow the session's clock.
@@ -58,8 +67,8 @@ fn zone_of(time: Time, context: &Context) -> Zone {
     if is_instant { context.settings.zone.clone() } else { Zone::default() }
 }
 
-/// For a signature.
-pub(super) fn describe(Window { kind, size, offset }: &Window) -> String {
+/// For signatures and definitions.
+pub(crate) fn describe(Window { kind, size, offset }: &Window) -> String {
     match kind {
         WindowKind::Tumble => format!("TUMBLE({size} ms, offset {offset} ms)"),
         WindowKind::Hop(slide) => format!("HOP({slide} ms, {size} ms, offset {offset} ms)"),
@@ -113,6 +122,8 @@ impl ProcessFunction<Row, Row> for Assigner {
 struct WindowOperator {
     windows: Windows,
     windowing: Windowing,
+    /// Whether its input has retractions.
+    retracts: bool,
     /// The latest processing time. A clock that is set back must not reopen a window.
     now: i64,
 }
@@ -162,7 +173,8 @@ impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
             }
             Windowing::Assign(_, Time::Processing) => {
                 self.now = self.now.max(ctx.current_processing_time());
-                self.windows.add_at(panes, &row, self.now, self.now - 1)
+                let time = if self.retracts { panes.arrival(&row, self.now) } else { Some(self.now) };
+                time.ok_or(Late).and_then(|time| self.windows.add_at(panes, &row, time, self.now - 1))
             }
             Windowing::Attached(start, end) => {
                 let window = Bounds { start: event_time(row.get(start))?, end: event_time(row.get(end.column))? };
@@ -196,6 +208,7 @@ impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
         };
         self.windows.fire(panes, &ctx.key().0.values()?, progress, out.records());
         if let Some(end) = panes.next_end {
+            self.windows.forget_arrivals(panes, progress);
             self.register_timer(end, ctx);
         } else {
             panes.clear();

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use grid::Grid;
-use perennial_sql_expr::{DataType, Field, Row, Value, Zone};
+use perennial_sql_expr::{DataType, Field, Row, SortField, SortKey, Value, Zone};
 
 /// A table holds rows back for this long, or until it has [`PENDING_ROWS_MAX`], to fit its columns to them.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ pub enum Style {
     Changelog,
     /// A table of rows that are only inserted.
     Listing,
-    /// The rows that remain at the end, in the order of their arrival.
+    /// The rows that remain at the end, by [`Printer::with_order`] and then by arrival.
     Materialized {
         /// Redraw the first rows meanwhile. For terminals.
         live: bool,
@@ -49,6 +49,7 @@ pub struct Printer<'a> {
     received: usize,
     /// Each row with the number of the change that added it.
     materialized: BTreeSet<(Vec<Value>, usize)>,
+    order: Vec<SortField>,
     /// Lines that the next redraw replaces.
     live_lines: usize,
 }
@@ -70,8 +71,14 @@ impl<'a> Printer<'a> {
             changed: None,
             received: 0,
             materialized,
+            order: Vec::new(),
             live_lines: 0,
         }
+    }
+
+    /// Sorts a materialized result.
+    pub fn with_order(self, order: Vec<SortField>) -> Self {
+        Self { order, ..self }
     }
 
     /// Takes the next changes. Call it also while there are none, so that rows are not held back for long.
@@ -139,7 +146,7 @@ impl<'a> Printer<'a> {
 
     fn redraw(&mut self, limit: usize) -> String {
         let mut rows: Vec<_> = self.materialized.iter().collect();
-        rows.sort_by_key(|(_, arrival)| *arrival);
+        rows.sort_by_cached_key(|(row, arrival)| (SortKey::new(row, &self.order), *arrival));
         let mut grid = Grid::new(self.columns.to_vec(), self.zone.clone());
         let table = grid.rows(rows.iter().map(|(row, _)| row).take(limit)) + &grid.footer(rows.len());
         match std::mem::replace(&mut self.live_lines, table.lines().count()) {

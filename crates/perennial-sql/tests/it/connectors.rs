@@ -6,6 +6,10 @@ mod kafka;
 mod options;
 mod postgres;
 
+use std::time::{Duration, Instant};
+
+use perennial::testing::TestJob;
+use perennial::{Args, StreamExecutionEnvironment};
 use perennial_sql::run_script;
 use perennial_sql_expr::text;
 
@@ -64,6 +68,23 @@ fn assert_fails(script: &str, expected: &str) -> String {
     let error = run_script(script).err().unwrap_or_else(|| panic!("no error: {script}")).to_string();
     assert!(error.contains(expected), "`{expected}` is not in: {error}");
     error
+}
+
+/// Starts an `INSERT` with three subtasks. Only the test takes checkpoints.
+fn start(script: String) -> TestJob {
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(3).enable_checkpointing(Duration::from_secs(3600));
+    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    TestJob::start(&env).unwrap()
+}
+
+/// Takes checkpoints until a query gives these rows.
+fn await_rows(job: &TestJob, query: &str, expected: &[&str]) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while table(query) != expected {
+        assert!(Instant::now() < deadline, "{:?} instead of {expected:?}", table(query));
+        job.checkpoint().unwrap();
+    }
 }
 
 /// The table `numbers`, with `n` from 1 to 100, and three subtasks.

@@ -2,10 +2,12 @@
 //!
 //! `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
 
+mod life;
 mod queries;
 mod tables;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 
 use fastrand::Rng;
@@ -31,21 +33,33 @@ enum Failure {
     Mismatch { expected: Table, actual: Table },
 }
 
+fn seeds(default_count: u64) -> Range<u64> {
+    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse::<u64>().unwrap());
+    let first = setting("PERENNIAL_SQL_FIRST_SEED", 0);
+    first..first + setting("PERENNIAL_SQL_SEEDS", default_count)
+}
+
+/// The options of a table in the server.
+fn jdbc(server: &Server, table: &str) -> String {
+    let url = format!("jdbc:postgresql://{}", server.address().split_once('@').unwrap().1);
+    format!(
+        "'connector' = 'jdbc', 'url' = '{url}', 'table-name' = '{table}', 'username' = 'postgres', 'password' = 'secret'"
+    )
+}
+
 #[test]
 #[ignore = "needs PostgreSQL; tests/run runs it"]
 fn random_queries_end_with_the_same_table_as_in_postgres() {
-    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse::<u64>().unwrap());
-    let first = setting("PERENNIAL_SQL_FIRST_SEED", 0);
-    let count = setting("PERENNIAL_SQL_SEEDS", 100);
+    let seeds = seeds(100);
+    let count = seeds.end - seeds.start;
     let server = Server::start();
-    let url = format!("jdbc:postgresql://{}", server.address().split_once('@').unwrap().1);
     server.sql("CREATE TABLE results (a INT PRIMARY KEY, b INT, s TEXT)");
 
     let mut failures = Vec::new();
     let mut with_rows = 0;
-    for seed in first..first + count {
+    for seed in seeds {
         let dir = tempfile::tempdir().unwrap();
-        let case = Case::new(seed, dir.path(), &url);
+        let case = Case::new(seed, dir.path(), &server);
         match case.check(&server) {
             Ok(table) => with_rows += u64::from(!table.is_empty()),
             Err(failure) => {
@@ -69,7 +83,7 @@ struct Case {
 
 impl Case {
     /// One case in five writes to a table with a primary key. The others are a `SELECT`.
-    fn new(seed: u64, dir: &Path, url: &str) -> Self {
+    fn new(seed: u64, dir: &Path, server: &Server) -> Self {
         let mut rng = Rng::with_seed(seed);
         let tables = tables::write(&mut rng, dir);
         let mut script = format!("SET 'parallelism.default' = '{}';\n{}", rng.u32(1..=3), tables.perennial);
@@ -80,9 +94,8 @@ impl Case {
         let depth = rng.u32(1..=4);
         let query = if rng.u32(..5) == 0 {
             script += &format!(
-                "CREATE TABLE results (a INT PRIMARY KEY NOT ENFORCED, b INT, s STRING) \
-                 WITH ('connector' = 'jdbc', 'url' = '{url}', 'table-name' = 'results', 'username' = 'postgres', 'password' = 'secret');\n\
-                 INSERT INTO results "
+                "CREATE TABLE results (a INT PRIMARY KEY NOT ENFORCED, b INT, s STRING) WITH ({});\nINSERT INTO results ",
+                jdbc(server, "results")
             );
             generator.keyed_query(depth.min(3))
         } else {

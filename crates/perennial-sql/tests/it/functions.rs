@@ -159,3 +159,16 @@ fn errors_name_their_cause() {
         assert!(error.contains(expected), "{expression}: {error}");
     }
 }
+
+#[test]
+fn periods_fractions_and_slices() {
+    assert_values(
+        "UTC",
+        "(DATE '2026-01-01', DATE '2026-01-10') OVERLAPS (DATE '2026-01-12', INTERVAL '-2' DAY) => TRUE
+        (DATE '2026-01-01', DATE '2026-01-10') OVERLAPS (DATE '2026-01-11', DATE '2026-01-12') => FALSE
+        EXTRACT(DAY FROM (TIMESTAMP '2026-03-01 00:00:00' - TIMESTAMP '2026-01-01 00:00:01') DAY TO SECOND) => 58
+        EXTRACT(MONTH FROM (DATE '2027-03-01' - DATE '2026-01-01') YEAR TO MONTH) => 2
+        TO_TIMESTAMP_LTZ('2026-01-01 00:00:00.123456', 'yyyy-MM-dd HH:mm:ss.SSSSSS') => 2026-01-01 00:00:00.123456
+        ARRAY_SLICE(ARRAY[1, 2, 3], -5, -6) => []",
+    );
+}

@@ -22,7 +22,14 @@ SELECT k FROM l INTERSECT ALL SELECT v FROM l ==> 1 2 2 3
 SELECT v FROM l INTERSECT SELECT w FROM r ==> - 1 3
 SELECT DISTINCT k, l.k, r.k FROM l FULL JOIN r USING (k) ==> 1,1,1 2,2,2 3,3,- 4,-,4
 SELECT w, GROUPING(w), SUM(w) FROM r GROUP BY GROUPING SETS (w, (), ()) ==> -,0,- -,1,10 -,1,10 1,0,2 3,0,3 5,0,5
-SELECT -k AS k FROM r ORDER BY k, w DESC LIMIT 2 OFFSET 2 ==> -1 -2";
+SELECT -k AS k FROM r ORDER BY k, w DESC LIMIT 2 OFFSET 2 ==> -1 -2
+SELECT k FROM l WHERE k > ALL (SELECT w FROM r WHERE k = 1) ==> 2 2 3 3
+SELECT k FROM l WHERE k < ALL (SELECT w FROM r WHERE k = 2) OR v = 3 ==> 3
+SELECT v FROM l WHERE v >= ALL (SELECT w FROM r WHERE r.k = l.k) ==> - 1 2 3
+SELECT v FROM l WHERE v < ANY (SELECT w FROM r WHERE k > 2) ==> 1 2 2
+SELECT v, (SELECT COUNT(*) FROM r WHERE w < v) FROM l ==> -,0 -,0 1,0 2,2 2,2 3,2
+SELECT e, n FROM UNNEST(ARRAY[7, NULL, 5]) WITH ORDINALITY AS u (e, n) ==> -,2 5,3 7,1
+SELECT k FROM (TABLE r) WHERE NOT EXISTS (TABLE r EXCEPT TABLE r) ==> 1 1 2 2 4";
 
 #[test]
 fn rewritten_queries_give_the_rows_that_the_standard_defines() {

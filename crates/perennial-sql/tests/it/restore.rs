@@ -6,12 +6,14 @@ use std::time::Duration;
 use perennial::testing::TestJob;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 
+/// The columns of `b` may precede the query, with a colon.
 fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
+    let (columns, query) = query.split_once(": ").unwrap_or(("x INT, y INT", query));
     let files =
         format!("'connector' = 'filesystem', 'path' = '{}', 'source.monitor-interval' = '1 s'", directory.display());
     let script = format!(
         "CREATE TABLE a (x INT, y INT, p AS PROCTIME()) WITH ({files}, 'format' = 'csv');
-        CREATE TABLE b LIKE a;
+        CREATE TABLE b ({columns}) WITH ({files}, 'format' = 'csv');
         CREATE TABLE cdc (x INT, y INT) WITH ({files}, 'format' = 'debezium-json');
         CREATE TABLE other_cdc LIKE cdc;
         CREATE TABLE o (n BIGINT) WITH ('connector' = 'print');
@@ -24,10 +26,11 @@ fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
 }
 
 /// `[old|new]` in the query is the edit.
-fn restore(query: &str) -> Result<(), JobError> {
+fn restore(query: &str, accepts_differences: bool) -> Result<(), JobError> {
     let [start, old, new, end] = query.split(['[', '|', ']']).collect::<Vec<_>>().try_into().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let [before, after] = [old, new].map(|part| job(directory.path(), &format!("{start}{part}{end}")));
+    after.set_option("execution.state-recovery.ignore-unclaimed-state", &accepts_differences.to_string());
     let savepoint = TestJob::start(&before).unwrap().stop().unwrap();
     TestJob::start_from(&savepoint, &after)?.stop().map(drop)
 }
@@ -35,7 +38,7 @@ fn restore(query: &str) -> Result<(), JobError> {
 #[track_caller]
 fn assert_refused(reason: &str, queries: &[&str]) {
     for query in queries {
-        let error = perennial_types::error_chain(&restore(query).expect_err(query));
+        let error = perennial_types::error_chain(&restore(query, false).expect_err(query));
         assert!(error.contains(reason), "{query}: {error}");
     }
 }
@@ -44,11 +47,7 @@ fn assert_refused(reason: &str, queries: &[&str]) {
 fn the_state_of_another_table_is_refused() {
     assert_refused(
         "cannot be read",
-        &[
-            "[|SELECT COUNT(*) FROM b UNION ALL] SELECT COUNT(*) FROM a",
-            "[|SELECT COUNT(*) FROM b; INSERT INTO o] SELECT COUNT(*) FROM a",
-            "SELECT a.y - b.y FROM [a JOIN b|b JOIN a] ON a.x = b.x",
-        ],
+        &["SELECT COUNT(*) FROM [a|b]", "SELECT a.y - b.y FROM [a JOIN b|b JOIN a] ON a.x = b.x"],
     );
 }
 
@@ -56,11 +55,9 @@ fn the_state_of_another_table_is_refused() {
 fn a_new_operator_over_restored_updates_is_refused() {
     assert_refused(
         "is new",
-        &["SELECT [x|SUM(x)] FROM cdc", "SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT SUM(y) FROM cdc]"],
-    );
-    assert_refused(
-        "cannot be read",
         &[
+            "SELECT [x|SUM(x)] FROM cdc",
+            "SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT SUM(y) FROM cdc]",
             "SELECT SUM(y) AS n FROM a GROUP BY x [|ORDER BY n LIMIT 3]",
             "SELECT n FROM (SELECT SUM(y) AS n FROM a) [|JOIN b ON n = x]",
             "SELECT [b.y|SUM(b.y)] FROM a LEFT JOIN b ON a.x = b.x",
@@ -83,14 +80,53 @@ fn another_expression_under_the_same_name_is_refused() {
 }
 
 #[test]
-fn compatible_edits_are_restored() {
+fn edits_that_keep_all_results_are_restored() {
     for query in [
-        "SELECT SUM(x) FROM a [|WHERE y > 0]",
-        "SELECT [x|SUM(x)] FROM a",
-        "SELECT SUM(x) FROM a [|; INSERT INTO o SELECT MAX(n) FROM (SELECT SUM(y) AS n FROM a GROUP BY x)]",
-        "SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT SUM(x) FROM other_cdc; INSERT INTO o SELECT y FROM cdc]",
+        "SELECT SUM(x) FROM a WHERE [x > 0 AND y > 0|y > 0 AND x > 0]",
+        "SELECT [SUM(x) FROM a|total FROM (SELECT SUM(v) AS total FROM (SELECT x AS v FROM a))]",
+        "SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT SUM(x) FROM other_cdc]",
+        "x INT[|, z INT]: SELECT SUM(x) FROM b",
+        // State follows its operator to another number.
+        "[|SELECT COUNT(*) FROM b; INSERT INTO o] SELECT COUNT(*) FROM a",
+        "SELECT SUM(x) FROM a WHERE [y = 1 UNION ALL SELECT SUM(x) FROM a WHERE y = 2|y = 2 UNION ALL SELECT SUM(x) FROM a WHERE y = 1]",
     ] {
-        restore(query).expect(query);
+        restore(query, false).expect(query);
+    }
+}
+
+#[test]
+fn a_difference_is_named_and_needs_the_flag() {
+    for (query, difference) in [
+        ("SELECT SUM([x|COALESCE(x, 0)]) FROM a", "drops its aggregate SUM(x)"),
+        ("SELECT SUM(x) [|+ MAX(y)] FROM a", "has the new aggregate MAX(y)"),
+        ("SELECT SUM(x) FROM a [|WHERE y > 0]", "`o/aggregate-1` changes its input"),
+        ("SELECT x FROM cdc [|WHERE y > 0]", "`o/sink` changes its input"),
+        ("SELECT [x|y] FROM a", "changes its column n from `x` to `y`"),
+        ("SELECT [c|COUNT(*)] * COUNT(*) FROM (SELECT COUNT(*) AS c FROM a) GROUP BY c", "changes its column n"),
+        ("[x INT, y|y INT, x] INT: SELECT SUM(x) FROM b", "origin of column x from `field 1` to `field 2`"),
+        ("SELECT [x|SUM(x)] FROM a", "is new, and misses what `source/a` has already read"),
+        ("SELECT x FROM a [|; INSERT INTO o SELECT a.y FROM b JOIN a ON a.x = b.x]", "`o#2/join-1` is new"),
+        ("[|SELECT COUNT(*) FROM b UNION ALL] SELECT COUNT(*) FROM a", "`o/sink` changes its input"),
+        ("SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT y FROM cdc]", "`o#2/sink` is new"),
+    ] {
+        assert_refused(difference, &[query]);
+        restore(query, true).expect(query);
+    }
+}
+
+#[test]
+fn no_flag_accepts_retractions_of_rows_that_an_operator_never_had() {
+    for (query, reason) in [
+        ("SELECT [x|SUM(x)] FROM cdc", "would get retractions"),
+        ("[|SELECT COUNT(*) FROM b; INSERT INTO o] SELECT SUM(x) FROM cdc", "would get retractions"),
+        (
+            "[|SELECT SUM(s) FROM (SELECT SUM(y) AS s FROM a GROUP BY x); INSERT INTO o]
+            SELECT MAX(s) FROM (SELECT SUM(y) AS s FROM a GROUP BY x)",
+            "cannot be read",
+        ),
+    ] {
+        let error = perennial_types::error_chain(&restore(query, true).expect_err(query));
+        assert!(error.contains(reason), "{query}: {error}");
     }
 }
 
@@ -103,9 +139,14 @@ fn a_savepoint_of_version_1_is_restored() {
         std::fs::copy(file.path(), savepoint.path().join(file.file_name())).unwrap();
     }
     let script = std::fs::read_to_string(stored.join("job.sql")).unwrap();
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
-    env.set_option("execution.state-recovery.path", savepoint.path().to_str().unwrap());
-    perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
-    TestJob::start(&env).unwrap().stop().unwrap();
+    let resume = |script: &str| {
+        let env = StreamExecutionEnvironment::local();
+        env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
+        env.set_option("execution.state-recovery.path", savepoint.path().to_str().unwrap());
+        perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
+        TestJob::start(&env)?.stop().map(drop)
+    };
+    resume(&script).unwrap();
+    let error = perennial_types::error_chain(&resume(&script.replace("AVG(n * 2)", "AVG(n * 3)")).unwrap_err());
+    assert!(error.contains("drops its aggregate AVG((n * 2))"), "{error}");
 }

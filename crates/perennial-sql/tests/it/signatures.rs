@@ -1,6 +1,6 @@
 //! The uid and the state signature of each stateful operator in the test queries. Savepoints store both, and restore only while they match.
 //!
-//! `tests/signatures.txt` has a line for each state: query, uid, name of the state, then its signature and accumulators.
+//! `tests/signatures.txt` has a line for each state: query, uid, name of the state, then its signature and accumulators, or its definition.
 //! `UPDATE_SIGNATURES=1` rewrites the file.
 
 use std::collections::BTreeSet;
@@ -101,6 +101,9 @@ fn current_lines() -> BTreeSet<String> {
             for state in &operator.states {
                 let mut parts = vec![name.as_str(), &operator.uid, &state.name];
                 parts.extend(signature(state));
+                let definition = operator.definition().filter(|definition| definition.to_state().name == state.name);
+                let compared = definition.map(|definition| format!("{} {:?}", definition.scope, definition.parts));
+                parts.extend(compared.as_deref());
                 lines.insert(parts.join(" | "));
             }
         }

@@ -11,6 +11,9 @@ use crate::{DecodeError, Key, OperatorId, OperatorInfo, Record};
 /// Name of the state of a sink that shows its output with completed checkpoints: it holds what is not shown yet.
 pub const TRANSACTIONS: &str = "transactions";
 
+/// Name of the state of an async operator: the records that wait for their results.
+pub const REQUESTS: &str = "requests";
+
 /// A state of an operator, as its program declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateLayout {

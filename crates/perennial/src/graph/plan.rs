@@ -89,7 +89,8 @@ fn chained_edges(graph: &StreamGraph, nodes: &[Resolved], ships: &[ShipStrategy]
         let up = graph.nodes.get(edge.source).zip(nodes.get(edge.source))?;
         let down = graph.nodes.get(edge.target).zip(nodes.get(edge.target))?;
         let single_input = inputs.get(edge.target) == Some(&1);
-        Some(graph.chaining && single_input && *ship == ShipStrategy::Forward && may_chain(up, down))
+        let is_enabled = graph.chaining || down.0.chaining == Chaining::Required;
+        Some(is_enabled && single_input && *ship == ShipStrategy::Forward && may_chain(up, down))
     };
     graph.edges.iter().zip(ships).map(|pair| is_chained(pair).unwrap_or(false)).collect()
 }
@@ -98,7 +99,7 @@ fn chained_edges(graph: &StreamGraph, nodes: &[Resolved], ships: &[ShipStrategy]
 fn may_chain(up: (&StreamNode, &Resolved), down: (&StreamNode, &Resolved)) -> bool {
     up.1.slot_sharing_group == down.1.slot_sharing_group
         && up.0.chaining != Chaining::Never
-        && down.0.chaining == Chaining::Always
+        && matches!(down.0.chaining, Chaining::Always | Chaining::Required)
         && up.0.parallelism == down.0.parallelism
 }
 

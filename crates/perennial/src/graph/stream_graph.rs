@@ -82,6 +82,8 @@ pub(crate) enum Chaining {
     Head,
     /// Neither: `disable_chaining`.
     Never,
+    /// Like `Always`, and to what is before even if the job has disabled chaining.
+    Required,
 }
 
 /// One stream between two nodes.

@@ -81,6 +81,18 @@ macro_rules! operator_settings {
             self.set("disable_chaining", |node| node.chaining = crate::graph::Chaining::Never)
         }
 
+        /// Chains the operator to its input also if the job has disabled chaining. For `perennial-sql`, whose watermarks are per split.
+        #[doc(hidden)]
+        pub fn require_chaining(&self) -> Self {
+            self.set("require_chaining", |node| node.chaining = crate::graph::Chaining::Required)
+        }
+
+        /// Says what the operator computes, which a restore then compares. For `perennial-sql`.
+        #[doc(hidden)]
+        pub fn defined_as(&self, definition: &perennial_types::layout::Definition) -> Self {
+            self.set("defined_as", |node| node.states.push(definition.to_state()))
+        }
+
         /// Puts the operator into a group: subtasks of different groups never share a slot.
         ///
         /// By default that is the group of its inputs if they agree, else `default`.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::boxed;
+use perennial_coordination::checkpoint::CannotRestore;
 use perennial_coordination::deployment::{Step, reconcile, step_failed};
 use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
@@ -20,7 +21,7 @@ use tracing::{error, info, warn};
 
 use super::standby::{Standby, StartFailed};
 use super::{FitError, observe, submission};
-use crate::checkpoints::CannotStart;
+use crate::checkpoints::{CannotStart, Check};
 use crate::leader::Leader;
 use crate::settings::checkpointing;
 
@@ -49,6 +50,9 @@ enum StepError {
     Store(#[from] DeploymentError),
     #[error(transparent)]
     Fit(#[from] FitError),
+    /// A later checkpoint of the running job may fit.
+    #[error(transparent)]
+    NotYet(CannotRestore),
     #[error(transparent)]
     Snapshot(#[from] RequestSnapshotError),
     #[error(transparent)]
@@ -203,7 +207,13 @@ impl Reconciler {
             Step::Store(next) => self.store(deployment, next, None).await?,
             Step::StoreIfFits(next) => {
                 if let Some(rollout) = &deployment.rollout {
-                    leader.check_fit(deployment, &rollout.target).await?;
+                    leader.check_fit(deployment, &rollout.target, Check::Final).await.map_err(|error| match error {
+                        FitError::CannotStart(CannotStart::Fit {
+                            source: pending @ CannotRestore::PendingRecords { .. },
+                            ..
+                        }) => StepError::NotYet(pending),
+                        error => error.into(),
+                    })?;
                 }
                 self.store(deployment, next, None).await?;
             }
@@ -213,7 +223,7 @@ impl Reconciler {
                 let (submit, ()) = tokio::join!(submit, leader.record_successor(deployment, &next, &version));
                 if matches!(submit, Err(SubmitJobError::CannotRestore { .. })) {
                     // Tells state that does not fit from a storage that is down.
-                    leader.check_fit(deployment, &version).await?;
+                    leader.check_fit(deployment, &version, Check::Final).await?;
                 }
                 self.store(deployment, next, Some(Box::new(submit?))).await?;
             }

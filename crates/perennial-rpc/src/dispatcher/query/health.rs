@@ -150,6 +150,8 @@ pub enum ReasonKind {
     Backup,
     /// The cluster is a restore drill.
     Drill,
+    /// A job with keyed state takes no checkpoints.
+    NoCheckpoints,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -185,6 +187,7 @@ impl ReasonKind {
             (Self::Deployment, "deployment", Verdict::Degraded),
             (Self::Backup, "backup", Verdict::Degraded),
             (Self::Drill, "drill", Verdict::Healthy),
+            (Self::NoCheckpoints, "no-checkpoints", Verdict::Healthy),
         ])
     }
 

@@ -29,7 +29,10 @@ SELECT DATE ^'2025-02-30' ==> not a valid DATE
 SELECT ^1e999 ==> out of range
 SELECT * FROM t x ^/*+ OPTIONS('k' = 'w') */ ==> before its alias
 SELECT * FROM t /*+ OPTIONS('k' ^'w') */ ==> expected `=`, found a string
-SELECT /*+ ^STATE_TTL('t' = '1d') */ * FROM t ==> table.exec.state.ttl
+^SELECT /*+ STATE_TTL('t' = '1d') */ * FROM t ==> table.exec.state.ttl
+^SELECT /*+ STATE_TTL('t' = '1d') */ COUNT(*) FROM t x ==> not in FROM
+SELECT /*+ STATE_TTL('t' = ^'soon') */ COUNT(*) FROM t ==> a duration
+SELECT COUNT(*) FROM t ^/*+ STATE_TTL('t' = '1d') */ ==> directly after SELECT
 SELECT * FROM t ^MATCH_RECOGNIZE (PATTERN (A)) ==> MATCH_RECOGNIZE is not supported
 SELECT * FROM ^t TABLESAMPLE SYSTEM (1) ==> TABLESAMPLE is not supported
 SELECT * FROM t ANTI JOIN ^u USING (a) ==> EXISTS

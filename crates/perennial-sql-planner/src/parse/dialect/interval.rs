@@ -4,8 +4,8 @@ use sqlparser::ast::{self, DateTimeField, Expr};
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token};
 
-use super::Parsed;
 use super::words::{self, accept};
+use super::{Parsed, calls};
 use crate::SqlError;
 use crate::parse::query::{parser_error, span};
 
@@ -81,6 +81,29 @@ pub(super) fn parse(parser: &mut Parser) -> Parsed<Expr> {
         ));
     };
     Ok(first.literal(sign * amount, token.span))
+}
+
+/// Whether the units of `(a - b) DAY TO SECOND` come next. A single unit would be an alias.
+pub(super) fn is_at_qualifier(parser: &Parser) -> bool {
+    parser.get_current_token().token == Token::RParen
+        && words::is_any(&parser.peek_token_ref().token, "YEAR DAY HOUR MINUTE")
+        && words::is_any(&parser.peek_nth_token_ref(1).token, "TO")
+}
+
+/// Parses the units after a difference of two times.
+pub(super) fn difference(parser: &mut Parser, operand: &Expr) -> Parsed<Expr> {
+    let first = parser.peek_token();
+    if let Expr::Nested(inner) = operand
+        && let Expr::BinaryOp { left, op: ast::BinaryOperator::Minus, right } = &**inner
+    {
+        let kind = if unit(parser)? == Unit::Year { "MONTH" } else { "SECOND" };
+        words::expect(parser, "TO")?;
+        unit(parser)?;
+        let kind = Expr::Value(ast::Value::SingleQuotedString(kind.to_owned()).with_span(first.span));
+        let name = ast::Ident::with_span(first.span, "INTERVAL BETWEEN");
+        return Ok(calls::call(name, vec![kind, (**right).clone(), (**left).clone()]));
+    }
+    parser.expected("a difference such as (a - b) before these units", first)
 }
 
 fn unit(parser: &mut Parser) -> Parsed<Unit> {

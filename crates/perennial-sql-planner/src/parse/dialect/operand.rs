@@ -57,6 +57,8 @@ fn word(parser: &mut Parser) -> Parsed<Expr> {
             parser.parse_time_functions(vec![name].into())
         }
         ("LEFT" | "RIGHT", Token::LParen) => calls::parse(parser, name, &keyword),
+        // Flink takes a column of this name without backticks.
+        ("USER", next) if next != Token::LParen => Ok(Expr::Identifier(name)),
         _ if words::is_reserved(&first.token) => parser.expected("an expression", first),
         (_, Token::LParen) => calls::parse(parser, name, &keyword),
         _ => Ok(Expr::Identifier(name)),

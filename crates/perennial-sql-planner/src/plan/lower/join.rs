@@ -29,8 +29,6 @@ pub(super) fn lower(
             );
         }
         let time = left.require_time(column, user, span)?;
-        let hint = "use a regular join, or join the rows before they are updated";
-        left.require_inserts(&format!("the left side of {user}"), span, hint)?;
         if time == Time::Processing {
             return super::lookup::lower(left, conditions, kind == JoinKind::Left, relation, connectors);
         }
@@ -150,7 +148,11 @@ impl JoinInputs {
         }
         let revises = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi);
         let is_updating = revises || left.tree.is_updating() || right.tree.is_updating();
-        let changes = super::retracts_if(is_updating && join.strategy == JoinStrategy::Regular);
+        let changes = super::retracts_if(if join.strategy == JoinStrategy::Regular {
+            is_updating
+        } else {
+            left.tree.is_updating()
+        });
         let attributes = attributes(&join, &left, &right);
         let keys = upsert_keys(&join, &left, &right);
         let tree = Tree { columns, ..relation.tree(Operator::Join(join), vec![left.tree, right.tree], changes) };
@@ -196,7 +198,12 @@ fn upsert_keys(join: &Join, left: &Stream, right: &Stream) -> Vec<Columns> {
     let right_keys = right.keys_after_exchange(&right_columns);
     let is_unique =
         |keys: &[Columns], by: &[usize]| keys.iter().any(|key| key.iter().all(|column| by.contains(column)));
-    if !has_right_columns(join.kind) || matches!(join.strategy, JoinStrategy::Temporal(..)) {
+    let is_temporal = matches!(join.strategy, JoinStrategy::Temporal(..));
+    // The changes of a key wait for different times.
+    if is_temporal && left.tree.is_updating() {
+        return Vec::new();
+    }
+    if !has_right_columns(join.kind) || is_temporal {
         return left_keys;
     }
     let mut keys = Vec::new();

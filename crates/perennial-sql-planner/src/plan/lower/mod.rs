@@ -116,7 +116,7 @@ impl Relation {
 
     /// An operator with this relation's columns and position.
     fn tree(&self, operator: Operator, inputs: Vec<Tree>, changes: Changes) -> Tree {
-        Tree { operator, inputs, columns: self.columns.clone(), changes, span: self.span }
+        Tree { operator, inputs, columns: self.columns.clone(), changes, span: self.span, ttls: self.ttls }
     }
 }
 

@@ -66,7 +66,8 @@ impl Stream {
 
     /// Adds an operator that forwards the columns in time, and may append others and repeat rows.
     pub(super) fn extend(self, operator: Operator, columns: Vec<Field>, span: Span) -> Self {
-        let tree = Tree { operator, columns, changes: self.tree.changes, span, inputs: vec![self.tree] };
+        let changes = self.tree.changes;
+        let tree = Tree { columns, span, ..self.tree.then(operator, changes) };
         Self { attributes: self.attributes, ..Self::plain(tree) }
     }
 

@@ -22,6 +22,11 @@ pub(super) fn assign(
     if window.kind == WindowKind::Session {
         return Ok(assign_sessions(input, window, time, partition, relation));
     }
+    if time == Time::Processing {
+        // A retraction would get another window than its row.
+        let hint = "group by `window_start` and `window_end` directly, or use a column with a WATERMARK";
+        input.require_inserts("a processing-time window without an aggregate", relation.span, hint)?;
+    }
     // Only the window's own time remains an attribute: a row that waits for it is never late for its window.
     let input = input.without_window().ordered_by(time);
     let mut all = input.map_attributes(|same| same);
@@ -66,11 +71,8 @@ pub(super) fn attributes(input: &Tree, time: Time) -> [Attribute; 3] {
 
 fn clock(input: &Stream, window: &Window, column: usize, span: Span) -> Result<Time, SqlError> {
     let time = input.require_time(column, "a window", span)?;
-    let hint = "use TUMBLE, HOP or CUMULATE over a column with a WATERMARK";
-    if window.kind == WindowKind::Session {
-        input.require_inserts("SESSION", span, hint)?;
-    } else if time == Time::Processing {
-        input.require_inserts("a processing-time window", span, hint)?;
+    if window.kind == WindowKind::Session && time == Time::Processing {
+        input.require_inserts("SESSION in processing time", span, "use a column with a WATERMARK")?;
     }
     Ok(time)
 }

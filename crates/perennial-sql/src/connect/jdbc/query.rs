@@ -16,6 +16,7 @@ use crate::connect::columns::set;
 use crate::connect::watermark::Emit;
 use crate::connect::{Scan, TableSource};
 use crate::operators::Context;
+use crate::operators::sorted::results;
 use crate::options::Options;
 
 /// The result of a query is in memory at once.
@@ -80,9 +81,10 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let add = move |env: &StreamExecutionEnvironment, context: &Context<'_>| {
         let request = env.generate(|_| Row::insert(Vec::new())).count(1);
         let request = request.uid(&format!("{}-request", context.step.uid)).name("Request");
-        database.query(&request, "true", Vec::new(), Matcher { condition: None, padding: None })
+        database.query(&request, "true", Vec::new(), Matcher::default())
     };
-    Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial: false, add: Box::new(add) })
+    let (is_serial, is_bounded) = (false, true);
+    Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial, is_bounded, add: Box::new(add) })
 }
 
 impl StoredColumn {
@@ -102,7 +104,13 @@ impl StoredColumn {
 }
 
 impl Database {
-    pub(in crate::connect) fn join(self, rows: &DataStream<Row>, lookup: &Lookup) -> Result<DataStream<Row>, SqlError> {
+    /// For a changelog, the result is the input of [`results`].
+    pub(in crate::connect) fn join(
+        self,
+        rows: &DataStream<Row>,
+        lookup: &Lookup,
+        is_updating: bool,
+    ) -> Result<DataStream<Row>, SqlError> {
         let mut terms = Vec::new();
         let mut parameters = Vec::new();
         for (number, key) in (1..).zip(&lookup.keys) {
@@ -114,7 +122,7 @@ impl Database {
         }
         let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));
         let padding = lookup.outer.then(|| vec![Value::Null; self.width]);
-        Ok(self.query(rows, &terms.join(" AND "), parameters, Matcher { condition, padding }))
+        Ok(self.query(rows, &terms.join(" AND "), parameters, Matcher { condition, padding, is_updating }))
     }
 
     /// Runs a query for each row. `parameters` are the columns of that row which `filter` refers to.
@@ -138,7 +146,7 @@ impl Database {
             move |json| self.read(json),
             move |row, found| Ok(matcher.join(&row, found)?),
         );
-        rows.ordered_wait(AsyncSettings::new(TIMEOUT), function)
+        rows.ordered_wait(AsyncSettings::new(TIMEOUT).with_drain_on_stop(), function)
     }
 
     /// Reads a JSON object whose keys are the indexes of columns.
@@ -157,10 +165,12 @@ impl Database {
 }
 
 /// Joins a row with what the database has returned for it.
+#[derive(Default)]
 struct Matcher {
     condition: Option<Evaluator>,
     /// The nulls that a `LEFT JOIN` appends to a row without a match.
     padding: Option<Vec<Value>>,
+    is_updating: bool,
 }
 
 impl Matcher {
@@ -168,18 +178,18 @@ impl Matcher {
         if found.len() > ROWS_MAX {
             return Err(SuppressRestarts::new(QueryError::TooManyRows));
         }
-        let pair = |right: &[Value]| Row::insert([left.values.as_slice(), right].concat());
-        let mut joined = Vec::new();
+        let mut matched = Vec::new();
         for right in found {
             let matches =
                 self.condition.as_ref().map_or(Ok(true), |condition| condition.test_pair(&left.values, right));
-            if matches.map_err(SuppressRestarts::new)? {
-                joined.push(pair(right));
-            }
+            matched.extend(matches.map_err(SuppressRestarts::new)?.then_some(right));
         }
-        if joined.is_empty() {
-            joined.extend(self.padding.as_deref().map(pair));
+        if self.is_updating {
+            return Ok(vec![results::with_matches(left.clone(), matched.into_iter().cloned())]);
         }
-        Ok(joined)
+        if matched.is_empty() {
+            matched.extend(&self.padding);
+        }
+        Ok(matched.into_iter().map(|right| Row::insert([left.values.as_slice(), right].concat())).collect())
     }
 }

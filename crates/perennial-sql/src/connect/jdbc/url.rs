@@ -11,16 +11,30 @@ const SCHEME: &str = "jdbc:postgresql://";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
 /// Parameters of the JDBC driver, with their names in libpq.
-const RENAMED: [(&str, &str); 5] = [
+const RENAMED: [(&str, &str); 6] = [
     ("user", "user"),
     ("password", "password"),
     ("sslmode", "sslmode"),
     ("ApplicationName", "application_name"),
     ("connectTimeout", "connect_timeout"),
+    ("loginTimeout", "connect_timeout"),
+];
+
+/// Values of `targetServerType`, with those of `target_session_attrs`. A sink never chooses a standby.
+const SERVER_TYPES: [(&str, &str); 8] = [
+    ("primary", "read-write"),
+    ("master", "read-write"),
+    ("secondary", "read-only"),
+    ("slave", "read-only"),
+    ("any", "any"),
+    ("preferPrimary", "any"),
+    ("preferSecondary", "any"),
+    ("preferSlave", "any"),
 ];
 
 /// Parameters that ask for what the connector does anyway.
-const WITHOUT_EFFECT: [&str; 4] = ["stringtype", "reWriteBatchedInserts", "tcpKeepAlive", "prepareThreshold"];
+const WITHOUT_EFFECT: [&str; 5] =
+    ["stringtype", "reWriteBatchedInserts", "tcpKeepAlive", "prepareThreshold", "socketTimeout"];
 
 pub(super) fn check_database(options: &Options<'_>) -> Result<(), SqlError> {
     let Some(url) = options.text("url").filter(|url| !url.starts_with(SCHEME)) else { return Ok(()) };
@@ -36,25 +50,46 @@ pub(super) fn check_database(options: &Options<'_>) -> Result<(), SqlError> {
 pub(super) fn address(options: &Options<'_>) -> Result<String, SqlError> {
     let url = options.require("url")?.trim_start_matches(SCHEME);
     let (location, query) = url.split_once('?').unwrap_or((url, ""));
-    let mut parameters = Vec::new();
+    let (mut parameters, mut server_options) = (Vec::new(), Vec::new());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
         let value = percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
         match (name, RENAMED.iter().find(|(jdbc, _)| *jdbc == name)) {
             (_, Some((_, libpq))) => parameters.push((*libpq, value)),
-            ("currentSchema", _) => {
-                parameters.push(("options", format!("-csearch_path={}", value.replace(' ', "\\ "))))
+            ("currentSchema", _) => server_options.push(format!("-csearch_path={}", value.replace(' ', "\\ "))),
+            ("options", _) => server_options.push(value),
+            ("loadBalanceHosts", _) => {
+                parameters.push(("load_balance_hosts", if value == "true" { "random" } else { "disable" }.to_owned()));
+            }
+            ("targetServerType", _) => {
+                let Some((_, attribute)) = SERVER_TYPES.iter().find(|(jdbc, _)| *jdbc == value) else {
+                    let error = options.error("url", "has an invalid `targetServerType`");
+                    return Err(error.suggest("", SERVER_TYPES.map(|(jdbc, _)| jdbc)));
+                };
+                parameters.push(("target_session_attrs", (*attribute).to_owned()));
+            }
+            ("sslrootcert", _) => {
+                let error = options.error("url", "has the parameter `sslrootcert`, which is not supported");
+                return Err(error.hint("trust the certificate on each TaskManager, or name it there in SSL_CERT_FILE"));
             }
             ("ssl", _) if value == "false" => {}
             // A later `sslmode` overrides it.
             ("ssl", _) => parameters.insert(0, ("sslmode", "require".to_owned())),
             _ if WITHOUT_EFFECT.contains(&name) => {}
             _ => {
-                let known = RENAMED.iter().map(|(jdbc, _)| *jdbc).chain(["currentSchema", "ssl"]).chain(WITHOUT_EFFECT);
-                return Err(options.error("url", "has a parameter that is not supported").suggest(name, known));
+                let others = ["currentSchema", "options", "loadBalanceHosts", "targetServerType", "ssl"];
+                let known = RENAMED.iter().map(|(jdbc, _)| *jdbc).chain(others).chain(WITHOUT_EFFECT);
+                // What looks like a parameter may be the rest of a password with an unescaped `&` or `?`.
+                let shown = if url.contains("password") || url.contains('@') {
+                    "a parameter".to_owned()
+                } else {
+                    format!("the parameter `{name}`")
+                };
+                return Err(options.error("url", format!("has {shown} that is not supported")).suggest(name, known));
             }
         }
     }
+    parameters.extend((!server_options.is_empty()).then(|| ("options", server_options.join(" "))));
     parameters.extend(options.text("username").map(|user| ("user", user.to_owned())));
     parameters.extend(options.text("password").map(|password| ("password", password.to_owned())));
     let parameters: Vec<_> =

@@ -1,18 +1,21 @@
 //! Rows as records of a topic.
 
-use perennial_connectors::{KafkaRecordSerializationSchema, KafkaSink, KafkaSinks, ProducerRecord};
+use std::time::Duration;
+
+use perennial_connectors::{DeliveryGuarantee, KafkaRecordSerializationSchema, KafkaSink, KafkaSinks, ProducerRecord};
 use perennial_formats::{FormatError, SerializationSchema};
-use perennial_sql_expr::{DataType, Evaluator, Row, Value, Zone};
+use perennial_sql_expr::{DataType, Evaluator, Row, Value};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::{Changes, Table};
+use perennial_sql_planner::table::Changes;
 
 use super::{Part, Topics, headers_type};
-use crate::connect::TableSink;
 use crate::connect::columns::written_metadata;
 use crate::connect::registry::delivery_guarantee;
+use crate::connect::{TableSink, Target};
 use crate::formats::Writer;
+use crate::operators::upserts::Buffering;
 
-pub(super) fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
+pub(super) fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let topics = Topics::of(table)?;
     let Topics { options, changes, key, value, .. } = &topics;
     options.choice("sink.partitioner", &[("default", ()), ("round-robin", ())])?;
@@ -39,12 +42,19 @@ pub(super) fn sink(table: &Table, zone: &Zone) -> Result<TableSink, SqlError> {
         changes: *changes,
         topics: names.iter().map(|name| (*name).to_owned()).collect(),
     };
-    let mut sink =
-        KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(delivery_guarantee(options)?);
+    let guarantee = delivery_guarantee(options)?.unwrap_or(DeliveryGuarantee::AtLeastOnce);
+    let mut sink = KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(guarantee);
     for (key, value) in topics.properties()? {
         sink = sink.with_property(key, value);
     }
-    Ok(TableSink { changes: *changes, add: Box::new(|rows| rows.sink_to_kafka(sink)) })
+    let rows_max = options.get::<u32>("sink.buffer-flush.max-rows")?.filter(|rows| *rows > 0);
+    let delay = options.get::<Duration>("sink.buffer-flush.interval")?.filter(|delay| !delay.is_zero());
+    let compaction = rows_max.map(|rows| rows as usize).zip(delay);
+    Ok(TableSink {
+        order_key: key.as_ref().map(|key| key.columns.clone()).unwrap_or_default(),
+        buffering: Buffering { is_transactional: guarantee == DeliveryGuarantee::ExactlyOnce, compaction },
+        ..TableSink::new(*changes, Box::new(|rows| rows.sink_to_kafka(sink)))
+    })
 }
 
 #[derive(Clone, Copy)]

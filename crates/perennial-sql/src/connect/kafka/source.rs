@@ -1,27 +1,35 @@
 //! Records of a topic as rows.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial_connectors::{
     ConsumerRecord, Header, KafkaRecordDeserializationSchema, KafkaSource, KafkaSources, OffsetsInitializer,
 };
 use perennial_formats::{DeserializationSchema, FormatError};
-use perennial_sql_expr::{DataType, Row, RowKind, Value};
+use perennial_sql_expr::{DataType, Row, RowKind, Value, java_regex};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
+use serde_json::value::RawValue;
 
 use super::{Topics, headers_type, split_list};
 use crate::connect::columns::{Layout, fatal, set};
 use crate::connect::watermark::Emit;
 use crate::connect::{Scan, TableSource};
-use crate::formats::Reader;
+use crate::formats::{NulledFields, Reader};
 use crate::options::Options;
 
 pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let topics = Topics::of(scan.table)?;
-    let names = topics.names()?;
+    let pattern = topics.options.text("topic-pattern").filter(|_| topics.options.text("topic").is_none());
+    let names = if pattern.is_some() { Vec::new() } else { topics.names()? };
     let decoder = Decoder::new(scan, &topics)?;
     let mut source = KafkaSource::for_records(topics.servers()?, names.clone(), decoder);
+    if let Some(pattern) = pattern {
+        let regex = java_regex(pattern).and_then(|_| java_regex(&format!("^(?:{pattern})$")));
+        let regex = regex.map_err(|error| topics.options.error("topic-pattern", format!("is invalid: {error}")))?;
+        source = source.with_topics_matching(move |name| regex.is_match(name));
+    }
     for (key, value) in topics.properties()? {
         source = source.with_property(key, value);
     }
@@ -33,12 +41,21 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     }
     if topics.changes != Changes::Upsert {
         let start = Offsets::of(scan.table, Edge::Start, &names)?;
-        source = source.with_starting_offsets(start.all.unwrap_or_else(OffsetsInitializer::earliest));
+        let mut others = start.all.unwrap_or_else(OffsetsInitializer::earliest);
+        // As in Flink, the partitions that `specific-offsets` does not name continue where their group is.
+        if !start.specific.is_empty() && scan.table.option("properties.group.id").is_some() {
+            others = match scan.table.option("properties.auto.offset.reset") {
+                Some(_) => OffsetsInitializer::committed_offsets(),
+                None => OffsetsInitializer::committed_offsets_or_earliest(),
+            };
+        }
+        source = source.with_starting_offsets(others);
         for (topic, partition, offset) in start.specific {
             source = source.with_partition_start(topic, partition, offset);
         }
     }
     let stop = Offsets::of(scan.table, Edge::Stop, &names)?;
+    let is_bounded = stop.all.is_some() || !stop.specific.is_empty();
     if let Some(all) = stop.all {
         source = source.with_stopping_offsets(all);
     }
@@ -49,6 +66,7 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         changes: topics.changes,
         emit: Emit::Periodic,
         is_serial: false,
+        is_bounded,
         add: Box::new(|env, _| env.read_kafka(source)),
     })
 }
@@ -141,6 +159,8 @@ enum Metadata {
 enum KeyError {
     #[error("the record has no valid key, which upsert-kafka requires")]
     Missing,
+    #[error("its primary key `{0}` is null")]
+    Null(String),
     #[error("the key at offset {offset} of {topic}-{partition} cannot be read")]
     Invalid { topic: String, partition: i32, offset: i64, source: perennial::UserError },
 }
@@ -149,9 +169,41 @@ enum KeyError {
 struct KeyDecoder {
     reader: Reader,
     columns: Vec<usize>,
-    ignores_errors: bool,
+    /// Counts the invalid keys, if they are ignored.
+    ignored: Option<NulledFields>,
+    is_json: bool,
+    /// The columns of an upsert's primary key that the query reads, with their names.
+    required: Vec<(usize, String)>,
     /// Of the current record; empty if it has no key.
     rows: Vec<Row>,
+}
+
+impl KeyDecoder {
+    fn read(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
+        self.reader.deserialize(bytes, &mut self.rows)?;
+        let is_empty = self.rows.iter().flat_map(|row| &row.values).all(Value::is_null);
+        // Kafka Connect wraps keys unless `key.converter.schemas.enable` is false.
+        if self.is_json
+            && is_empty
+            && let Ok(envelope) = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(bytes)
+            && let Some(payload) = envelope.get("payload").filter(|_| envelope.contains_key("schema"))
+        {
+            self.rows.clear();
+            return self.reader.deserialize(payload.get().as_bytes(), &mut self.rows);
+        }
+        Ok(())
+    }
+
+    /// Fills the key's columns that the value has left null. As in Flink, the value wins.
+    fn complete(&self, row: &mut Row) -> Result<(), KeyError> {
+        for (column, value) in self.columns.iter().zip(self.rows.first().into_iter().flat_map(|key| &key.values)) {
+            if row.get(*column).is_null() {
+                set(&mut row.values, *column, value.clone());
+            }
+        }
+        let null = self.required.iter().find(|(column, _)| row.get(*column).is_null());
+        null.map_or(Ok(()), |(_, name)| Err(KeyError::Null(name.clone())))
+    }
 }
 
 #[derive(Clone)]
@@ -176,13 +228,17 @@ impl Decoder {
         ];
         let (layout, reader) = Layout::new(scan, &value.format()?, value.columns.clone(), "value.", &offered)?;
         let is_upsert = *changes == Changes::Upsert;
-        // Columns that are in both parts come from the value, as in Flink. Upserts use the key, because that is all a delete has.
+        // Upserts always read the key, because that is all a delete has.
         let key = match key {
             Some(key) if is_upsert || key.columns.iter().any(|column| !value.columns.contains(column)) => {
+                let required = key.columns.iter().filter(|column| is_upsert && scan.uses(**column));
+                let named = |column: &usize| Some((*column, scan.table.columns.get(*column)?.name.clone()));
                 Some(KeyDecoder {
-                    reader: key.format()?.reader(scan.usage, &[])?,
+                    reader: key.format()?.reader(scan.usage, &[])?.counting(&scan.nulled),
+                    is_json: topics.options.text("key.format") == Some("json"),
+                    required: required.filter_map(named).collect(),
                     columns: key.columns.clone(),
-                    ignores_errors: key.format()?.skips_bad_rows(),
+                    ignored: key.format()?.skips_bad_rows().then(|| scan.nulled.clone()),
                     rows: Vec::new(),
                 })
             }
@@ -195,21 +251,21 @@ impl Decoder {
     fn read_key(&mut self, record: &ConsumerRecord<'_>) -> Result<bool, FormatError> {
         let Some(key) = &mut self.key else { return Ok(true) };
         key.rows.clear();
-        let source = match record.key.map_or(Ok(()), |bytes| key.reader.deserialize(bytes, &mut key.rows)) {
+        let source = match record.key.map_or(Ok(()), |bytes| key.read(bytes)) {
             Ok(()) if self.is_upsert && key.rows.is_empty() => KeyError::Missing.into(),
             Ok(()) => return Ok(true),
             Err(FormatError::BadRecord(problem)) => problem,
             Err(unavailable) => return Err(unavailable),
         };
-        if key.ignores_errors {
+        if let Some(ignored) = &key.ignored {
+            ignored.count(&source);
             return Ok(!self.is_upsert);
         }
-        Err(fatal(KeyError::Invalid {
-            topic: self.topic.clone(),
-            partition: self.partition,
-            offset: record.offset,
-            source,
-        }))
+        Err(self.invalid_key(record, source))
+    }
+
+    fn invalid_key(&self, record: &ConsumerRecord<'_>, source: perennial::UserError) -> FormatError {
+        fatal(KeyError::Invalid { topic: self.topic.clone(), partition: self.partition, offset: record.offset, source })
     }
 }
 
@@ -241,15 +297,12 @@ impl KafkaRecordDeserializationSchema<Row> for Decoder {
                 Metadata::Timestamp => Value::timestamp(record.timestamp),
                 Metadata::Headers => Value::map(record.headers.into_iter().map(header).collect()),
             })?;
-            if let Some(KeyDecoder { columns, rows, .. }) = &self.key
-                && let Some(key) = rows.first()
-            {
-                columns
-                    .iter()
-                    .zip(&key.values)
-                    .for_each(|(column, value)| set(&mut row.values, *column, value.clone()));
-            }
         }
+        let Some(key) = &self.key else { return Ok(()) };
+        let Err(error) = out.iter_mut().skip(before).try_for_each(|row| key.complete(row)) else { return Ok(()) };
+        out.truncate(before);
+        let Some(ignored) = &key.ignored else { return Err(self.invalid_key(record, error.into())) };
+        ignored.count(&error);
         Ok(())
     }
 }

@@ -10,14 +10,15 @@ use perennial_sql_planner::SqlError;
 use super::{DELIMITER, Dialect, HEADER, NULL, SKIP_FIRST};
 use crate::formats::error::{Problem, RowError, excerpt, utf8};
 use crate::formats::node::{self, Member, Node};
-use crate::formats::{Format, Transport, scalar};
+use crate::formats::{Format, NulledFields, Transport, scalar};
 
 #[derive(Clone)]
 pub(in crate::formats) struct Decoder {
     dialect: Dialect,
     members: Vec<Member>,
     capacity: usize,
-    is_lenient: bool,
+    /// Set with `ignore-parse-errors`.
+    pub(in crate::formats) nulled: Option<NulledFields>,
     is_by_name: bool,
     /// Whether a header that was not declared is an error. Among strings alone, it is a valid row.
     rejects_header: bool,
@@ -33,7 +34,7 @@ impl Decoder {
         let is_typed = format.columns.iter().any(|(_, column)| column.ty != DataType::String);
         Ok(Self {
             capacity: format.table.columns.len(),
-            is_lenient: format.skips_bad_rows,
+            nulled: format.skips_bad_rows.then(NulledFields::default),
             is_by_name: format.options.flag(HEADER.key)?,
             rejects_header: is_typed
                 && !dialect.format.header
@@ -134,7 +135,7 @@ impl Decoder {
             }
         }
         let expected = self.targets.len();
-        if has_surplus || found < expected && !self.is_lenient {
+        if has_surplus || found < expected && self.nulled.is_none() {
             return Err(Problem::FieldCount { expected, found }.into());
         }
         Ok(values)
@@ -192,13 +193,13 @@ impl Decoder {
             Node::Row(members) if !text.is_empty() => self.nested_row(text, members),
             _ => Ok(Value::Null),
         };
-        value.or_else(|error| if self.is_lenient { Ok(Value::Null) } else { Err(error) })
+        value.or_else(|error| self.nulled.as_ref().map(|nulled| nulled.replace(&error)).ok_or(error))
     }
 
     fn nested_row(&self, text: &str, members: &[Member]) -> Result<Value, RowError> {
         let parts = text.split(&self.dialect.element_delimiter);
         let found = parts.clone().count();
-        if found != members.len() && !self.is_lenient {
+        if found != members.len() && self.nulled.is_none() {
             return Err(Problem::FieldCount { expected: members.len(), found }.into());
         }
         let mut values = node::nulls(members.len(), 0);

@@ -1,13 +1,13 @@
 //! Reads JSON into values, in one pass and without a tree in between.
 
-use perennial_sql_expr::{DataType, Value, Zone, text};
+use perennial_sql_expr::{DataType, Value};
 use perennial_sql_planner::SqlError;
 
 use super::scanner::Scanner;
-use super::{FAIL_ON_MISSING, TIMESTAMPS};
+use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS};
 use crate::formats::error::{Problem, RowError, utf8};
 use crate::formats::node::{self, Member, Node};
-use crate::formats::{Format, scalar};
+use crate::formats::{Format, Kind, NulledFields, Transport, debezium, scalar};
 
 #[derive(Clone)]
 pub(in crate::formats) struct Decoder {
@@ -15,7 +15,13 @@ pub(in crate::formats) struct Decoder {
     capacity: usize,
     prefix: String,
     is_iso: bool,
-    is_lenient: bool,
+    /// Set with `ignore-parse-errors`.
+    pub(in crate::formats) nulled: Option<NulledFields>,
+    /// A whole file is one message.
+    pub(in crate::formats) is_multi_line: bool,
+    /// A line of a file is one message.
+    reads_lines: bool,
+    is_debezium: bool,
     fails_on_missing: bool,
 }
 
@@ -25,12 +31,16 @@ impl Decoder {
         if fails_on_missing && format.skips_bad_rows {
             return Err(format.options.error(FAIL_ON_MISSING.key, "cannot be combined with `ignore-parse-errors`"));
         }
+        let is_multi_line = format.options.flag(MULTI_LINE.key)?;
         Ok(Self {
             members,
             capacity: format.table.columns.len(),
             prefix: format.prefix.clone(),
             is_iso: super::is_iso(format)?,
-            is_lenient: format.skips_bad_rows,
+            nulled: format.skips_bad_rows.then(NulledFields::default),
+            is_multi_line,
+            reads_lines: format.transport == Transport::Files && !is_multi_line,
+            is_debezium: format.spec.kind == Kind::Debezium,
             fails_on_missing,
         })
     }
@@ -49,9 +59,22 @@ impl Decoder {
             _ => Err(json.error("an object")),
         };
         while let Some(first) = json.peek() {
-            if first == b'[' { json.items(b']', &mut row)? } else { row(&mut json)? }
+            let read = if first == b'[' { json.items(b']', &mut row) } else { row(&mut json) };
+            read.map_err(|error| self.with_line_hint(error, message))?;
         }
         Ok(())
+    }
+
+    #[cold]
+    fn with_line_hint(&self, error: RowError, line: &[u8]) -> RowError {
+        if !self.reads_lines || !error.is_syntax() || !matches!(line.trim_ascii_end().last(), Some(b'[' | b'{' | b','))
+        {
+            return error;
+        }
+        error.hint(format!(
+            "for an array or objects over several lines, set '{}{}' = 'true'",
+            self.prefix, MULTI_LINE.key
+        ))
     }
 
     fn object(&self, json: &mut Scanner<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
@@ -90,7 +113,7 @@ impl Decoder {
         match (node, first) {
             (Node::Scalar(DataType::String), Some(b'"')) => *slot = Value::String(json.string()?.into()),
             (Node::Scalar(DataType::String), _) => *slot = Value::String(json.compact()?.into()),
-            (Node::Scalar(ty), Some(b'"')) => *slot = self.tolerate(self.quoted(&json.string()?, ty))?,
+            (Node::Scalar(ty), Some(b'"')) => *slot = self.tolerate(self.quoted(&json.string()?, ty), node)?,
             (Node::Scalar(ty), _) if !matches!(ty, DataType::Bytes) => {
                 let mut ahead = *json;
                 if scalar::is_integral(ty)
@@ -100,21 +123,24 @@ impl Decoder {
                     *json = ahead;
                     *slot = Value::Int(number);
                 } else {
-                    *slot = self.tolerate(unquoted(json.raw()?, ty))?;
+                    *slot = self.tolerate(scalar::parse(json.raw()?, ty), node)?;
                 }
             }
             (Node::Row(members), Some(b'{')) => *slot = Value::List(self.object(json, members, 0)?),
             (Node::Array(element), Some(b'[')) => *slot = self.array(json, element)?,
             (Node::Map(_, value), Some(b'{')) => *slot = self.map(json, value)?,
-            _ => *slot = self.tolerate(Err(RowError::invalid(json.raw()?, node)))?,
+            _ => *slot = self.tolerate(Err(RowError::invalid(json.raw()?, node)), node)?,
         }
         Ok(())
     }
 
     /// Only errors of conversion pass through here: after a syntax error the rest of the row has no meaning.
     #[inline]
-    fn tolerate(&self, value: Result<Value, RowError>) -> Result<Value, RowError> {
-        value.or_else(|error| if self.is_lenient { Ok(Value::Null) } else { Err(error) })
+    fn tolerate(&self, value: Result<Value, RowError>, node: &Node) -> Result<Value, RowError> {
+        value.or_else(|error| {
+            let error = if self.is_debezium { debezium::with_hint(error, node) } else { error };
+            self.nulled.as_ref().map(|nulled| nulled.replace(&error)).ok_or(error)
+        })
     }
 
     #[inline]
@@ -142,15 +168,6 @@ impl Decoder {
         })?;
         Ok(Value::map(entries))
     }
-}
-
-/// As in Flink, a number loses its fraction in an `INT` or `BIGINT` column.
-#[inline]
-fn unquoted(json: &str, ty: &DataType) -> Result<Value, RowError> {
-    scalar::parse(json, ty).or_else(|error| match ty {
-        DataType::Int | DataType::BigInt => text::parse(json, ty, &Zone::default()).ok_or(error),
-        _ => Err(error),
-    })
 }
 
 /// Scans an object again if it has nulls, to tell explicit ones from missing fields.

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use ::parquet::data_type::{Int96, Int96Type};
 use ::parquet::file::writer::SerializedFileWriter;
 use ::parquet::schema::parser::parse_message_type;
+use perennial_sql_expr::RowKind;
 
 use super::round_trip::{nested, round_trip};
 use super::*;
@@ -81,8 +82,20 @@ fn bytes_of_messages() {
 
 #[test]
 fn a_schema_is_registered_and_fetched() {
+    round_trip(&with_registry("avro-confluent"), Messages, &nested());
+}
+
+#[test]
+fn changes_are_written_in_envelopes_and_read_back() {
+    let table = table(&with_registry("debezium-avro-confluent"), &[T::Int, T::String]);
+    let rows = [RowKind::Insert, RowKind::Delete].map(|kind| Row::new(kind, vec![Value::Int(1), Value::Null]));
+    assert_eq!(read(&table, Messages, &[], &write(&table, Messages, &rows).unwrap()).unwrap(), rows);
+}
+
+/// The declaration of a format, with a registry that takes one schema and returns it once.
+fn with_registry(format: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let declaration = format!("avro-confluent url=http://{} basic-auth.user-info=u:p", listener.local_addr().unwrap());
+    let declaration = format!("{format} url=http://{} basic-auth.user-info=u:p", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         // The body of the registration is also the answer to the lookup.
         let mut answer = r#"{"id":7}"#.to_owned();
@@ -98,5 +111,5 @@ fn a_schema_is_registered_and_fetched() {
             answer = body;
         }
     });
-    round_trip(&declaration, Messages, &nested());
+    declaration
 }

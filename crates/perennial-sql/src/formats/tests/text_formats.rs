@@ -9,7 +9,7 @@ fn json_values() {
     for (ty, json, expected) in [
         (T::Int, r#"" 12""#, "(12)"),
         (T::Int, "-1.0e3", "(-1000)"),
-        (T::Int, "-1.5", "(-1)"),
+        (T::Int, "-1.5", "!INT"),
         (T::Int, "2147483648.5", "!INT"),
         (T::Int, r#""1.5""#, "!column `a`: `1.5` is not a valid INT"),
         (T::TinyInt, "128", "!TINYINT"),
@@ -121,4 +121,15 @@ fn debezium_metadata() {
     reader.deserialize(br#"{"after":{"a":1},"source":{"db":"shop","ts_ms":5},"op":"r","ts_ms":7}"#, &mut rows).unwrap();
     let expected = [Value::Int(1), Value::String("shop".into()), Value::timestamp(5), Value::timestamp(7), Value::Null];
     assert_eq!(rows, [Row::insert(expected.into())]);
+}
+
+#[test]
+fn fields_that_are_read_as_null_are_counted() {
+    for (name, message) in [("json", r#"{"a":"x","b":1.5,"c":null}"#), ("csv", "x,1.5,")] {
+        let (table, nulled) =
+            (table(&format!("{name} ignore-parse-errors=true"), &[T::Int, T::Int, T::Int]), NulledFields::new("t"));
+        let mut reader = format(&table, Messages).unwrap().reader(&[], &[]).unwrap().counting(&nulled);
+        reader.deserialize(message.as_bytes(), &mut Vec::new()).unwrap();
+        assert_eq!(nulled.take_unreported(), 2, "{name}");
+    }
 }

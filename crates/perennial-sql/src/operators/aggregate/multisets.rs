@@ -8,6 +8,9 @@ use perennial_sql_expr::Value;
 /// The most entries that are copied out of the map at a time.
 const CHUNK: usize = 256;
 
+/// The set of rows with their times of arrival, in processing-time windows over a changelog. Accumulators have positive numbers.
+const ARRIVALS: i64 = -1;
+
 /// Numbered multisets of values, for all accumulators of one key.
 ///
 /// They share one map because only a map that is a field of the state is paged. Numbers are never reused, so an aggregate that is
@@ -22,6 +25,15 @@ pub(crate) struct Multisets {
 
 fn entries_of(sets: Range<i64>) -> Range<(i64, Value)> {
     (sets.start, Value::Null)..(sets.end, Value::Null)
+}
+
+fn arrival(row: &[Value], time: Value) -> Value {
+    Value::List(vec![Value::List(row.to_vec()), time])
+}
+
+fn arrival_time(arrival: &Value) -> Option<i64> {
+    let Value::List(parts) = arrival else { return None };
+    parts.last()?.as_int()
 }
 
 impl Multisets {
@@ -92,6 +104,24 @@ impl Multisets {
             });
             chunk.into_iter().for_each(|((set, value), count)| each(self, set, value, count));
         }
+    }
+
+    pub(crate) fn add_arrival(&mut self, row: &[Value], time: i64) {
+        self.add(ARRIVALS, arrival(row, Value::Int(time)), 1);
+    }
+
+    /// Removes the earliest arrival of a row, and returns its time.
+    pub(crate) fn take_arrival(&mut self, row: &[Value]) -> Option<i64> {
+        let time = arrival_time(&self.least(ARRIVALS, arrival(row, Value::Null))?)?;
+        self.remove(ARRIVALS, arrival(row, Value::Int(time))).map(|_| time)
+    }
+
+    pub(crate) fn retain_arrivals(&mut self, keep: &dyn Fn(i64) -> bool) {
+        self.for_each_mut(ARRIVALS..ARRIVALS + 1, &mut |this, set, value, _| {
+            if !arrival_time(&value).is_some_and(keep) {
+                this.counts.remove(&(set, value));
+            }
+        });
     }
 
     pub(super) fn clear(&mut self, sets: Range<i64>) {

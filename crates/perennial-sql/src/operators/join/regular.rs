@@ -22,17 +22,26 @@ const SWEEP_ENTRIES: u64 = 4 * SWEEP_INTERVAL;
 
 pub(super) struct RegularJoin {
     pub(super) matcher: Matcher,
-    pub(super) ttl_ms: Option<i64>,
+    /// Of the left and the right side. With both, the engine expires idle keys.
+    pub(super) ttls_ms: [Option<i64>; 2],
 }
 
 impl RowFunction<JoinState> for RegularJoin {
-    fn on_row(&self, mut row: Row, state: &mut KeyState<'_, JoinState>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(
+        &self,
+        mut row: Row,
+        state: &mut KeyState<'_, JoinState>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
         if self.matcher.kind != JoinKind::Inner {
             row.kind = if row.kind.is_retraction() { RowKind::Delete } else { RowKind::Insert };
         }
         if !self.matcher.can_match(call.side, &row) {
             self.matcher.emit_alone(call.side, row, 0, call.out);
             return Ok(());
+        }
+        if self.only_expiring_side() == Some(call.side) {
+            state.postpone_expiry(self.ttl_ms(call.side), &mut call);
         }
         let probe = Probe::new(call.side, row, call.key.current_processing_time());
         if !state.backlog.is_empty() {
@@ -51,7 +60,15 @@ impl RowFunction<JoinState> for RegularJoin {
         Ok(())
     }
 
-    fn on_timer(&self, _: Timer, state: &mut KeyState<'_, JoinState>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_timer(
+        &self,
+        timer: Timer,
+        state: &mut KeyState<'_, JoinState>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
+        if let Some(side) = self.only_expiring_side().filter(|_| timer.timestamp == state.expires_at) {
+            self.expire(side, state, &mut call);
+        }
         if let Some(probe) = state.pop_backlog() {
             self.advance(probe, state, call.out)?;
         }
@@ -110,7 +127,7 @@ impl RegularJoin {
         let only_counts = !matcher.emits_pairs() && probe.side == Side::Left;
         let mut budget = ROWS_PER_CALL;
         others.scan_mut(probe.next.., |slot, entry| {
-            if self.is_expired(entry, probe.arrived_at) {
+            if self.is_expired(probe.side.other(), entry, probe.arrived_at) {
                 probe.copies_done = 0;
                 return Ok(Continue(()));
             }
@@ -167,7 +184,7 @@ impl RegularJoin {
         matches: Option<u64>,
     ) -> Result<Option<Found>, DecodeError> {
         entries.scan(slots(hash, hash), |slot, entry| {
-            let is_equal = !self.is_expired(entry, probe.arrived_at)
+            let is_equal = !self.is_expired(probe.side, entry, probe.arrived_at)
                 && matches.is_none_or(|matches| matches == entry.matches)
                 && entry.row.row()?.values == probe.row.values;
             let found = Found { slot: *slot, copies: entry.copies, matches: entry.matches };
@@ -193,26 +210,52 @@ impl RegularJoin {
             return Ok(());
         }
         state.insert(probe.side, hash, Entry { written_at: probe.arrived_at, ..Entry::new(&probe.row, probe.matches) });
-        if self.ttl_ms.is_some() && state.sequence.is_multiple_of(SWEEP_INTERVAL) {
+        if self.ttls_ms != [None; 2] && state.sequence.is_multiple_of(SWEEP_INTERVAL) {
             // Multiples of the golden ratio cover the range of hashes evenly, without a stored cursor.
             let start = i64::from(((state.sequence / SWEEP_INTERVAL) as u32).wrapping_mul(0x9e37_79b9));
-            self.sweep(&mut state.left, start, probe.arrived_at);
-            self.sweep(&mut state.right, start, probe.arrived_at);
+            self.sweep(Side::Left, &mut state.left, start, probe.arrived_at);
+            self.sweep(Side::Right, &mut state.right, start, probe.arrived_at);
         }
         Ok(())
     }
 
-    fn is_expired(&self, entry: &Entry, now: i64) -> bool {
-        self.ttl_ms.is_some_and(|ttl| entry.written_at.saturating_add(ttl) <= now)
+    fn ttl_ms(&self, side: Side) -> Option<i64> {
+        let [left, right] = self.ttls_ms;
+        side.pick(left, right)
+    }
+
+    fn only_expiring_side(&self) -> Option<Side> {
+        match self.ttls_ms {
+            [Some(_), None] => Some(Side::Left),
+            [None, Some(_)] => Some(Side::Right),
+            _ => None,
+        }
+    }
+
+    fn is_expired(&self, side: Side, entry: &Entry, now: i64) -> bool {
+        self.ttl_ms(side).is_some_and(|ttl| entry.written_at.saturating_add(ttl) <= now)
+    }
+
+    /// Removes the rows of a side that has been idle for its TTL. A waiting probe may still need them.
+    fn expire(&self, side: Side, state: &mut JoinState, call: &mut Call<'_, '_>) {
+        let now = call.key.current_processing_time();
+        for _ in 0..ROWS_PER_CALL {
+            let Some((_, first)) = state.side(side).first() else { return };
+            if !self.is_expired(side, first, now) || !state.backlog.is_empty() {
+                return state.postpone_expiry(self.ttl_ms(side), call);
+            }
+            state.side(side).pop_first();
+        }
+        call.key.register_processing_time_timer(state.expires_at);
     }
 
     /// Removes the expired ones among the entries from the hash `start` on, wrapping around.
-    fn sweep(&self, entries: &mut Entries, start: i64, now: i64) {
+    fn sweep(&self, side: Side, entries: &mut Entries, start: i64, now: i64) {
         let mut expired = Vec::new();
         let mut seen = 0;
         for range in [slots(start, i64::MAX), slots(i64::MIN, start - 1)] {
             let Ok(stopped) = entries.scan::<(), Infallible>(range, |slot, entry| {
-                expired.extend(self.is_expired(entry, now).then_some(*slot));
+                expired.extend(self.is_expired(side, entry, now).then_some(*slot));
                 seen += 1;
                 Ok(if seen < SWEEP_ENTRIES { Continue(()) } else { Break(()) })
             });
@@ -247,7 +290,7 @@ mod tests {
     #[test]
     fn a_busy_key_sheds_its_expired_rows() {
         let matcher = Matcher { kind: JoinKind::Inner, keys: Vec::new(), condition: None, width: 2 };
-        let join = RegularJoin { matcher, ttl_ms: Some(200) };
+        let join = RegularJoin { matcher, ttls_ms: [Some(200); 2] };
         let mut state = JoinState::default();
         for time in 0..3000 {
             let side = if time == 0 { Side::Right } else { Side::Left };

@@ -7,11 +7,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::ControlFlow::Break;
 
 use perennial::{KeyState, TimeDomain, Timer, UserError};
-use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_expr::{Row, RowKind, Value};
 
 use super::{Entries, Entry, JoinState, Matcher};
 use crate::operators::event_time;
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
+use crate::operators::sorted::results::with_matches;
 
 pub(super) struct TemporalJoin {
     pub(super) matcher: Matcher,
@@ -19,12 +20,16 @@ pub(super) struct TemporalJoin {
     pub(super) left: usize,
     pub(super) right: usize,
     pub(super) ttl_ms: Option<i64>,
+    /// The left side is a changelog, so the output is the input of [`results`](crate::operators::sorted::results).
+    pub(super) stores_results: bool,
 }
 
 impl RowFunction<JoinState> for TemporalJoin {
     fn on_row(&self, row: Row, state: &mut KeyState<'_, JoinState>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         if !self.matcher.can_match(call.side, &row) {
-            self.matcher.emit_alone(call.side, row, 0, call.out);
+            if call.side == Side::Left {
+                self.emit(row, None, call.out);
+            }
             return Ok(());
         }
         match call.side {
@@ -38,7 +43,7 @@ impl RowFunction<JoinState> for TemporalJoin {
                 state.insert(Side::Right, time, Entry::new(&row, 0));
             }
         }
-        self.postpone_expiry(state, &mut call);
+        state.postpone_expiry(self.ttl_ms, &mut call);
         schedule(state, &mut call);
         Ok(())
     }
@@ -51,7 +56,7 @@ impl RowFunction<JoinState> for TemporalJoin {
     ) -> Result<(), UserError> {
         if timer.domain == TimeDomain::ProcessingTime {
             if !state.left.is_empty() {
-                self.postpone_expiry(state, &mut call);
+                state.postpone_expiry(self.ttl_ms, &mut call);
             } else if self.ttl_ms.is_some() && timer.timestamp == state.expires_at {
                 state.clear();
             }
@@ -89,25 +94,21 @@ impl RowFunction<JoinState> for TemporalJoin {
 impl TemporalJoin {
     fn join(&self, row: Row, time: i64, versions: &Entries, out: &mut Vec<Row>) -> Result<(), UserError> {
         let entry = versions.floor(&(time, u64::MAX)).and_then(|slot| versions.get(&slot));
-        if let Some(version) = entry.map(|entry| entry.row.row()).transpose()?
-            && !version.kind.is_retraction()
-            && self.matcher.matches(Side::Left, &row.values, &version.values)?
+        let mut version = entry.map(|entry| entry.row.row()).transpose()?.filter(|it| !it.kind.is_retraction());
+        if let Some(found) = &version
+            && !self.matcher.matches(Side::Left, &row.values, &found.values)?
         {
-            out.push(self.matcher.pair(Side::Left, &row, version.values));
-        } else {
-            self.matcher.emit_alone(Side::Left, row, 0, out);
+            version = None;
         }
+        self.emit(row, version.map(|version| version.values), out);
         Ok(())
     }
 
-    /// An idle key expires after 1 to 1.5 times the TTL, so that few rows move the timer.
-    fn postpone_expiry(&self, state: &mut JoinState, call: &mut Call<'_, '_>) {
-        let Some(ttl) = self.ttl_ms else { return };
-        let earliest = call.key.current_processing_time().saturating_add(ttl);
-        if state.expires_at < earliest {
-            call.key.delete_processing_time_timer(state.expires_at);
-            state.expires_at = earliest.saturating_add(ttl / 2);
-            call.key.register_processing_time_timer(state.expires_at);
+    fn emit(&self, left: Row, right: Option<Vec<Value>>, out: &mut Vec<Row>) {
+        match right {
+            _ if self.stores_results => out.push(with_matches(left, right)),
+            Some(right) => out.push(self.matcher.pair(Side::Left, &left, right)),
+            None => self.matcher.emit_alone(Side::Left, left, 0, out),
         }
     }
 }

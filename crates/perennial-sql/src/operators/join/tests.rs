@@ -263,3 +263,27 @@ fn a_savepoint_of_a_different_join_is_refused() {
     driver.assert_refuses(&other_columns);
     driver.restart_as(&Setup { ttl_ms: Some(10), ..setup(&original) }).unwrap();
 }
+
+#[test]
+fn each_side_of_a_regular_join_has_its_own_ttl() {
+    for (right_ttl_ms, matches) in [(None, 1), (Some(1000), 1), (Some(50), 0)] {
+        let joined = setup(&join(JoinKind::Inner, JoinStrategy::Regular, 0));
+        let mut driver = Setup { ttl_ms: Some(10), right_ttl_ms: Some(right_ttl_ms), ..joined }.start();
+        driver.send_all(vec![(0, row(1, 0, 0)), (1, row(2, 0, 0))]);
+        driver.set_clock(100);
+        driver.send_all(vec![(1, row(1, 0, 0)), (0, row(2, 0, 0))]);
+        assert_eq!(driver.table().len(), matches, "{right_ttl_ms:?}");
+    }
+}
+
+#[test]
+fn the_only_side_with_a_ttl_is_removed_from_an_idle_key() {
+    let forever = setup(&join(JoinKind::Inner, JoinStrategy::Regular, 0));
+    let mut driver = Setup { ttl_ms: Some(10), right_ttl_ms: Some(None), ..forever.clone() }.start();
+    driver.send_all((0..300).map(|number| (0, row(1, number, 0))).collect());
+    driver.set_clock(100);
+    // Without a TTL, rows that were only hidden would match again.
+    driver.restart_as(&forever).unwrap();
+    driver.send(1, row(1, 0, 0));
+    assert!(driver.table().is_empty());
+}

@@ -4,6 +4,7 @@
 
 use perennial::{DataStream, KeyState, UserError};
 use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_planner::updates::{Expiry, expiry};
 
 use super::{Order, Sorted};
 use crate::operators::keyed::{Call, Keyed, RowFunction};
@@ -13,14 +14,17 @@ use crate::operators::{Context, key_by};
 pub(crate) fn build(rows: &DataStream<Row>, keys: &[usize], context: &Context<'_>) -> DataStream<Row> {
     let order = Order { fields: Vec::new(), later_wins: false, takes_retractions: true };
     let setup = context.keyed_setup(keys, &format!("materialized {}", order.signature(context)));
-    key_by(rows, keys, context.ttl()).transform(setup, Keyed::new(Materialize(order))).uid(&context.step.uid)
+    let ttl = context.ttl().filter(|_| expiry(context.steps, context.step) != Expiry::Never);
+    context.identify(&key_by(rows, keys, ttl).transform(setup, Keyed::new(Materialize { order })))
 }
 
-struct Materialize(Order);
+struct Materialize {
+    order: Order,
+}
 
 impl RowFunction<Sorted> for Materialize {
     fn on_row(&self, mut row: Row, state: &mut KeyState<'_, Sorted>, call: Call<'_, '_>) -> Result<(), UserError> {
-        let Self(order) = self;
+        let order = &self.order;
         if !row.kind.is_retraction() {
             if !state.rows.is_empty() {
                 row.kind = RowKind::UpdateAfter;

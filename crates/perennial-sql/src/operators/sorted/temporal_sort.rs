@@ -2,9 +2,10 @@
 
 use perennial::{DataStream, KeyState, Timer, UserError};
 use perennial_sql_expr::{Row, SortField};
+use perennial_sql_planner::physical::Time;
 
 use super::{Order, Sorted};
-use crate::operators::keyed::{Call, Keyed, ROWS_PER_CALL, RowFunction};
+use crate::operators::keyed::{Call, Keyed, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::rows::StoredRow;
 use crate::operators::{Context, event_time, key_by};
 
@@ -12,7 +13,9 @@ pub(crate) fn build(rows: &DataStream<Row>, fields: &[SortField], context: &Cont
     let time = fields.first().map_or(0, |field| field.column);
     let order = Order { fields: fields.to_vec(), later_wins: false, takes_retractions: false };
     let setup = context.keyed_setup(&[], &format!("sorted {}", order.signature(context)));
-    key_by(rows, &[], None).transform(setup, Keyed::new(TemporalSort { order, time })).uid(&context.step.uid)
+    let operator = Keyed::new(TemporalSort { order, time });
+    let operator = operator.requiring_time(Side::Left, context.required_time(0, Time::Event(time)));
+    context.identify(&key_by(rows, &[], None).transform(setup, operator))
 }
 
 struct TemporalSort {

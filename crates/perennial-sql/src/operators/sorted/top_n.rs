@@ -36,7 +36,7 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
         None => (Keyed::new(ranking), context.ttl().map(|ttl| ttl.update_type(UpdateType::OnReadAndWrite)), signature),
     };
     let setup = context.keyed_setup(&spec.partition, &signature);
-    key_by(rows, &spec.partition, ttl).transform(setup, operator).uid(&context.step.uid)
+    context.identify(&key_by(rows, &spec.partition, ttl).transform(setup, operator))
 }
 
 struct Ranking {

@@ -26,6 +26,15 @@ pub(super) struct Panes {
 pub(super) struct Late;
 
 impl Panes {
+    /// The processing time of a change: now for a new row, and that of its row for a retraction. `None` if that row's windows are closed.
+    pub(super) fn arrival(&mut self, row: &Row, now: i64) -> Option<i64> {
+        if row.kind.is_retraction() {
+            return self.sets.take_arrival(&row.values);
+        }
+        self.sets.add_arrival(&row.values, now);
+        Some(now)
+    }
+
     fn schedule(&mut self, window: Bounds) {
         self.next_end = Some(self.next_end.map_or(window.end, |end| end.min(window.end)));
     }
@@ -148,6 +157,14 @@ impl Windows {
             out.push(Row::insert(row));
             self.retire(panes, bounds, group);
         }
+    }
+
+    /// Removes the [arrivals](Panes::arrival) of the rows whose windows have all fired.
+    pub(super) fn forget_arrivals(&self, panes: &mut Panes, watermark: i64) {
+        let Some(window) = &self.window else { return };
+        let is_open =
+            |time| geometry::first_open_window(window, self.zone.to_local(time), &self.zone, watermark).is_some();
+        panes.sets.retain_arrivals(&is_open);
     }
 
     /// The rows of a hopping window. Removes the panes that no later window has.

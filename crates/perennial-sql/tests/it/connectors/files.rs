@@ -1,11 +1,8 @@
 use std::fs;
-use std::time::{Duration, Instant};
 
-use perennial::testing::TestJob;
-use perennial::{Args, StreamExecutionEnvironment};
 use tempfile::{TempDir, tempdir};
 
-use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
+use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, start, table};
 
 fn with(directory: &TempDir, format: &str) -> String {
     format!("'connector' = 'filesystem', 'path' = '{}', 'format' = '{format}'", directory.path().display())
@@ -126,7 +123,112 @@ fn rows_are_late_only_by_the_watermark_of_their_own_file() {
     ] {
         assert_eq!(table(&script(&directory_of(files))), [expected], "{files:?}");
     }
-    assert_fails(&script(&directory_of(&[("a", "-\n")])), "the event time `t.ts` of a row is null");
+}
+
+#[test]
+fn a_null_event_time_fails_only_an_operator_that_needs_it() {
+    let directory = directory_of(&[("a", "1\nsoon\n2\n")]);
+    let ddl = format!(
+        "CREATE TABLE t (ms BIGINT, ts AS TO_TIMESTAMP_LTZ(ms, 3), WATERMARK FOR ts AS ts) WITH ({}, 'csv.ignore-parse-errors' = 'true');",
+        with(&directory, "csv")
+    );
+    let window = "GROUP BY TUMBLE(ts, INTERVAL '1' SECOND)";
+    assert_eq!(table(&format!("{ddl} SELECT COUNT(*) FROM t WHERE ts IS NOT NULL {window}")), ["2"]);
+    for query in [&format!("SELECT COUNT(*) FROM t {window}"), "SELECT ms FROM t ORDER BY ts"] {
+        assert_fails(&format!("{ddl} {query}"), "the event time of a row is null");
+    }
+}
+
+#[test]
+fn watermarks_stay_with_their_files_without_chaining() {
+    let directory = directory_of(&[("a", "1\n9000\n"), ("b", "2\n9000\n"), ("c", "3\n9000\n")]);
+    let script = format!(
+        "SET 'pipeline.operator-chaining.enabled' = 'false';
+        CREATE TABLE t (ms BIGINT, ts AS TO_TIMESTAMP_LTZ(ms, 3), WATERMARK FOR ts AS ts) WITH ({});
+        SELECT COUNT(*) FROM t WHERE ms < 1000 GROUP BY TUMBLE(ts, INTERVAL '1' SECOND)",
+        with(&directory, "csv")
+    );
+    assert_eq!(table(&script), ["3"]);
+}
+
+#[test]
+fn an_event_time_has_milliseconds_and_a_text_that_is_no_time_equals_nothing() {
+    let directory = directory_of(&[("a", "2026-01-01 00:00:00.123456,2026-01-01\n2026-01-02 00:00:00.000000,soon\n")]);
+    let script = format!(
+        "CREATE TABLE t (s STRING, d STRING, ts AS TO_TIMESTAMP_LTZ(s, 'yyyy-MM-dd HH:mm:ss.SSSSSS'), WATERMARK FOR ts AS ts) WITH ({});
+        SELECT ts, CAST(ts AS DATE) = d FROM t",
+        with(&directory, "csv")
+    );
+    assert_eq!(table(&script), ["2026-01-01 00:00:00.123|TRUE", "2026-01-02 00:00:00.000|NULL"]);
+}
+
+#[test]
+fn an_error_names_the_option_that_reads_the_file() {
+    for (bytes, option, value) in [
+        (&b"[\n  {\"s\": \"\xc3\xa4\"}\n]\n"[..], "'json.multi-line'", "true"),
+        (b"{\r\n  \"s\": \"\xc3\xa4\"\r\n}\r\n", "'json.multi-line'", "true"),
+        (b"{\"s\": \"\xe4\"}\n", "'source.charset'", "windows-1252"),
+    ] {
+        let directory = tempdir().unwrap();
+        fs::write(directory.path().join("a"), bytes).unwrap();
+        let query = |more: &str| {
+            format!("CREATE TABLE t (s STRING) WITH ({}{more}); SELECT * FROM t", with(&directory, "json"))
+        };
+        assert_fails(&query(""), option);
+        assert_eq!(table(&query(&format!(", {option} = '{value}'"))), ["ä"]);
+    }
+}
+
+#[test]
+fn a_table_is_created_from_its_query() {
+    let directory = tempdir().unwrap();
+    let create = format!(
+        "CREATE TABLE t WITH ({}) AS SELECT n, n * 2 AS `twice n` FROM numbers WHERE n < 3",
+        with(&directory, "json")
+    );
+    assert_eq!(table(&format!("{NUMBERS} {create}; DROP TABLE numbers; SELECT `twice n` FROM t")), ["2", "4"]);
+}
+
+/// The table `changes`, from messages such as `u 1,5 1,7`: the operation, then `id,v` of the old row and of the new one, or `-`.
+fn changelog(messages: &[&str]) -> (TempDir, String) {
+    let row =
+        |text: &str| text.split_once(',').map_or("null".to_owned(), |(id, v)| format!(r#"{{"id":{id},"v":{v}}}"#));
+    let line = |message: &&str| {
+        let [op, before, after] = message.split(' ').collect::<Vec<_>>().try_into().unwrap();
+        format!("{{\"op\":\"{op}\",\"before\":{},\"after\":{}}}\n", row(before), row(after))
+    };
+    let directory = directory_of(&[("a", &messages.iter().map(line).collect::<String>())]);
+    let ddl = format!(
+        "CREATE TABLE changes (id INT PRIMARY KEY NOT ENFORCED, v INT, ts AS TO_TIMESTAMP_LTZ(v, 0), pt AS PROCTIME(),
+            WATERMARK FOR ts AS ts - INTERVAL '1' HOUR) WITH ({});",
+        with(&directory, "debezium-json")
+    );
+    (directory, ddl)
+}
+
+#[test]
+fn repeated_changes_and_incomplete_old_rows_count_once() {
+    let (_directory, ddl) =
+        changelog(&["c - 1,5", "c - 2,6", "u - 1,7", "c - 2,6", "u 1,0 1,7", "c - 3,1", "d 3,0 -", "u 2,6 4,6"]);
+    let query = "SET 'table.exec.source.cdc-events-duplicate' = 'true'; SELECT COUNT(*), SUM(id), SUM(v) FROM changes";
+    assert_eq!(table(&format!("{ddl} {query}")), ["2|5|13"]);
+}
+
+#[test]
+fn windows_and_temporal_joins_take_changelogs() {
+    let (_directory, ddl) = changelog(&["c - 1,1", "c - 2,3", "c - 3,5", "c - 4,6", "d 2,3 -", "u 4,6 4,20"]);
+    let run = |query: &str| table(&format!("{ddl} {query}"));
+    assert_eq!(run("SELECT SUM(id) FROM changes GROUP BY SESSION(ts, INTERVAL '2' SECOND)"), ["1", "3", "4"]);
+    // No test runs across the end of this window.
+    assert_eq!(run("SELECT SUM(v) FROM changes GROUP BY TUMBLE(pt, INTERVAL '99999' DAY)"), ["26"]);
+    let versions = directory_of(&[("a", "1,0,old\n1,10,new\n")]);
+    let join = format!(
+        "CREATE TABLE history (k INT, v INT, s STRING, ts AS TO_TIMESTAMP_LTZ(v, 0), WATERMARK FOR ts AS ts) WITH ({});
+        CREATE VIEW versions AS SELECT * FROM history QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) = 1;
+        SELECT id, s FROM changes c JOIN versions FOR SYSTEM_TIME AS OF c.ts AS r ON r.k = SIGN(c.id)",
+        with(&versions, "csv")
+    );
+    assert_eq!(run(&join), ["1|old", "3|old", "4|new"]);
 }
 
 #[test]
@@ -140,15 +242,6 @@ fn null_in_a_required_column_fails_or_is_dropped() {
     assert_eq!(table(&format!("SET 'table.exec.sink.not-null-enforcer' = 'DROP'; {script}")), ["2"]);
 }
 
-/// Takes checkpoints until a query gives these rows.
-fn await_rows(job: &TestJob, query: &str, expected: &[&str]) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while table(query) != expected {
-        assert!(Instant::now() < deadline, "{:?} instead of {expected:?}", table(query));
-        job.checkpoint().unwrap();
-    }
-}
-
 #[test]
 fn new_files_close_windows_despite_an_idle_subtask_and_a_failure() {
     let input = directory_of(&[("a", "1\n2\n1000\n"), (".b", "1001\n1002\n2000\n")]);
@@ -160,10 +253,7 @@ fn new_files_close_windows_despite_an_idle_subtask_and_a_failure() {
         INSERT INTO o SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' SECOND)",
         with(&input, "csv")
     );
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(3).enable_checkpointing(Duration::from_secs(3600));
-    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
-    let job = TestJob::start(&env).unwrap();
+    let job = start(script);
     let query = sink + "SELECT * FROM o";
     await_rows(&job, &query, &["2"]);
     job.fail_all().unwrap();

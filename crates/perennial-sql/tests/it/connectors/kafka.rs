@@ -4,7 +4,7 @@ use perennial_kafka::Cluster;
 use perennial_kafka::producer::await_commits;
 use perennial_test_servers::kafka::broker;
 
-use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
+use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, start, table};
 
 /// The options of a table that reads what its topic has, and ends.
 fn with(connector: &str, topic: &str, format: &str) -> String {
@@ -53,6 +53,11 @@ fn keys_metadata_and_offsets() {
     }
     let group = "'scan.startup.mode' = 'group-offsets', 'properties.group.id' = 'g', 'properties.auto.offset.reset' = 'earliest'";
     assert_eq!(run(&format!("SELECT id FROM t /*+ OPTIONS({group}) */")), ["1", "2", "3"]);
+    let at = |start| {
+        let mode = "'properties.group.id' = 'unused', 'scan.startup.mode' = 'specific-offsets'";
+        format!("SELECT id FROM t /*+ OPTIONS({mode}, 'scan.startup.specific-offsets' = '{}') */", offset(start))
+    };
+    assert_eq!(run(&at(1)), ["2", "3"]);
     assert!(run("SELECT id FROM t /*+ OPTIONS('scan.startup.mode' = 'latest-offset') */").is_empty());
 
     run(r#"INSERT INTO plain VALUES ('{', '{"id":4}'), ('{}', '{')"#);
@@ -82,4 +87,69 @@ fn changes_are_written_in_transactions_and_read_back() {
         assert_eq!(table(&format!("{ddl} SELECT * FROM t")), COUNTED);
         assert_eq!(table(&format!("{ddl} SELECT SUM(c) FROM t")), ["66"]);
     }
+}
+
+/// Writes records with these keys and values, which are SQL literals.
+fn write(topic: &str, records: &str) {
+    table(&format!(
+        "CREATE TABLE plain (k STRING, v STRING) WITH ({}, 'key.format' = 'raw', 'key.fields' = 'k', 'value.fields-include' = 'EXCEPT_KEY');
+        INSERT INTO plain VALUES {records}",
+        with("kafka", topic, "raw")
+    ));
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn keys_of_kafka_connect_are_unwrapped_and_a_null_key_is_an_error() {
+    let key = |id: u8| format!(r#"'{{"schema":{{}},"payload":{{"id":{id}}}}}'"#);
+    let [one, two] = [1, 2].map(key);
+    write("wrapped", &format!(r#"({one}, '{{"id":1}}'), ({two}, '{{"id":2}}'), ({two}, CAST(NULL AS STRING))"#));
+    let query = format!(
+        "CREATE TABLE t (id INT PRIMARY KEY NOT ENFORCED) WITH ({}, 'key.format' = 'json'); SELECT * FROM t",
+        with("upsert-kafka", "wrapped", "json")
+    );
+    assert_eq!(table(&query), ["1"]);
+    write("wrapped", "('{}', '{}')");
+    assert_fails(&query, "its primary key `id` is null");
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_pattern_reads_later_topics_from_their_beginning() {
+    write("sales-1", "('', 'before the job')");
+    let directory = tempfile::tempdir().unwrap();
+    let sink = format!(
+        "CREATE TABLE o (v STRING) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'parquet');",
+        directory.path().display()
+    );
+    let script = format!(
+        r"{sink} CREATE TABLE t (v STRING) WITH ('connector' = 'kafka', 'topic-pattern' = 'sales-\d', 'properties.bootstrap.servers' = '{}',
+            'format' = 'raw', 'scan.startup.mode' = 'latest-offset', 'scan.topic-partition-discovery.interval' = '100 ms');
+        INSERT INTO o SELECT * FROM t",
+        broker().address
+    );
+    let job = start(script);
+    job.checkpoint().unwrap();
+    write("sales-22", "('', 'no match')");
+    write("sales-2", "('', 'a')");
+    await_rows(&job, &format!("{sink} SELECT * FROM o"), &["a"]);
+    write("sales-3", "('', 'b')");
+    job.fail_all().unwrap();
+    await_rows(&job, &format!("{sink} SELECT * FROM o"), &["a", "b"]);
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_changelog_keeps_the_order_of_its_key_fields_in_a_parallel_sink() {
+    let options = with("kafka", "ordered", "debezium-json");
+    table(&format!(
+        "{NUMBERS} CREATE TABLE t (k INT, c BIGINT) WITH ({options}, 'key.format' = 'json', 'key.fields' = 'k', 'sink.parallelism' = '2');
+        INSERT INTO t SELECT MOD(n, 3), COUNT(*) FROM numbers GROUP BY MOD(n, 3)"
+    ));
+    let last = "SELECT LAST_VALUE(op), LAST_VALUE(`after`.c) FROM t GROUP BY COALESCE(`after`.k, `before`.k)";
+    let envelopes = format!(
+        "CREATE TABLE t (op STRING, `before` ROW<k INT>, `after` ROW<k INT, c BIGINT>) WITH ({}); {last}",
+        with("kafka", "ordered", "json")
+    );
+    assert_eq!(table(&envelopes), ["c|33", "c|33", "c|34"]);
 }

@@ -1,5 +1,8 @@
 //! Tables that are refused when they are planned. `EXPLAIN` connects to nothing.
 
+use perennial_sql::{execute, warnings};
+use perennial_sql_planner::{Action, Session};
+
 use super::assert_fails;
 
 const READ: &str = "SELECT * FROM t";
@@ -23,9 +26,14 @@ fn a_wrong_option_is_reported_at_its_line() {
         (KAFKA, "'scan.startup.mode' = 'earliest'", READ, "earliest-offset"),
         (KAFKA, "'scan.startup.mode' = 'group-offsets'", READ, "`properties.group.id`"),
         (KAFKA, "'json.ignore-parse-error' = 'true'", READ, "`json.ignore-parse-errors`"),
-        (KAFKA, "'properties.groupid' = 'g'", READ, "`properties.group.id`"),
         (KAFKA, "'properties.linger.ms' = 'long'", WRITE, "milliseconds"),
-        (KAFKA, "'topic-pattern' = '.*'", READ, "is not supported"),
+        (KAFKA, "'topic-pattern' = '.*'", READ, "only for a source without `topic`"),
+        (
+            "'connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1/shop'",
+            "'table-name' = 't; DROP TABLE t'",
+            READ,
+            "must be a name",
+        ),
         (KAFKA, "'key.fields' = 'm'", WRITE, "did you mean `n`?"),
         (KAFKA, "'sink.partitioner' = 'fixed'", WRITE, "round-robin"),
         (FILES, "'auto-compaction' = 'true'", WRITE, "is not supported"),
@@ -45,9 +53,26 @@ fn a_wrong_option_is_reported_at_its_line() {
 }
 
 #[test]
-fn the_address_of_zookeeper_is_ignored() {
-    let table = format!("CREATE TABLE t (n INT) WITH ({KAFKA}, 'properties.zookeeper.connect' = '127.0.0.1:1')");
-    perennial_sql::run_script(&format!("{table}; EXPLAIN {WRITE}")).unwrap_or_else(|error| panic!("{error}"));
+fn what_can_go_wrong_later_gets_a_warning() {
+    let upserts = "'connector' = 'upsert-kafka', 'topic' = 'u', 'properties.bootstrap.servers' = '127.0.0.1:1',
+        'key.format' = 'json', 'value.format' = 'json'";
+    let tables = format!(
+        "CREATE TABLE t (n INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({KAFKA}, 'scan.startup.mode' = 'earliest-offset');
+        CREATE TABLE u (PRIMARY KEY (n) NOT ENFORCED) WITH ({upserts}) LIKE t (EXCLUDING OPTIONS);"
+    );
+    for (statement, expected) in [
+        ("SELECT n FROM t /*+ OPTIONS('properties.groupid' = 'g') */", "did you mean `group.id`?"),
+        ("SELECT SUM(n) FROM t /*+ OPTIONS('format' = 'debezium-json') */", "cdc-events-duplicate"),
+        ("INSERT INTO u SELECT n, ts FROM t ORDER BY n LIMIT 3", "can leave stale rows in `u`"),
+        ("SELECT u.ts FROM t JOIN u FOR SYSTEM_TIME AS OF t.ts ON t.n = u.n", "a tombstone of `u` has no event time"),
+    ] {
+        let mut session = Session::new();
+        let statements = session.load("test.sql", &format!("{tables} EXPLAIN {statement}")).unwrap();
+        let action = statements.iter().map(|statement| execute(&mut session, statement).unwrap()).last();
+        let Some(Action::Explain(job)) = action else { panic!("{statement}") };
+        let warnings = warnings(&job.plan);
+        assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{statement}: {warnings:?}");
+    }
 }
 
 #[test]

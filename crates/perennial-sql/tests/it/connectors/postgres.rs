@@ -20,6 +20,36 @@ fn tables_are_written_read_and_looked_up() {
     all_types_round_trip(&server);
     upserts_leave_the_final_rows(&server);
     lookups_use_all_keys(&server);
+    an_update_behind_a_join_deletes_no_row(&server);
+    values_are_stored_as_their_columns_need(&server);
+}
+
+fn an_update_behind_a_join_deletes_no_row(server: &Server) {
+    server.sql(
+        "CREATE TABLE shop.parents (k int PRIMARY KEY, c bigint); INSERT INTO shop.parents VALUES (0, 0), (1, 0), (2, 0);
+        CREATE TABLE shop.children (k int REFERENCES shop.parents ON DELETE CASCADE); INSERT INTO shop.children VALUES (0), (1), (2)",
+    );
+    table(&format!(
+        "{NUMBERS} CREATE TABLE t (k INT PRIMARY KEY NOT ENFORCED, c BIGINT) WITH ({}, 'sink.buffer-flush.max-rows' = '1');
+        INSERT INTO t SELECT k, c FROM (SELECT MOD(n, 3) AS k, COUNT(*) AS c FROM numbers GROUP BY MOD(n, 3)) JOIN numbers ON n = k + 1",
+        with(server, "parents")
+    ));
+    assert_eq!(server.sql("SELECT * FROM shop.parents JOIN shop.children USING (k) ORDER BY 1"), "0|33\n1|34\n2|33");
+}
+
+fn values_are_stored_as_their_columns_need(server: &Server) {
+    server.sql(
+        "CREATE DOMAIN shop.code AS text NOT NULL;
+        CREATE TABLE shop.odd (fields bigint PRIMARY KEY, doc jsonb, unwritten shop.code DEFAULT 'x')",
+    );
+    let ddl = format!(
+        "CREATE TABLE t (fields DECIMAL(5, 2) PRIMARY KEY NOT ENFORCED, doc STRING) WITH ({});",
+        with(server, "odd")
+    );
+    table(&format!(r#"{ddl} INSERT INTO t VALUES (1, '42'), (2, '"42"'), (3, '[1]')"#));
+    let stored = server.sql("SELECT fields, jsonb_typeof(doc), unwritten FROM shop.odd ORDER BY 1");
+    assert_eq!(stored, "1|number|x\n2|string|x\n3|array|x");
+    assert_fails(&format!("{ddl} INSERT INTO t VALUES (4, '{{')"), "json");
 }
 
 fn all_types_round_trip(server: &Server) {
@@ -68,4 +98,9 @@ fn lookups_use_all_keys(server: &Server) {
     };
     assert_eq!(join("LEFT", "="), ["1|3.0", "1|4.0", "1|6.0", "1|6.0", "2|NULL", "99999|NULL", "NULL|NULL"]);
     assert_eq!(join("INNER", "IS NOT DISTINCT FROM"), ["1|3.0", "1|4.0", "1|6.0", "1|6.0", "NULL|10.0"]);
+    let latest = "SELECT MIN(id) AS id, MAX(region) AS region, PROCTIME() AS pt FROM orders WHERE id = 1";
+    let updated = format!(
+        "{ddl} SELECT twice FROM ({latest}) o JOIN prices FOR SYSTEM_TIME AS OF o.pt AS p ON o.id = p.id AND o.region = p.region"
+    );
+    assert_eq!(table(&updated), ["6.0"]);
 }

@@ -28,16 +28,21 @@ pub(super) fn write(rng: &mut Rng, dir: &Path) -> Definitions {
              WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = '{format}');\n",
             path.display()
         );
-        definitions.postgres += &format!(
-            "CREATE TEMPORARY VIEW {name} AS SELECT * FROM json_to_recordset('{}') AS t (id INT, a INT, b INT, s TEXT);\n",
-            Value::Array(rows)
-        );
+        definitions.postgres += &view(name, rows);
     }
     definitions
 }
 
+/// Declares a table with these rows in PostgreSQL.
+pub(super) fn view(name: &str, rows: Vec<Value>) -> String {
+    let rows = Value::Array(rows);
+    format!(
+        "CREATE TEMPORARY VIEW {name} AS SELECT * FROM json_to_recordset('{rows}') AS t (id INT, a INT, b INT, s TEXT);\n"
+    )
+}
+
 /// Debezium messages, and the rows that they leave. Few distinct values make for matches, ties and duplicates.
-fn changelog(rng: &mut Rng, has_key: bool) -> (Vec<Value>, Vec<Value>) {
+pub(super) fn changelog(rng: &mut Rng, has_key: bool) -> (Vec<Value>, Vec<Value>) {
     let mut slots: Vec<Option<Value>> = vec![None; rng.usize(4..14)];
     let mut changes = Vec::new();
     let count = rng.usize(5..50);

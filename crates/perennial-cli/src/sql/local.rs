@@ -1,0 +1,42 @@
+//! The endless `INSERT`s of `perennial sql --local`, which run while the later statements do.
+
+use std::collections::BTreeMap;
+
+use perennial_sql::run_local;
+use perennial_sql_planner::{Job, Span, SqlError};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+#[derive(Default)]
+pub(super) struct LocalInserts {
+    running: JoinSet<Result<(), SqlError>>,
+    stop: CancellationToken,
+}
+
+impl LocalInserts {
+    pub(super) fn start(&mut self, job: Job, options: BTreeMap<String, String>) {
+        let stop = self.stop.clone();
+        self.running.spawn_blocking(move || run_local(&job, options, &mut |_| !stop.is_cancelled()));
+    }
+
+    /// Waits until one of them fails. Returns `None` if all have ended without an error. Cancel-safe.
+    pub(super) async fn next_failure(&mut self) -> Option<SqlError> {
+        loop {
+            match self.running.join_next().await? {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => return Some(error),
+                Err(panic) => return Some(SqlError::new(Span::default(), format!("an INSERT crashed: {panic}"))),
+            }
+        }
+    }
+
+    /// The error of one that has failed, without waiting.
+    pub(super) fn take_failure(&mut self) -> Option<SqlError> {
+        std::iter::from_fn(|| self.running.try_join_next()).find_map(|ended| ended.ok()?.err())
+    }
+
+    /// Asks all to commit what they have written, and to end.
+    pub(super) fn stop(&self) {
+        self.stop.cancel();
+    }
+}

@@ -1,0 +1,170 @@
+//! Compares the [definitions](Definition) of a job's operators with those in a checkpoint.
+//!
+//! If they are equal, the restored job gives what it would have given over all input. Anything else is a difference, which the user has
+//! to accept. Operators without a definition are not compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_types::layout::{Definition, Layout, TypeLayout};
+use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
+
+use super::fit::Taken;
+
+/// The operators that have another uid than in the checkpoint, such as those of swapped branches.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    /// For an operator of the job, the operator of the checkpoint that has the same definition.
+    origins: BTreeMap<OperatorId, OperatorId>,
+    /// Operators of the job whose uid had state that now belongs to another one.
+    displaced: BTreeSet<OperatorId>,
+}
+
+fn stored(metadata: &CheckpointMetadata) -> BTreeMap<OperatorId, &OperatorInfo> {
+    metadata.vertices.iter().flat_map(|vertex| &vertex.operators).map(|operator| (operator.id, operator)).collect()
+}
+
+fn defined(graph: &JobGraph) -> impl Iterator<Item = &OperatorInfo> {
+    graph.vertices.iter().flat_map(|vertex| &vertex.operators).filter(|operator| operator.definition_text().is_some())
+}
+
+fn is_keyed(operator: &OperatorInfo) -> bool {
+    operator.states.iter().any(|state| state.key.is_some())
+}
+
+pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool {
+    one.definition_text() == other.definition_text()
+        || one.definition().zip(other.definition()).is_some_and(|(one, other)| one.computes_the_same(&other))
+}
+
+/// The producer of an updating stream knows its consumers by their uids.
+fn can_move(operator: &OperatorInfo) -> bool {
+    is_keyed(operator) && operator.definition().is_some_and(|it| it.retracting_sources.is_empty())
+}
+
+impl Moves {
+    pub(super) fn new(metadata: &CheckpointMetadata, graph: &JobGraph) -> Self {
+        let mut moves = Self::default();
+        let mut unclaimed = stored(metadata);
+        let mut changed = Vec::new();
+        for operator in defined(graph) {
+            match unclaimed.get(&operator.id) {
+                Some(before) if compute_the_same(before, operator) => _ = unclaimed.remove(&operator.id),
+                _ => changed.push(operator),
+            }
+        }
+        for operator in changed.iter().filter(|operator| can_move(operator)) {
+            if let Some(origin) = unclaimed.values().find(|before| compute_the_same(before, operator)).map(|it| it.id) {
+                unclaimed.remove(&origin);
+                moves.origins.insert(operator.id, origin);
+            }
+        }
+        moves.displaced = moves.origins.values().copied().filter(|id| !moves.origins.contains_key(id)).collect();
+        moves
+    }
+
+    /// The id under which the checkpoint has the state of an operator, whose own id there is `own`. `None` if it starts empty.
+    pub(super) fn origin(&self, own: OperatorId) -> Option<OperatorId> {
+        self.origins.get(&own).copied().or_else(|| (!self.displaced.contains(&own)).then_some(own))
+    }
+}
+
+/// A way in which the results of a restored job differ from those of the same job over all input.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    /// Names the operator and the consequence.
+    pub text: String,
+    /// False if later results would be wrong too.
+    pub is_acceptable: bool,
+}
+
+/// The differences between a job and the checkpoint that it is to start from, in the order of its operators.
+pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
+    let (stored, moves) = (stored(taken.metadata), Moves::new(taken.metadata, graph));
+    let is_restored = |uid: &&String| moves.origin(OperatorId::of_uid(uid)).is_some_and(|id| stored.contains_key(&id));
+    let mut found = Vec::new();
+    for (operator, now) in defined(graph).filter_map(|operator| Some((operator, operator.definition()?))) {
+        let mut add = |text: String, is_acceptable| {
+            found.push(Difference { text: format!("`{}` {text}", operator.uid), is_acceptable });
+        };
+        let before = moves.origin(operator.id).and_then(|id| stored.get(&id));
+        if before.is_some_and(|before| compute_the_same(before, operator)) || is_swapped_sink(operator, &stored, graph)
+        {
+            continue;
+        }
+        let before = before.filter(|before| !has_left(before, &stored, graph));
+        match (before, now.retracting_sources.iter().find(is_restored), now.sources.iter().find(is_restored)) {
+            (Some(before), ..) => changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, true)),
+            (None, Some(source), _) => {
+                add(format!("is new, and would get retractions of rows that `{source}` gave before"), false);
+            }
+            (None, None, Some(source)) => add(format!("is new, and misses what `{source}` has already read"), true),
+            (None, None, None) => {}
+        }
+    }
+    found
+}
+
+/// Several `INSERT`s into one table are numbered. They may change places if the job has no more of their kind than the checkpoint.
+fn is_swapped_sink(operator: &OperatorInfo, stored: &BTreeMap<OperatorId, &OperatorInfo>, graph: &JobGraph) -> bool {
+    let (now, before) = count_equal(operator, stored, graph);
+    is_sink(operator) && now <= before
+}
+
+/// Whether the `INSERT` that had this number in the checkpoint has another one now.
+fn has_left(operator: &OperatorInfo, stored: &BTreeMap<OperatorId, &OperatorInfo>, graph: &JobGraph) -> bool {
+    let (now, before) = count_equal(operator, stored, graph);
+    is_sink(operator) && now >= before
+}
+
+fn is_sink(operator: &OperatorInfo) -> bool {
+    operator.definition().is_some_and(|it| it.scope.ends_with("/sink"))
+}
+
+/// How many operators with this definition the job has, and how many the checkpoint.
+fn count_equal(
+    operator: &OperatorInfo,
+    stored: &BTreeMap<OperatorId, &OperatorInfo>,
+    graph: &JobGraph,
+) -> (usize, usize) {
+    let is_equal = |other: &&OperatorInfo| compute_the_same(other, operator);
+    (defined(graph).filter(is_equal).count(), stored.values().copied().filter(is_equal).count())
+}
+
+/// What has changed in an operator that keeps its state.
+fn changes(taken: &Taken<'_>, before: &OperatorInfo, operator: &OperatorInfo, now: &Definition) -> Vec<String> {
+    if let Some(old) = before.definition() {
+        return describe_changes(&old.parts, &now.parts);
+    }
+    // Release 0.1.3 stored no definitions, but the layouts in its files name the aggregates.
+    let written = taken.keyed.iter().filter(|state| state.operator == before.id);
+    let old = accumulators(written.filter_map(|state| Some(state.layout?.1)));
+    if old.is_empty() {
+        return Vec::new();
+    }
+    describe_changes(&old, &accumulators(operator.states.iter().map(|state| &state.value)))
+}
+
+fn accumulators<'a>(layouts: impl Iterator<Item = &'a Layout>) -> BTreeMap<String, String> {
+    let records = layouts.flat_map(|layout| &layout.types).filter_map(|layout| match layout {
+        TypeLayout::Struct { name, fields } if name == "DynamicRecord" => Some(fields),
+        _ => None,
+    });
+    records.flatten().map(|field| (format!("aggregate {}", field.name), String::new())).collect()
+}
+
+fn describe_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {
+    // A table may gain and lose columns, but none may be read from elsewhere.
+    let is_optional = |name: &str| name.starts_with("origin of ");
+    let dropped = old.keys().filter(|name| !new.contains_key(*name) && !is_optional(name));
+    let dropped = dropped.map(|name| format!("drops its {name}"));
+    let others = new.iter().filter_map(|(name, now)| match old.get(name) {
+        None if is_optional(name) => None,
+        None => Some(format!("has the new {name}, which covers only later input")),
+        Some(before) if before != now => {
+            Some(format!("changes its {name} from `{before}` to `{now}`, but only for later input"))
+        }
+        Some(_) => None,
+    });
+    dropped.chain(others).collect()
+}

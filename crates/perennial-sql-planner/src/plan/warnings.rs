@@ -1,0 +1,102 @@
+//! What the author of a query should know before the job runs.
+
+use perennial_sql_expr::DataType;
+
+use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time, Usage};
+use crate::session::options::REPEATED_CHANGES;
+use crate::table::Changes;
+use crate::updates::{Expiry, expiry};
+
+impl Plan {
+    /// What is likely to become a problem when the job runs for long.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for step in &self.steps {
+            let Operator::Join(Join { strategy: JoinStrategy::Regular, keys, .. }) = &step.operator else { continue };
+            let uid = &step.uid;
+            if !step.has_ttl() {
+                warnings
+                    .push(format!("`{uid}` keeps both inputs forever: set 'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
+            }
+            if keys.is_empty() {
+                warnings.push(format!("`{uid}` has no equality to partition by, so one subtask compares all pairs"));
+            }
+        }
+        let assigns_by_clock =
+            |step: &Step| matches!(&step.operator, Operator::AssignWindows(assign) if assign.time == Time::Processing);
+        if self.steps.iter().any(assigns_by_clock) && self.settings.state_ttl.is_none() {
+            let warning = "only a GROUP BY directly above a processing-time window frees its state when the window ends: \
+                           for other uses, set 'table.exec.state.ttl' or use event time";
+            warnings.push(warning.to_owned());
+        }
+        warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
+        warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
+        warnings.extend(self.expiry_warning());
+        warnings.extend(self.steps.iter().flat_map(precision_warnings));
+        warnings
+    }
+
+    /// The nearest steps with state, or sinks, that get the changes of a step.
+    fn consumers<'a>(&'a self, step: &'a Step) -> Vec<&'a Step> {
+        let reads = |consumer: &&Step| {
+            consumer.inputs.iter().filter_map(|input| self.steps.get(*input)).any(|it| it.uid == step.uid)
+        };
+        let through = |consumer: &'a Step| {
+            if consumer.operator.is_stateless() { self.consumers(consumer) } else { vec![consumer] }
+        };
+        self.steps.iter().filter(reads).flat_map(through).collect()
+    }
+
+    /// Debezium delivers at least once, and state counts a repeated change twice.
+    fn repeats_warning(&self, step: &Step) -> Option<String> {
+        let Operator::Source(Source { table, .. }) = &step.operator else { return None };
+        if step.changes != Changes::Retract || self.settings.has_repeated_changes == Some(false) {
+            return None;
+        }
+        let counts =
+            |it: &&Step| !matches!(it.operator, Operator::Sink(_) | Operator::Collect | Operator::Normalize(_));
+        let uid = &self.consumers(step).into_iter().find(counts)?.uid;
+        let key = if table.primary_key.is_empty() { "declare a PRIMARY KEY, and " } else { "" };
+        Some(format!(
+            "`{uid}` is wrong if `{}` repeats a change or lacks a part of an old row: {key}set '{REPEATED_CHANGES}' to 'true', or to \
+             'false' if that cannot happen",
+            table.name
+        ))
+    }
+
+    fn expiry_warning(&self) -> Option<String> {
+        let expires = |step: &&Step| match step.operator {
+            Operator::Normalize(_) => expiry(&self.steps, step) == Expiry::IgnoresDeletions,
+            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Join(_) | Operator::Lookup(_) => {
+                self.takes_updates(step)
+            }
+            _ => false,
+        };
+        let uid = &self.steps.iter().filter(|step| step.has_ttl()).find(expires)?.uid;
+        Some(format!("`{uid}` forgets rows after its TTL, so later changes of them leave stale results"))
+    }
+
+    /// A subtask without a file is not idle by itself: the next file could have earlier rows, which would then be late.
+    fn idleness_warning(&self, step: &Step) -> Option<String> {
+        let Operator::Source(Source { table, .. }) = &step.operator else { return None };
+        let has_timeout = self.settings.idle_timeout.is_some_and(|timeout| !timeout.is_zero())
+            || table.option("scan.watermark.idle-timeout").is_some();
+        let is_serial = step.changes != Changes::InsertOnly
+            || table.option("scan.parallelism").is_some_and(|option| option.value == "1");
+        let is_monitored = table.option("source.monitor-interval").is_some();
+        (is_monitored && table.watermark.is_some() && !has_timeout && !is_serial).then(|| {
+            format!(
+                "at a parallelism above 1, the watermark of `{}` stops while a subtask gets no file: set 'table.exec.source.idle-timeout'",
+                table.name
+            )
+        })
+    }
+}
+
+fn precision_warnings(step: &Step) -> Vec<String> {
+    let Operator::Source(Source { table, usage }) = &step.operator else { return Vec::new() };
+    let read = table.columns.iter().zip(usage).filter(|(_, usage)| **usage != Usage::Unused);
+    let cut = read.filter(|(column, _)| matches!(column.ty, DataType::Time(4..)));
+    cut.map(|(column, _)| format!("`{}.{}` is a TIME, which keeps only milliseconds", table.name, column.name))
+        .collect()
+}

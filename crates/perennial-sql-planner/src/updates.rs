@@ -1,0 +1,84 @@
+//! What the updates of a plan mean for a sink that has a primary key.
+
+use crate::physical::{Operator, Step};
+use crate::table::Changes;
+
+impl Operator {
+    /// Whether it passes changes on, one by one and without state.
+    pub fn is_stateless(&self) -> bool {
+        matches!(self, Self::Calc(_) | Self::Union | Self::Unnest(_) | Self::AssignWindows(_) | Self::DropUpdateBefore)
+    }
+}
+
+fn updating_inputs<'a>(steps: &'a [Step], step: &'a Step) -> impl Iterator<Item = &'a Step> {
+    step.inputs.iter().filter_map(|input| steps.get(*input)).filter(|input| input.changes != Changes::InsertOnly)
+}
+
+/// The steps before this one that compute updates of their own, as opposed to passing on those of a table.
+fn revising_steps<'a>(steps: &'a [Step], step: &'a Step) -> Vec<&'a Step> {
+    let mut found = Vec::new();
+    let mut open = Vec::from_iter(updating_inputs(steps, step));
+    while let Some(step) = open.pop() {
+        let passes_on =
+            matches!(step.operator, Operator::Source(_) | Operator::Normalize(_) | Operator::Materialize(_));
+        found.extend((!passes_on && !step.operator.is_stateless()).then_some(step));
+        open.extend(updating_inputs(steps, step));
+    }
+    found
+}
+
+/// Whether the planner has proved that each `-U` for this sink has a `+U` with the same key.
+fn drops_update_before(steps: &[Step], sink: &Step) -> bool {
+    updating_inputs(steps, sink).any(|input| match input.operator {
+        Operator::DropUpdateBefore => true,
+        Operator::Calc(_) => drops_update_before(steps, input),
+        _ => false,
+    })
+}
+
+/// Whether a retraction that reaches this sink may be the first half of an update.
+pub fn splits_updates(steps: &[Step], sink: &Step) -> bool {
+    // A group whose only row is updated is deleted and inserted again, for example.
+    let takes_updates = |step: &&Step| updating_inputs(steps, step).next().is_some();
+    takes_updates(&sink) && (!drops_update_before(steps, sink) || revising_steps(steps, sink).iter().any(takes_updates))
+}
+
+/// Whether a replay may not delete a row that was written before a failure: it depends on the order of arrival which rows ever exist.
+pub fn needs_transactions(steps: &[Step], sink: &Step) -> bool {
+    splits_updates(steps, sink) && !revising_steps(steps, sink).is_empty()
+}
+
+/// What a `Normalize` or `Materialize` does under a TTL, so that a keyed sink gets the deletions of old rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// Its consumers have state that expires too.
+    IgnoresDeletions,
+    /// The sink needs only the key, which each deletion has.
+    ForwardsDeletions,
+    /// It takes the old row to tell whether the sink has it.
+    Never,
+}
+
+/// The expiry of such a step. It is not shared, so one path leads from it to a sink.
+pub fn expiry(steps: &[Step], step: &Step) -> Expiry {
+    // Behind an operator whose state expires, some rows are never retracted, and would pile up.
+    let before_materialize =
+        |last: &Step| if revising_steps(steps, last).is_empty() { Expiry::Never } else { Expiry::IgnoresDeletions };
+    if matches!(step.operator, Operator::Materialize(_)) {
+        return before_materialize(step);
+    }
+    let consumer = |step: &Step| {
+        let index = steps.iter().position(|other| other.uid == step.uid)?;
+        steps.iter().find(|other| other.inputs.contains(&index))
+    };
+    let mut path = std::iter::successors(consumer(step), |step| consumer(step));
+    let Some(end) = path.find(|step| !step.operator.is_stateless()) else { return Expiry::IgnoresDeletions };
+    let follows_materialize = updating_inputs(steps, step).any(|it| matches!(it.operator, Operator::Materialize(_)));
+    match &end.operator {
+        Operator::Sink(table) if table.primary_key.is_empty() => Expiry::IgnoresDeletions,
+        Operator::Sink(_) if follows_materialize || drops_update_before(steps, end) => Expiry::ForwardsDeletions,
+        Operator::Sink(_) => Expiry::Never,
+        Operator::Materialize(_) => before_materialize(end),
+        _ => Expiry::IgnoresDeletions,
+    }
+}

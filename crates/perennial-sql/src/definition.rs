@@ -1,0 +1,386 @@
+//! What each source, stateful step and sink of a plan computes. A restore compares these [`Definition`]s with those of its savepoint.
+//!
+//! A definition covers everything between the step and its sources. It leaves out what does not affect results: aliases, the order of
+//! conditions and branches, and how the planner has merged projections. The texts are stored, and a changed wording would refuse
+//! every savepoint: `tests/signatures.txt` records them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_sql_expr::{DataType, Expr, ExprKind, Field, SortField};
+use perennial_sql_planner::calls::{AggregateCall, JoinKind};
+use perennial_sql_planner::physical::{
+    Aggregate, Calc, JoinKey, JoinStrategy, Operator, Plan, Source, Step, Time, TopN, Windowing,
+};
+use perennial_sql_planner::secrets;
+use perennial_sql_planner::table::{Changes, ColumnKind, Table};
+use perennial_types::layout::Definition;
+
+use crate::operators::lineage::{Lineage, shorten};
+use crate::operators::{join, over, window};
+
+/// The options that say which data a table stands for. Addresses and credentials may change.
+const IDENTITY: [&str; 8] =
+    ["connector", "topic", "topic-pattern", "path", "table-name", "format", "key.format", "value.format"];
+
+/// The definition of each step; `None` for those without state.
+pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
+    let mut meanings = Vec::new();
+    let mut definitions = Vec::new();
+    for step in &plan.steps {
+        let inputs: Vec<&Meaning> = step.inputs.iter().filter_map(|input| meanings.get(*input)).collect();
+        let (meaning, mut parts) = describe(step, &inputs);
+        if meaning.depends_on_zone {
+            parts.insert("time zone".to_owned(), plan.settings.zone.name().to_owned());
+        }
+        if plan.settings.drop_nulls && matches!(step.operator, Operator::Sink(_)) {
+            parts.insert("dropping of nulls".to_owned(), String::new());
+        }
+        definitions.push((!step.operator.is_stateless()).then(|| definition(step, &inputs, parts)));
+        meanings.push(meaning);
+    }
+    definitions
+}
+
+fn definition(step: &Step, inputs: &[&Meaning], parts: Parts) -> Definition {
+    let mut definition = Definition::default();
+    // The uid without its numbers: `totals#2/aggregate-1` may take the state of `totals/aggregate-3`.
+    let (query, kind) = step.uid.rsplit_once('/').unwrap_or_default();
+    let query = query.rsplit_once('#').map_or(query, |(sink, _)| sink);
+    definition.scope = format!("{query}/{}", kind.trim_end_matches(|it: char| it.is_ascii_digit() || it == '-'));
+    definition.parts = parts;
+    let all = |select: fn(&Meaning) -> &BTreeSet<String>| {
+        Vec::from_iter(BTreeSet::from_iter(inputs.iter().flat_map(|input| select(input)).cloned()))
+    };
+    definition.sources = all(|input| &input.sources);
+    if !matches!(step.operator, Operator::Sink(_)) {
+        definition.retracting_sources = all(|input| &input.retracting_sources);
+    }
+    definition
+}
+
+type Parts = BTreeMap<String, String>;
+
+/// The output of a step.
+#[derive(Clone, Default)]
+struct Meaning {
+    /// The rows before the filters.
+    base: String,
+    filters: BTreeSet<String>,
+    /// Named by their definitions.
+    columns: Vec<Field>,
+    sources: BTreeSet<String>,
+    /// The sources and stateful steps whose own retractions it has.
+    retracting_sources: BTreeSet<String>,
+    depends_on_zone: bool,
+}
+
+impl Meaning {
+    fn rows(&self) -> String {
+        if self.filters.is_empty() {
+            self.base.clone()
+        } else {
+            format!("{} WHERE {}", self.base, set(self.filters.clone(), " AND "))
+        }
+    }
+
+    fn column(&self, index: usize) -> String {
+        self.columns.get(index).map(|column| column.name.clone()).unwrap_or_default()
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.columns.iter().map(|column| column.name.clone()).collect()
+    }
+
+    fn keys(&self, indexes: &[usize]) -> String {
+        format!("({})", set(indexes.iter().map(|index| self.column(*index)), ", "))
+    }
+
+    fn clock(&self, time: Time) -> String {
+        if let Time::Event(column) = time { self.column(column) } else { "PROCTIME()".to_owned() }
+    }
+
+    fn order(&self, fields: &[SortField]) -> String {
+        let describe = |field: &SortField| {
+            let direction = if field.descending { "DESC" } else { "ASC" };
+            format!(
+                "{} {direction} NULLS {}",
+                self.column(field.column),
+                if field.nulls_first { "FIRST" } else { "LAST" }
+            )
+        };
+        Vec::from_iter(fields.iter().map(describe)).join(", ")
+    }
+
+    fn calls(&self, calls: &[AggregateCall]) -> Vec<String> {
+        let lineage = Lineage::of_columns(self.columns.clone());
+        calls.iter().map(|call| without_passwords(&lineage.describe_call(call))).collect()
+    }
+
+    fn describe<'a>(&mut self, exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<String> {
+        let lineage = Lineage::of_columns(self.columns.clone());
+        let describe = |expr: &Expr| {
+            expr.visit(&mut |part| self.depends_on_zone |= depends_on_zone(part));
+            without_passwords(&lineage.describe(expr))
+        };
+        exprs.into_iter().map(describe).collect()
+    }
+}
+
+/// Definitions are part of the job's graph, which viewers can read.
+fn without_passwords(expression: &str) -> String {
+    secrets::extract(expression).0
+}
+
+fn set(items: impl IntoIterator<Item = String>, separator: &str) -> String {
+    Vec::from_iter(BTreeSet::from_iter(items)).join(separator)
+}
+
+fn depends_on_zone(expr: &Expr) -> bool {
+    let ExprKind::Call(name, operands) = &expr.kind else { return false };
+    let has_instant = operands.iter().chain([expr]).any(|it| matches!(it.ty, DataType::TimestampLtz(_)));
+    name.contains("UNIX") || (has_instant && expr.ty != DataType::Boolean)
+}
+
+fn conjuncts(expr: &Expr) -> Vec<&Expr> {
+    match &expr.kind {
+        ExprKind::Call("AND", operands) => operands.iter().flat_map(conjuncts).collect(),
+        _ => vec![expr],
+    }
+}
+
+fn identity(table: &Table) -> Parts {
+    let options = IDENTITY
+        .iter()
+        .filter_map(|key| Some((format!("option '{key}'"), secrets::shown(key, &table.option(key)?.value))));
+    let key = table.primary_key.iter().filter_map(|column| Some(table.columns.get(*column)?.name.clone()));
+    options.chain((!table.primary_key.is_empty()).then(|| ("primary key".to_owned(), set(key, ", ")))).collect()
+}
+
+/// Where the columns come from that are not read by their names.
+fn origins(table: &Table) -> Parts {
+    let is_csv = ["format", "value.format"].iter().any(|key| table.option(key).is_some_and(|it| it.value == "csv"));
+    let mut fields = 1..;
+    let origins = table.columns.iter().filter_map(|column| {
+        let origin = match &column.kind {
+            ColumnKind::Physical if is_csv => format!("field {}", fields.next()?),
+            ColumnKind::Metadata { key, .. } => format!("metadata {key}"),
+            _ => return None,
+        };
+        Some((format!("origin of column {}", column.name), origin))
+    });
+    origins.collect()
+}
+
+/// The meaning of a step's output, and the parts of its definition.
+fn describe(step: &Step, inputs: &[&Meaning]) -> (Meaning, Parts) {
+    let mut meaning = inputs.first().copied().cloned().unwrap_or_default();
+    for input in inputs {
+        meaning.sources.extend(input.sources.clone());
+        meaning.retracting_sources.extend(input.retracting_sources.clone());
+        meaning.depends_on_zone |= input.depends_on_zone;
+    }
+    let mut parts = Parts::new();
+    let names = match &step.operator {
+        Operator::Source(_) | Operator::Values(_) => source(step, &mut meaning, &mut parts),
+        Operator::Sink(table) => sink(table, &meaning, &mut parts),
+        operator if operator.is_stateless() => stateless(step, inputs, &mut meaning),
+        _ => stateful(step, inputs, &mut meaning, &mut parts),
+    };
+    meaning.columns.clone_from(&step.columns);
+    meaning.columns.iter_mut().zip(names).for_each(|(column, name)| column.name = shorten(name));
+    meaning.base = shorten(meaning.base);
+    (meaning, parts)
+}
+
+fn source(step: &Step, meaning: &mut Meaning, parts: &mut Parts) -> Vec<String> {
+    meaning.sources.insert(step.uid.clone());
+    meaning.retracting_sources.extend((step.changes == Changes::Retract).then(|| step.uid.clone()));
+    match &step.operator {
+        Operator::Source(Source { table, .. }) => {
+            *parts = identity(table);
+            meaning.base.clone_from(&table.name);
+            // Hints have made several sources of one table.
+            if !step.uid.starts_with("source/") {
+                meaning.base += &format!(" ({})", set(parts.values().cloned(), ", "));
+            }
+            parts.extend(origins(table));
+            Vec::new()
+        }
+        Operator::Values(rows) => {
+            let rows = Vec::from_iter(rows.iter().map(|row| format!("({})", meaning.describe(row).join(", "))));
+            meaning.base = shorten(format!("VALUES {}", rows.join(", ")));
+            parts.insert("rows".to_owned(), meaning.base.clone());
+            (1..=step.columns.len()).map(|number| format!("value {number}")).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn sink(table: &Table, input: &Meaning, parts: &mut Parts) -> Vec<String> {
+    *parts = identity(table);
+    parts.insert("input".to_owned(), input.rows());
+    for (column, value) in table.columns.iter().zip(input.names()) {
+        if matches!(column.kind, ColumnKind::Physical | ColumnKind::Metadata { is_virtual: false, .. }) {
+            parts.insert(format!("column {}", column.name), value);
+        }
+    }
+    Vec::new()
+}
+
+/// Updates the rows of `meaning`, which are those of the first input, and returns the definitions of the columns.
+fn stateless(step: &Step, inputs: &[&Meaning], meaning: &mut Meaning) -> Vec<String> {
+    let added = step.columns.len().saturating_sub(meaning.columns.len());
+    // Filters move freely across these, so they stay apart from the base.
+    let extend = |meaning: &mut Meaning, text: String| {
+        meaning.base += &format!(" WITH {text}");
+        meaning.names().into_iter().chain((1..=added).map(|number| format!("{text}[{number}]"))).collect()
+    };
+    match &step.operator {
+        Operator::Calc(Calc { filter, projection }) => {
+            let filters = meaning.describe(filter.iter().flat_map(conjuncts));
+            meaning.filters.extend(filters);
+            meaning.describe(projection)
+        }
+        Operator::Unnest(unnest) => {
+            let collection = meaning.describe([&unnest.collection]).concat();
+            extend(meaning, format!("{}UNNEST({collection})", if unnest.outer { "LEFT " } else { "" }))
+        }
+        Operator::AssignWindows(spec) => {
+            let text = format!("{} OF {}", window::describe(&spec.window), meaning.clock(spec.time));
+            extend(meaning, text)
+        }
+        Operator::Union => {
+            let mut branches = Vec::from_iter(inputs.iter().map(|input| (input.rows(), input.names())));
+            branches.sort();
+            meaning.filters.clear();
+            meaning.base =
+                format!("({})", Vec::from_iter(branches.iter().map(|(rows, _)| rows.as_str())).join(" UNION ALL "));
+            let name = |column| {
+                Vec::from_iter(branches.iter().filter_map(|(_, names)| names.get(column).cloned())).join(" | ")
+            };
+            (0..step.columns.len()).map(name).collect()
+        }
+        _ => meaning.names(),
+    }
+}
+
+/// The same for a step with state, which also has parts.
+fn stateful(step: &Step, inputs: &[&Meaning], meaning: &mut Meaning, parts: &mut Parts) -> Vec<String> {
+    meaning.retracting_sources = (step.changes != Changes::InsertOnly).then(|| step.uid.clone()).into_iter().collect();
+    parts.insert("input".to_owned(), meaning.rows());
+    let Operation { text, calls, names } = operation(step, inputs, meaning);
+    match calls {
+        Some(calls) => parts.extend(calls.into_iter().map(|call| (format!("aggregate {call}"), String::new()))),
+        None => _ = parts.insert("columns".to_owned(), shorten(set(names.iter().cloned(), ", "))),
+    }
+    // These two only change how the same rows are encoded.
+    if !matches!(step.operator, Operator::Normalize(_) | Operator::Materialize(_)) {
+        meaning.base = format!("({} {text})", meaning.rows());
+        meaning.filters.clear();
+    }
+    parts.insert("operation".to_owned(), text);
+    names
+}
+
+/// What a stateful step does with its first input.
+struct Operation {
+    text: String,
+    /// Its aggregates, if it stores these and no rows.
+    calls: Option<Vec<String>>,
+    /// The definitions of its output columns.
+    names: Vec<String>,
+}
+
+fn operation(step: &Step, inputs: &[&Meaning], input: &mut Meaning) -> Operation {
+    let forward = |text| Operation { text, calls: None, names: input.names() };
+    match &step.operator {
+        Operator::Aggregate(aggregate) => group(aggregate, "", input),
+        Operator::WindowAggregate(spec) => {
+            let windows = match &spec.windowing {
+                Windowing::Assign(window, time) => format!("{} OF {}", window::describe(window), input.clock(*time)),
+                Windowing::Attached(start, _) => input.column(*start),
+            };
+            let mut operation = group(&spec.aggregate, &format!(" AND {windows}"), input);
+            operation.names.extend(["start", "end", "time"].map(|bound| format!("{bound} of {windows}")));
+            operation
+        }
+        Operator::Over(spec) => {
+            let frame = over::describe(spec.frame);
+            let text = format!("OVER {} BY {} {frame}", input.keys(&spec.partition), input.clock(spec.time));
+            let calls = input.calls(&spec.calls);
+            let names = input.names().into_iter().chain(calls.iter().map(|call| format!("{call} {text}"))).collect();
+            Operation { text, calls: Some(calls), names }
+        }
+        Operator::Deduplicate(spec) => {
+            let which = if spec.keep_last { "LAST" } else { "FIRST" };
+            forward(format!("{which} OF {} BY {}", input.keys(&spec.keys), input.clock(spec.time)))
+        }
+        Operator::TopN(TopN { partition, order, first, last, .. }) => {
+            let mut operation =
+                forward(format!("RANKS {first} TO {last} OF {} BY {}", input.keys(partition), input.order(order)));
+            operation
+                .names
+                .extend((step.columns.len() > input.columns.len()).then(|| format!("rank in {}", operation.text)));
+            operation
+        }
+        Operator::TemporalSort(order) => forward(format!("ORDER BY {}", input.order(order))),
+        Operator::Normalize(key) | Operator::Materialize(key) => forward(format!("LATEST OF {}", input.keys(key))),
+        Operator::Join(spec) => {
+            let right = inputs.get(1).copied().cloned().unwrap_or_default();
+            let strategy = match &spec.strategy {
+                JoinStrategy::Regular | JoinStrategy::Window(..) => String::new(),
+                JoinStrategy::Interval(a, b, bounds) => {
+                    format!(
+                        " AND {} - {} FROM {} TO {} ms",
+                        input.clock(*a),
+                        right.clock(*b),
+                        bounds.start(),
+                        bounds.end()
+                    )
+                }
+                JoinStrategy::Temporal(a, b) => format!(" WITH {} AS OF {}", right.column(*b), input.column(*a)),
+            };
+            joined(input, &right, spec.kind, &spec.keys, spec.condition.as_ref(), &strategy)
+        }
+        Operator::Lookup(spec) => {
+            let base = format!("{} ({})", spec.table.name, set(identity(&spec.table).into_values(), ", "));
+            let right = Meaning { base, columns: spec.table.fields(), ..Meaning::default() };
+            let kind = if spec.outer { JoinKind::Left } else { JoinKind::Inner };
+            joined(input, &right, kind, &spec.keys, spec.condition.as_ref(), " AS OF PROCTIME()")
+        }
+        _ => forward(String::new()),
+    }
+}
+
+fn group(Aggregate { keys, calls }: &Aggregate, windows: &str, input: &Meaning) -> Operation {
+    let calls = input.calls(calls);
+    let text = format!("GROUP BY {}{windows}", input.keys(keys));
+    let keys = Vec::from_iter(keys.iter().map(|key| input.column(*key)));
+    // A key may be the same aggregate of an inner query.
+    let results = calls.iter().map(|call| if keys.contains(call) { format!("{call} {text}") } else { call.clone() });
+    let names = keys.iter().cloned().chain(results).collect();
+    Operation { text, calls: Some(calls), names }
+}
+
+fn joined(
+    left: &mut Meaning,
+    right: &Meaning,
+    kind: JoinKind,
+    keys: &[JoinKey],
+    condition: Option<&Expr>,
+    strategy: &str,
+) -> Operation {
+    let qualified = |side: &Meaning, prefix: &str| {
+        Vec::from_iter(side.columns.iter().map(|it| Field::new(format!("{prefix}.{}", it.name), it.ty.clone())))
+    };
+    let mut both =
+        Meaning { columns: [qualified(left, "left"), qualified(right, "right")].concat(), ..Meaning::default() };
+    let mut conditions = both.describe(condition.into_iter().flat_map(conjuncts));
+    conditions.extend(keys.iter().map(|key| {
+        let sign = if key.nulls_match { "IS NOT DISTINCT FROM" } else { "=" };
+        format!("{} {sign} {}", both.column(key.left), both.column(left.columns.len() + key.right))
+    }));
+    left.depends_on_zone |= both.depends_on_zone;
+    let text = format!("{} join {} ON {}{strategy}", join::describe(kind), right.rows(), set(conditions, " AND "));
+    Operation { text, calls: None, names: both.names() }
+}

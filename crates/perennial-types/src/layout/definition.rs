@@ -1,0 +1,58 @@
+//! What an operator computes, in words. Checkpoints store it, so that a restore can tell whether a changed job continues the old one.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::StateLayout;
+use crate::OperatorInfo;
+
+/// The name of the state that carries a definition. A new wording of definitions needs a new name: only equal names are compared.
+const STATE: &str = "definition-1";
+
+/// What an operator computes from the sources of its job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Definition {
+    /// An operator takes the state of another uid only if both have this scope and equal parts.
+    pub scope: String,
+    /// Descriptions by name, such as `amount + 1` for `column total`. An empty one only says that the part exists.
+    pub parts: BTreeMap<String, String>,
+    /// The uids of the sources whose records reach it.
+    pub sources: Vec<String>,
+    /// Those of them whose retractions it applies to its state, and whose earlier records it therefore cannot miss.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retracting_sources: Vec<String>,
+    /// What the planner has to tell whoever submits the job.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl Definition {
+    /// Whether both operators would have the same state after the same input.
+    pub fn computes_the_same(&self, other: &Self) -> bool {
+        self.scope == other.scope && self.parts == other.parts
+    }
+
+    /// A state without contents that carries it.
+    ///
+    /// [`OperatorInfo`] is released and cannot gain a field. JobManagers of release 0.1.3 store the names of a state's types in each
+    /// checkpoint, but compare only its layout.
+    pub fn to_state(&self) -> StateLayout {
+        let json = serde_json::to_string(self).unwrap_or_default();
+        StateLayout { types: (String::new(), json), ..StateLayout::opaque(STATE) }
+    }
+}
+
+impl OperatorInfo {
+    /// Its encoded definition. Equal texts are equal definitions.
+    pub fn definition_text(&self) -> Option<&str> {
+        self.states.iter().find(|state| state.name == STATE).map(|state| state.types.1.as_str())
+    }
+
+    /// What it computes, if its job says so.
+    pub fn definition(&self) -> Option<Definition> {
+        serde_json::from_str(self.definition_text()?).ok()
+    }
+}
