@@ -59,7 +59,10 @@ pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
     if status.is_globally_terminal() || matches!(status, JobStatus::Failing | JobStatus::Cancelling) {
         return None;
     }
-    restart_loop(job).or_else(|| down(job)).or_else(|| hung(job)).or_else(|| checkpoints(job))
+    // Earlier failures do not explain a job that now waits for something else than its restart.
+    let waits = &job.summary.waiting_for;
+    let blocked = down(job).filter(|_| !waits.is_empty() && !waits.starts_with("its restart"));
+    blocked.or_else(|| restart_loop(job)).or_else(|| down(job)).or_else(|| hung(job)).or_else(|| checkpoints(job))
 }
 
 /// Since when a task of the job has not run. A new leader gives up the tasks that it reconciles after `heartbeat.timeout`.

@@ -284,6 +284,10 @@ fn a_restart_loop_degrades_the_cluster_and_a_rolling_restart_does_not() {
         cluster.failures(kind, &[30, 20, 1]);
         cluster.checkpoint(CheckpointProgress::Completed, 10, 1);
     }
+    fn waiting(cluster: &mut Cluster, waiting_for: &str) {
+        cluster.failures(TaskFailed, &[40, 30, 20]);
+        cluster.task(ExecutionState::Failed, 20, waiting_for);
+    }
     check(&[
         (|it| it.failures(TaskFailed, &[2, 1]), "healthy"),
         (|it| it.failures(TaskFailed, &[3, 2, 1]), LOOP),
@@ -293,6 +297,8 @@ fn a_restart_loop_degrades_the_cluster_and_a_rolling_restart_does_not() {
         (|it| it.failures(TaskManagerDrained, &[30, 20, 1]), "healthy"),
         (|it| with_checkpoint(it, TaskManagerLost), "healthy"),
         (|it| with_checkpoint(it, TaskFailed), LOOP),
+        (|it| waiting(it, "its restart, 1 h after: boom"), LOOP),
+        (|it| waiting(it, "`perennial backup take-over`"), "degraded; job orders has been down for 20 s"),
     ]);
 }
 
