@@ -68,6 +68,10 @@ impl Leader {
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
             this.check_members(if apply.from_savepoint.is_some() { REVISIONS } else { DEPLOYMENTS }).await?;
+            if apply.from_savepoint.is_none() && apply.spec.upgrade_mode != UpgradeMode::Stateless {
+                let followed = this.follow_ended_job(&apply.name).await;
+                followed.map_err(|error| DeploymentError::CannotRestore { reason: error.to_string() })?;
+            }
             for _ in 0..ATTEMPTS {
                 let (plan, next) = this.plan_deployment(&apply).await?;
                 let Some(next) = next.filter(|_| !apply.dry_run) else { return Ok(plan) };

@@ -107,7 +107,13 @@ impl Leader {
         if self.takeover.obstacle().is_none() {
             return self.record_takeover().await;
         }
-        let directories = self.inherited_directories()?;
+        let (this, mut directories) = (Arc::clone(self), self.inherited_directories()?);
+        // A predecessor that has moved its jobs to another storage writes its heartbeat only there.
+        let later = timeout(STORAGE_TIMEOUT, spawn_blocking(move || this.successor_directories())).await?;
+        // An unreadable record is reported when the deployments are followed, and must not hide a predecessor that is alive.
+        for directory in later.map_err(FollowError::from)?.unwrap_or_default() {
+            directories.entry(directory).or_default();
+        }
         let mut obstacle = None;
         for known in self.meta.state().pending_predecessors()? {
             let cluster = known.cluster;

@@ -26,8 +26,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use action::{Action, Life, Step};
+use action::{Action, Change, Life, Step};
 use operator::Operator;
+use perennial_types::deployment::UpgradeMode;
 
 /// Longest wait for anything. The slowest step, a takeover, takes less than ten seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -72,5 +73,30 @@ fn no_sequence_of_operator_actions_violates_an_invariant() {
 async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_original() {
     let actions = [Action::StartCopy, Action::Restore { declares_it_lost: false }];
     let steps = actions.map(|action| Step { action, pause: None }).into();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_backup_from_before_the_first_checkpoint_of_a_deployment_gets_its_newest_state() {
+    let step = |action| Step { action, pause: None };
+    for later in [Change::Nothing, Change::Program(UpgradeMode::LastState)] {
+        let steps = vec![
+            step(Action::Delete),
+            Step { action: Action::Deploy(Change::Nothing), pause: Some(Duration::ZERO) },
+            step(Action::BackUp),
+            step(Action::Deploy(later)),
+            step(Action::Restore { declares_it_lost: true }),
+        ];
+        Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_to_the_deployment() {
+    // A rescale takes a checkpoint, so that the one in the backup is deleted.
+    let actions = [Action::BackUp, Action::Rescale(2), Action::Rescale(1)];
+    let mut steps = Vec::from(actions.map(|action| Step { action, pause: None }));
+    let at_once = [Action::Restore { declares_it_lost: false }, Action::Cancel];
+    steps.extend(at_once.map(|action| Step { action, pause: Some(Duration::ZERO) }));
     Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
 }

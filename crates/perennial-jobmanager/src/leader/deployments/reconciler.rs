@@ -13,6 +13,7 @@ use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
 };
 use perennial_state::MetadataError;
+use perennial_types::deployment::RolloutPhase;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{JobId, Parallelism, RequestId};
 use tokio::task::{Id, JoinSet};
@@ -114,6 +115,12 @@ pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infa
     }
 }
 
+/// Whether the outcome of the current revision depends on the first checkpoint of its job.
+fn awaits_checkpoint(deployment: &Deployment) -> bool {
+    let rollout = deployment.rollout.as_ref().filter(|_| !deployment.is_deleting);
+    rollout.is_some_and(|rollout| rollout.phase == RolloutPhase::Verifying && rollout.checkpoint_interval.is_some())
+}
+
 struct Reconciler {
     leader: Arc<Leader>,
     name: String,
@@ -151,6 +158,12 @@ impl Reconciler {
             if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
                 self.store(&deployment, Box::new(next), None).await?;
             }
+            return Ok(false);
+        }
+        // The version may have committed after the backup, which the log learns only when its job resumes.
+        if let Some(job) = observed.job.as_ref().filter(|job| job.is_live() && awaits_checkpoint(&deployment))
+            && state.is_as_restored(job.id)?
+        {
             return Ok(false);
         }
         let step = reconcile(&deployment, &observed);

@@ -63,7 +63,10 @@ struct Record {
 /// The state that a deployment has reached after the backup.
 pub(in crate::leader) struct Successor {
     pub(in crate::leader) location: String,
-    record: Record,
+    /// The external directory of the job that has reached it.
+    directory: Option<String>,
+    /// That job's program. `None` for the job in the backup, which a user has ended and which must not restart.
+    program: Option<FileDigest>,
 }
 
 /// Why a deployment was not followed.
@@ -98,7 +101,7 @@ fn program(spec: &DeploymentSpec) -> FileDigest {
 impl Leader {
     /// Names the job that is submitted next in the external directories of the old and the new version.
     pub(super) async fn record_successor(&self, before: &Deployment, next: &Deployment, version: &Version) {
-        let Some(job) = next.job.filter(|_| before.has_run) else { return };
+        let Some(job) = next.job else { return };
         let record = Record {
             at_ms: unix_ms(),
             revision: next.history.last().map_or(0, |revision| revision.number),
@@ -153,31 +156,67 @@ impl Leader {
         versions.filter_map(|version| self.external_directory(&version.spec.plan, &version.spec.graph)).collect()
     }
 
-    /// The newest state of an inherited deployment, if a predecessor has replaced its job after the backup. Blocks.
+    /// The newest state of an inherited deployment, unless its job finds that itself when it resumes. Blocks.
     pub(in crate::leader) fn find_successor(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
+        self.find_replacement(deployment)?.map_or_else(|| self.find_unlogged(deployment), |found| Ok(Some(found)))
+    }
+
+    /// The newest checkpoint of an inherited job that has ended before it resumed, if the log lacks that checkpoint. Blocks.
+    fn find_unlogged(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
         let (state, places) = (self.meta.state(), &self.settings.places);
-        if !deployment.has_run || deployment.job.is_some_and(|job| state.is_as_restored(job) == Ok(false)) {
+        let Some(record) = deployment.job.map(|job| state.job(job)).transpose()?.flatten() else { return Ok(None) };
+        if !record.status.is_globally_terminal() || !state.is_as_restored(record.job)? {
+            return Ok(None);
+        }
+        let Some(all) = self.external_directory(&record.plan, &record.graph) else { return Ok(None) };
+        let directory = checkpoints::directory(&all, record.job);
+        let Some(location) = checkpoints::newest_complete(places, record.job, &directory)? else { return Ok(None) };
+        let found = read_metadata(places, &location)?.metadata.checkpoint;
+        let mut logged = state.checkpoints(record.job)?.into_iter().filter(|known| known.kind.is_recovery_point());
+        let is_newer = logged.all(|known| known.id < found);
+        Ok(is_newer.then_some(Successor { location, directory: Some(directory), program: None }))
+    }
+
+    /// The state of the job with which a predecessor has replaced the one in the backup. Blocks.
+    fn find_replacement(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
+        let (state, places) = (self.meta.state(), &self.settings.places);
+        if deployment.job.is_some_and(|job| state.is_as_restored(job) == Ok(false)) {
             return Ok(None);
         }
         let deployed = deployment.current.as_ref().map_or(0, |current| current.revision);
-        let record = self.newest_record(deployment)?.filter(|record| record.revision >= deployed);
-        let Some(record) = record else { return Ok(None) };
+        // An earlier deployment of this name may have failed to delete its record.
+        let created_ms = deployment.history.first().filter(|_| !deployment.has_run).map_or(0, |first| first.at_ms);
+        let is_current = |record: &Record| record.revision >= deployed && record.at_ms >= created_ms;
+        let Some(record) = self.newest_record(deployment)?.filter(is_current) else { return Ok(None) };
         // A record that could not be updated may be older than the backup.
         if state.job_head(record.job)?.is_some() {
             return Ok(None);
         }
         let directory = record.directory.as_ref().map(|all| checkpoints::directory(all, record.job));
-        let own =
-            directory.map(|directory| checkpoints::newest_complete(places, record.job, &directory)).transpose()?;
+        let own = directory
+            .as_ref()
+            .map(|directory| checkpoints::newest_complete(places, record.job, directory))
+            .transpose()?;
         let Some(location) = own.flatten().or(record.restore.clone()) else { return Ok(None) };
         if deployment.job.is_none() && deployment.restore.as_ref().is_some_and(|known| known.location == location) {
             return Ok(None);
         }
         match read_metadata(places, &location) {
-            Ok(_) => Ok(Some(Successor { location, record })),
+            Ok(_) => Ok(Some(Successor { location, directory, program: Some(record.program) })),
             Err(MetadataError::Missing { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The directories of the jobs that the predecessors have submitted last for the inherited deployments. Blocks.
+    pub(in crate::leader) fn successor_directories(&self) -> Result<Vec<String>, FollowError> {
+        let mut directories = Vec::new();
+        for deployment in self.meta.state().deployments()? {
+            if let Some(Record { directory: Some(all), job, .. }) = self.newest_record(&deployment)? {
+                directories.push(checkpoints::directory(&all, job));
+            }
+        }
+        Ok(directories)
     }
 
     /// Reads the predecessors' files, also in the directories that later versions have moved to. Blocks.
@@ -210,21 +249,40 @@ impl Leader {
         on_unreadable: OnUnreadable,
     ) -> Result<(), FollowError> {
         for known in self.meta.state().deployments()?.into_iter().filter(|known| !known.is_deleting) {
-            let (this, name, job) = (Arc::clone(self), known.name.clone(), known.job);
-            let finding = spawn_blocking(move || {
-                let successor = this.find_successor(&known)?;
-                successor.iter().try_for_each(|successor| this.claim_successor(&successor.record))?;
-                Ok(successor)
-            });
-            let successor = match async { timeout(TIMEOUT, finding).await?? }.await {
-                Ok(None) => continue,
-                Ok(Some(successor)) => Ok(successor),
-                Err(error) if on_unreadable == OnUnreadable::Suspend => Err(error),
-                Err(error) => return Err(error),
-            };
-            timeout(TIMEOUT, self.replace_job(&name, job, successor.as_ref())).await??;
+            self.follow(known, Self::find_successor, on_unreadable).await?;
         }
         Ok(())
+    }
+
+    /// The same before a change of a deployment, whose job a user may have cancelled between the takeover and its resumption.
+    pub(super) async fn follow_ended_job(self: &Arc<Self>, name: &str) -> Result<(), FollowError> {
+        match self.meta.state().deployment(name)? {
+            Some(known) if !known.is_deleting && known.rollout.is_none() && self.takeover.obstacle().is_none() => {
+                self.follow(known, Self::find_unlogged, OnUnreadable::Fail).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn follow(
+        self: &Arc<Self>,
+        known: Deployment,
+        find: fn(&Self, &Deployment) -> Result<Option<Successor>, FollowError>,
+        on_unreadable: OnUnreadable,
+    ) -> Result<(), FollowError> {
+        let (this, name, job) = (Arc::clone(self), known.name.clone(), known.job);
+        let finding = spawn_blocking(move || {
+            let successor = find(&this, &known)?;
+            successor.iter().flat_map(|it| &it.directory).try_for_each(|directory| this.claim_successor(directory))?;
+            Ok(successor)
+        });
+        let successor = match async { timeout(TIMEOUT, finding).await?? }.await {
+            Ok(None) => return Ok(()),
+            Ok(Some(successor)) => Ok(successor),
+            Err(error) if on_unreadable == OnUnreadable::Suspend => Err(error),
+            Err(error) => return Err(error),
+        };
+        timeout(TIMEOUT, self.replace_job(&name, job, successor.as_ref())).await?
     }
 
     /// Cancels the job that the backup has, and then stores the deployment without it.
@@ -256,13 +314,12 @@ impl Leader {
     }
 
     /// Replaces the predecessor's marker in the successor's directory, so that the job stops if that cluster returns. Blocks.
-    fn claim_successor(&self, record: &Record) -> Result<(), CannotClaim> {
-        let Some(all) = &record.directory else { return Ok(()) };
-        let (places, directory) = (&self.settings.places, checkpoints::directory(all, record.job));
+    fn claim_successor(&self, directory: &str) -> Result<(), CannotClaim> {
+        let places = &self.settings.places;
         let predecessors = self.meta.state().predecessors().map_err(io::Error::other)?;
-        match checkpoints::check(places, &directory, self.cluster) {
+        match checkpoints::check(places, directory, self.cluster) {
             Err(CannotClaim::Other { owner, .. }) if predecessors.iter().any(|known| known.cluster == owner) => {
-                checkpoints::take_over(places, &directory, owner, self.cluster)
+                checkpoints::take_over(places, directory, owner, self.cluster)
             }
             checked => checked.map(drop),
         }
@@ -277,14 +334,20 @@ impl Leader {
         }
         known.job = None;
         let obstacle = match successor {
-            Ok(Successor { location, .. }) => {
+            Ok(Successor { location, program, .. }) => {
                 known.restore = Some(RestorePoint { location: location.clone(), job: None });
-                format!("its newest version is not in the backup; deploy that version to resume from {location}")
+                known.has_run = true;
+                match program {
+                    Some(_) => format!(
+                        "its newest version is not in the backup; deploy that version to resume from {location}"
+                    ),
+                    None => format!("its job ended before it resumed; deploy it to resume from {location}"),
+                }
             }
             Err(error) => format!("its newest state is unknown, so deploy it with --from-savepoint: {error}"),
         };
         let stored = || known.current.iter().chain(&interrupted).chain(&known.previous);
-        let same = stored().find(|version| successor.is_ok_and(|it| program(&version.spec) == it.record.program));
+        let same = stored().find(|version| successor.is_ok_and(|it| Some(program(&version.spec)) == it.program));
         let Some(mut spec) = same.or(stored().next()).map(|version| version.spec.clone()) else { return known };
         let is_stored = same.is_some();
         (spec.state, spec.upgrade_mode) = (DeploymentState::Running, UpgradeMode::LastState);

@@ -139,7 +139,9 @@ impl Desired {
             || (self.restores > 0 && actual.names(&[ReasonKind::JobDown, ReasonKind::Deployment]));
         let is_changing = status.phase.is_some() || status.is_deleting;
         // A change waits for a takeover, but times out in an outage.
-        if is_explained && model.running.is_empty() && !(is_changing && (model.has_outage || self.is_recovering)) {
+        let awaits_takeover = actual.health.reasons.iter().any(|reason| reason.detail.contains("take-over"));
+        let must_end = (model.has_outage && !awaits_takeover) || self.is_recovering;
+        if is_explained && model.running.is_empty() && !(is_changing && must_end) {
             return Ok(());
         }
         require(!is_changing, "a change is in progress")?;

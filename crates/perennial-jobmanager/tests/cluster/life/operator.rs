@@ -10,7 +10,9 @@ use perennial_rpc::dispatcher::{
     ApplyDeployment, Ask, DeploymentError, DispatcherGateway, RollBackDeployment, SnapshotStatus, TakeSnapshot, query,
 };
 use perennial_rpc::group::{GroupGateway, Instruction, Node};
-use perennial_types::deployment::{DeploymentAction, DeploymentPlan, DeploymentStatus, RevisionOutcome, UpgradeMode};
+use perennial_types::deployment::{
+    DeploymentAction, DeploymentPlan, DeploymentStatus, Revision, RevisionOutcome, UpgradeMode,
+};
 use perennial_types::{JobId, Parallelism, RequestId, SnapshotKind, TaskManagerId};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -31,6 +33,7 @@ struct Backup {
     /// The deployment's output, and what was committed to it before the backup.
     output: u32,
     commit: Commit,
+    has_deployment: bool,
 }
 
 pub(super) struct Operator {
@@ -144,6 +147,21 @@ impl Operator {
         self.declare_lost().await;
         self.desired.is_recovering = true;
         self.converge().await?;
+        // A stop that has waited for its job to run ends the next change too.
+        let job = self.status().await.and_then(|status| status.job);
+        let may_stop = job.is_some_and(|job| self.desired.ended.contains(&job));
+        let mut last = self.deploy_sound_version().await?;
+        if may_stop && last.reason.as_ref().is_some_and(|reason| reason.contains("the job was stopped")) {
+            last = self.deploy_sound_version().await?;
+        }
+        if last.outcome == RevisionOutcome::Deployed {
+            Ok(())
+        } else {
+            Err(format!("the last deploy has failed: {last:?}"))
+        }
+    }
+
+    async fn deploy_sound_version(&mut self) -> Checked<Revision> {
         let has_state = self.commit().state > 0;
         let mode = if has_state { UpgradeMode::LastState } else { UpgradeMode::Stateless };
         let deadline = Instant::now() + LIMIT;
@@ -155,10 +173,8 @@ impl Operator {
             sleep(ROLLOUT_TIMEOUT).await;
         }
         self.converge().await?;
-        match self.status().await.and_then(|mut status| status.history.pop()) {
-            Some(last) if last.outcome == RevisionOutcome::Deployed => Ok(()),
-            last => Err(format!("the last deploy has failed: {last:?}")),
-        }
+        let last = self.status().await.and_then(|mut status| status.history.pop());
+        last.ok_or_else(|| "the last deploy has no revision".to_owned())
     }
 
     async fn status(&self) -> Option<DeploymentStatus> {
@@ -277,7 +293,8 @@ impl Operator {
 
     async fn back_up(&self) -> Checked<Backup> {
         let (output, commit) = (self.version.program.output, self.commit());
-        Ok(Backup { location: self.cluster.back_up().await?, output, commit })
+        let has_deployment = commit.state > 0 || self.status().await.is_some_and(|status| !status.is_deleting);
+        Ok(Backup { location: self.cluster.back_up().await?, output, commit, has_deployment })
     }
 
     /// Restores the cluster's last backup, or a new one if it has none.
@@ -303,7 +320,7 @@ impl Operator {
         self.lost.push(std::mem::replace(&mut self.cluster, restored));
         // The manual says what a restore cannot bring back: checkpoints in the cluster, deployments and stops after the backup.
         let latest = self.commit();
-        let is_followed = self.has_external_checkpoints && backup.commit.state > 0 && !latest.is_stop;
+        let is_followed = self.has_external_checkpoints && backup.has_deployment && !latest.is_stop;
         let commit = match backup.output == self.version.program.output {
             true if is_followed => latest,
             false if self.has_external_checkpoints => Commit::default(),

@@ -79,6 +79,10 @@ impl Model {
         if program.is_broken || self.has_outage {
             return Ok(ExecutionState::Failed);
         }
+        // The job was stopped, and its tasks only commit.
+        if deploy.tasks.iter().all(|task| task.restore.as_ref().is_some_and(|restore| restore.finished)) {
+            return Ok(ExecutionState::Finished);
+        }
         self.running.extend(deploy.tasks.iter().map(|task| Task { writer, taskmanager, attempt: task.attempt }));
         self.has_run.insert((writer.job, self.running.len() as u32));
         Ok(ExecutionState::Running)
@@ -139,7 +143,11 @@ impl Tasks for TasksOn {
             Action::StopExecutor => self.remove(model, |task| task.writer == writer),
             Action::TriggerCheckpoint(trigger) => {
                 let state = model.snapshots.len() as u64 + 1;
-                model.snapshots.entry((writer, trigger.checkpoint)).or_insert((state, trigger.kind));
+                // A task ignores a trigger below its newest. A stop may overtake a checkpoint that waits for its directory.
+                let key = (writer, trigger.checkpoint);
+                if model.snapshots.range(key..).next().is_none_or(|((next, _), _)| *next != writer) {
+                    model.snapshots.insert(key, (state, trigger.kind));
+                }
             }
             Action::NotifyCheckpoint(notify) => {
                 if notify.completed.is_some_and(|completed| model.commit(writer, completed)) {
