@@ -84,7 +84,7 @@ impl Generator {
             _ => {
                 let left = format!("({}) x {}", self.keyed_query(depth), self.pick(&["JOIN", "LEFT JOIN"]));
                 format!(
-                    "SELECT x.a, y.b, x.s FROM {left} ({}) y ON {} = y.a",
+                    "SELECT x.a AS a, y.b AS b, x.s FROM {left} ({}) y ON {} = y.a",
                     self.keyed_query(depth),
                     self.column(&["x"])
                 )
