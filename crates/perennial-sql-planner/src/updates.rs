@@ -61,9 +61,13 @@ pub enum Expiry {
 
 /// The expiry of such a step. It is not shared, so one path leads from it to a sink.
 pub fn expiry(steps: &[Step], step: &Step) -> Expiry {
-    // Behind an operator whose state expires, some rows are never retracted, and would pile up.
-    let before_materialize =
-        |last: &Step| if revising_steps(steps, last).is_empty() { Expiry::Never } else { Expiry::IgnoresDeletions };
+    // Behind operators whose state expires, some rows are never retracted and would pile up. Rows that they still have must stay.
+    let before_materialize = |last: &Step| {
+        let revising = revising_steps(steps, last);
+        let mut ttls = revising.iter().flat_map(|step| step.ttls.iter().take(step.inputs.len()));
+        let expires = !revising.is_empty() && ttls.all(|ttl| ttl.is_some() && *ttl <= last.ttl());
+        if expires { Expiry::IgnoresDeletions } else { Expiry::Never }
+    };
     if matches!(step.operator, Operator::Materialize(_)) {
         return before_materialize(step);
     }

@@ -94,7 +94,12 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
         }
         let before = before.filter(|before| !has_left(before, &stored, graph));
         match (before, now.retracting_sources.iter().find(is_restored), now.sources.iter().find(is_restored)) {
-            (Some(before), ..) => changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, true)),
+            (Some(before), ..) => {
+                // A producer with the state of another one would retract that one's rows.
+                let has_moved = |uid: &String| moves.origins.contains_key(&OperatorId::of_uid(uid));
+                let is_acceptable = !now.retracting_sources.iter().any(has_moved);
+                changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, is_acceptable));
+            }
             (None, Some(source), _) => {
                 add(format!("is new, and would get retractions of rows that `{source}` gave before"), false);
             }

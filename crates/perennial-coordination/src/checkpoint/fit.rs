@@ -120,10 +120,10 @@ pub enum CannotRestore {
         /// How many.
         count: usize,
     },
-    /// A sink that no longer uses transactions could not commit those of the checkpoint.
+    /// No operator of a changed query would commit the transactions of a sink.
     #[error(
-        "`{uid}` may have uncommitted rows, and would drop them because it no longer uses transactions; `perennial stop` commits \
-         them, and its savepoint can be used"
+        "`{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits them, \
+         and its savepoint can be used"
     )]
     PendingTransactions {
         /// The sink.
@@ -335,10 +335,10 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
         if has(before, REQUESTS) && !now.is_some_and(is_same) {
             return Err(CannotRestore::PendingRecords { uid, count });
         }
-        if has(before, TRANSACTIONS)
-            && now.is_some_and(|now| !has(now, TRANSACTIONS))
-            && !taken.metadata.kind.ends_job()
-        {
+        // The user can drop a sink, but its `INSERT` may only have got another number.
+        let is_renumbered = before.definition_text().is_some() && operators().any(|it| compute_the_same(before, it));
+        let drops_them = now.map_or(is_renumbered, |now| !has(now, TRANSACTIONS));
+        if has(before, TRANSACTIONS) && drops_them && !taken.metadata.kind.ends_job() {
             return Err(CannotRestore::PendingTransactions { uid });
         }
     }
@@ -470,12 +470,19 @@ mod tests {
             graph.vertices[0].operators[0].states = states.chain([definition.to_state()]).collect();
             graph
         };
+        let renumbered = |table| {
+            let mut graph = query(&[TRANSACTIONS], table);
+            graph.vertices[0].operators[0].id = OperatorId::of_uid("first");
+            graph
+        };
         let stop = SnapshotKind::Suspend { drain: false };
         for (state, kind, after, refusal) in [
             (REQUESTS, SnapshotKind::Checkpoint, query(&[REQUESTS], "a"), None),
             (REQUESTS, SnapshotKind::Checkpoint, query(&[REQUESTS], "b"), Some("wait for their lookups")),
             (TRANSACTIONS, SnapshotKind::Checkpoint, query(&[TRANSACTIONS], "b"), None),
             (TRANSACTIONS, SnapshotKind::Checkpoint, query(&[], "a"), Some("uncommitted rows")),
+            (TRANSACTIONS, SnapshotKind::Checkpoint, renumbered("a"), Some("uncommitted rows")),
+            (TRANSACTIONS, SnapshotKind::Checkpoint, renumbered("b"), None),
             (TRANSACTIONS, stop, query(&[], "a"), None),
         ] {
             let mut metadata = CheckpointMetadata { kind, ..savepoint(&query(&[state], "a"), false) };

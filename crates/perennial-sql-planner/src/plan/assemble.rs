@@ -46,9 +46,12 @@ impl Graph {
             format!("{query}/{kind}-{}", self.numbers.entry(kind).and_modify(|number| *number += 1).or_insert(1))
         };
         // A `Normalize` that expired earlier than its consumer would not retract the rows that the consumer still has.
+        let longer = |(hinted, all): (Duration, Duration)| {
+            if hinted.min(all).is_zero() { Duration::ZERO } else { hinted.max(all) }
+        };
         for (input, hinted) in inputs.iter_mut().zip(ttls.into_iter().cycle()) {
             if input.operator.is_stateless() || matches!(input.operator, Operator::Normalize(_)) {
-                input.ttls = [hinted; 2];
+                input.ttls = [hinted.zip(self.ttl).map(longer); 2];
             }
         }
         let inputs = inputs.into_iter().map(|input| self.add(input, query)).collect();

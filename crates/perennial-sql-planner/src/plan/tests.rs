@@ -301,10 +301,25 @@ fn a_hint_sets_the_ttl_of_each_input() {
 }
 
 #[test]
-fn a_hint_also_applies_to_the_latest_rows_of_its_table() {
-    let query = "SELECT /*+ STATE_TTL('l' = '0') */ 1 FROM t JOIN latest l ON t.k = l.v";
-    let steps = plan(&format!("SET 'table.exec.state.ttl' = '1 h'; {query}")).steps;
-    assert_eq!(steps.iter().find(|step| matches!(step.operator, Operator::Normalize(_))).unwrap().ttl(), None);
+fn a_hint_lengthens_the_ttl_of_the_latest_rows_of_its_table() {
+    for (all, hinted, hours) in
+        [("1 h", "0", None), ("1 h", "2 h", Some(2)), ("2 h", "1 h", Some(2)), ("0", "1 h", None)]
+    {
+        let query = format!("SELECT /*+ STATE_TTL('l' = '{hinted}') */ 1 FROM t JOIN latest l ON t.k = l.v");
+        let steps = plan(&format!("SET 'table.exec.state.ttl' = '{all}'; {query}")).steps;
+        let normalize = steps.iter().find(|step| matches!(step.operator, Operator::Normalize(_))).unwrap();
+        assert_eq!(normalize.ttl().map(|ttl| ttl.as_secs() / 3600), hours, "{all} and {hinted}");
+    }
+}
+
+#[test]
+fn the_rows_of_a_sink_key_expire_only_with_those_that_could_retract_them() {
+    for (hinted, expected) in [("1 h", Expiry::IgnoresDeletions), ("2 h", Expiry::Never), ("0", Expiry::Never)] {
+        let query = format!("SELECT /*+ STATE_TTL('cdc' = '{hinted}') */ cdc.v, t.v FROM cdc JOIN t ON cdc.k = t.k");
+        let steps = plan(&format!("SET 'table.exec.state.ttl' = '1 h'; INSERT INTO db {query}")).steps;
+        let materialize = steps.iter().find(|step| matches!(step.operator, Operator::Materialize(_))).unwrap();
+        assert_eq!(expiry(&steps, materialize), expected, "{hinted}");
+    }
 }
 
 #[test]

@@ -25,11 +25,13 @@ fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
     env
 }
 
-/// `[old|new]` in the query is the edit.
+/// Each `[old|new]` in the query is an edit.
 fn restore(query: &str, accepts_differences: bool) -> Result<(), JobError> {
-    let [start, old, new, end] = query.split(['[', '|', ']']).collect::<Vec<_>>().try_into().unwrap();
+    // The parts repeat: common, old, new.
+    let without = |skipped| query.split(['[', '|', ']']).enumerate().filter(move |(index, _)| index % 3 != skipped);
     let directory = tempfile::tempdir().unwrap();
-    let [before, after] = [old, new].map(|part| job(directory.path(), &format!("{start}{part}{end}")));
+    let [before, after] =
+        [2, 1].map(|skipped| job(directory.path(), &String::from_iter(without(skipped).map(|(_, part)| part))));
     after.set_option("execution.state-recovery.ignore-unclaimed-state", &accepts_differences.to_string());
     let savepoint = TestJob::start(&before).unwrap().stop().unwrap();
     TestJob::start_from(&savepoint, &after)?.stop().map(drop)
@@ -123,6 +125,11 @@ fn no_flag_accepts_retractions_of_rows_that_an_operator_never_had() {
             "[|SELECT SUM(s) FROM (SELECT SUM(y) AS s FROM a GROUP BY x); INSERT INTO o]
             SELECT MAX(s) FROM (SELECT SUM(y) AS s FROM a GROUP BY x)",
             "cannot be read",
+        ),
+        (
+            "SELECT l.s - r.s FROM (SELECT x, SUM(y) AS s FROM a WHERE y [>|<] 0 GROUP BY x) l
+            JOIN (SELECT x, SUM(y) AS s FROM a WHERE y [<|>] 0 GROUP BY x) r ON l.x = r.x",
+            "Start without state",
         ),
     ] {
         let error = perennial_types::error_chain(&restore(query, true).expect_err(query));
