@@ -72,7 +72,7 @@ impl Decoder {
             return error;
         }
         error.hint(format!(
-            "for an array or objects over several lines, set '{}{}' = 'true'",
+            "a row must be complete within its line; for an array or objects over several lines, set '{}{}' = 'true'",
             self.prefix, MULTI_LINE.key
         ))
     }
