@@ -26,7 +26,8 @@ const FIRST_MARKER: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Parts of the errors with which a savepoint is refused.
-const REFUSALS: [&str; 4] = ["the query has changed", "cannot be read", "is new", "allowNonRestoredState"];
+const REFUSALS: [&str; 5] =
+    ["the query has changed", "Start without state", "cannot be read", "is new", "allowNonRestoredState"];
 
 /// An edit replaces one occurrence of either text with the other.
 const REPLACEMENTS: [(&str, &str); 12] = [
