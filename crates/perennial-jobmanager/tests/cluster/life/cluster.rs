@@ -222,7 +222,8 @@ impl Cluster {
             }
             sleep(POLL).await;
         }
-        Err(format!("the group is not healthy after member {member} was replaced"))
+        let health = self.dispatcher().health().await;
+        Err(format!("the group is not healthy after member {member} was replaced: {health:?}"))
     }
 
     /// Uploads a small artifact, unless the cluster has it.
