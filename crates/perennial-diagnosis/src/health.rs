@@ -111,6 +111,31 @@ pub fn with_rollouts(health: ClusterHealth, rollouts: &[(&str, &JobSummary)], no
     ClusterHealth::new(leader, epoch, members, reasons)
 }
 
+/// Adds the changes that wait for a takeover: the name of each deployment, and what it waits for.
+pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]) -> ClusterHealth {
+    let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
+    reasons.extend(blocked.iter().map(|(name, obstacle)| {
+        let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its change");
+        reason
+            .detail(format!("it waits for {obstacle}"))
+            .next_step("If the old cluster is lost: `perennial backup take-over`.")
+    }));
+    ClusterHealth::new(leader, epoch, members, reasons)
+}
+
+/// Adds the artifacts that are on no majority of the voters, as after a member was replaced. `replicas` has the number of each.
+pub fn with_artifacts(health: ClusterHealth, replicas: &[usize]) -> ClusterHealth {
+    let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
+    // Without a known replica there is nothing to wait for. A restore also leaves the holders unknown at first.
+    if replicas.iter().any(|replicas| *replicas > 0) {
+        let reason = Reason::new(ReasonKind::FilesUnderReplicated, "", "an artifact has too few replicas");
+        reasons.push(reason.next_step(AWAIT_REPLICATION));
+    }
+    ClusterHealth::new(leader, epoch, members, reasons)
+}
+
+const AWAIT_REPLICATION: &str = "Do not stop another JobManager. The leader replicates the files: wait with `perennial status --wait-healthy 10min`.";
+
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {
@@ -127,11 +152,7 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
                 "Start the JobManagers that are down, with their disks. If none is down, the files are lost: take a new \
                  savepoint of each job, and delete the damaged ones with `perennial savepoint -d PATH`.",
             ),
-            _ => (
-                ReasonKind::FilesUnderReplicated,
-                "Do not stop another JobManager. The leader replicates the files: wait with `perennial status \
-                 --wait-healthy 10min`.",
-            ),
+            _ => (ReasonKind::FilesUnderReplicated, AWAIT_REPLICATION),
         };
         Reason::new(kind, "", format!("checkpoints: {text}")).next_step(next)
     });

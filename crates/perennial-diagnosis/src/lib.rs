@@ -25,8 +25,8 @@ use self::tasks::{Task, Vertex};
 pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingRequest, undoes_scale_up};
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
 pub use self::health::{
-    Automation, Backups, Facts, LeaderFacts, Reply, health, with_automation, with_drill, with_provisioning,
-    with_rollouts,
+    Automation, Backups, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts,
+    with_drill, with_provisioning, with_rollouts,
 };
 
 /// How long a failure is told of after the job has been restarted.

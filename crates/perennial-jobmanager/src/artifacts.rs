@@ -25,6 +25,7 @@ use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport;
 use perennial_types::{ArtifactDigest, JobManagerId};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::leader::{unreadable, unwritten};
@@ -39,6 +40,9 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(600);
 
 /// How often a leader looks which members lack artifacts.
 const COMPLETION_PERIOD: Duration = Duration::from_secs(5);
+
+/// The same while an artifact is on no majority.
+const URGENT_COMPLETION_PERIOD: Duration = Duration::from_millis(500);
 
 /// Age below which a file without a record is left alone: its upload may still be under way.
 const SWEEP_AGE: Duration = Duration::from_secs(600);
@@ -282,17 +286,30 @@ impl ArtifactGateway for ArtifactHandle {
     }
 }
 
+/// For each artifact that no majority of the voters is known to hold, how many do.
+pub(crate) fn replicas_below_majority(meta: &MetaStore) -> Vec<usize> {
+    let voters: Vec<JobManagerId> =
+        meta.members().iter().filter(|member| member.voter).map(|member| member.id).collect();
+    let records = meta.state().artifacts().unwrap_or_default();
+    let replicas = records.iter().map(|record| record.holders.iter().filter(|holder| voters.contains(holder)).count());
+    replicas.filter(|replicas| *replicas <= voters.len() / 2).collect()
+}
+
 /// Copies to the members that vote what they lack, while this one leads: a member whose disk was lost comes back without artifacts, and one that
 /// was away has missed some.
 pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
     let token = tasks.token().clone();
     tasks.spawn("artifact-completion", perennial_base::OnError::Report, async move {
         let complete = async {
+            let mut completed = Instant::now();
             loop {
-                tokio::time::sleep(COMPLETION_PERIOD).await;
-                if !matches!(&*artifacts.role.borrow(), Role::Leader(_)) {
+                tokio::time::sleep(URGENT_COMPLETION_PERIOD).await;
+                let is_leader = matches!(&*artifacts.role.borrow(), Role::Leader(_));
+                let is_urgent = || !replicas_below_majority(&artifacts.meta).is_empty();
+                if !is_leader || !(completed.elapsed() >= COMPLETION_PERIOD || is_urgent()) {
                     continue;
                 }
+                completed = Instant::now();
                 // Without a lag it has not answered this leader.
                 let lacks = |member: &Member| member.voter && member.id != artifacts.this && member.lag.is_some();
                 for member in artifacts.meta.members().into_iter().filter(lacks) {

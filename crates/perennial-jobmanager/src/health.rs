@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
 use perennial_diagnosis::{
-    Automation, Facts, LeaderFacts, Reply, health, with_automation, with_drill, with_provisioning, with_rollouts,
+    Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
+    with_provisioning, with_rollouts,
 };
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
@@ -19,6 +20,7 @@ use perennial_rpc::transport;
 use perennial_types::JobManagerId;
 use tokio::task::JoinSet;
 
+use crate::artifacts::replicas_below_majority;
 use crate::dispatcher::Local;
 use crate::leader::Leader;
 use crate::provisioning::Status;
@@ -181,6 +183,8 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     let rollouts =
         switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
+    verdict = with_blocked_rollouts(verdict, &leader.blocked_rollouts()?);
+    verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
     let mut requested = None;
     if leader.settings.provisioning.is_some() {
         let status = leader.resources.provider_status().await;

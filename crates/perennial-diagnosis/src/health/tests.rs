@@ -340,3 +340,17 @@ fn a_deployment_that_stays_between_two_jobs_degrades_the_cluster() {
         assert_eq!(health.verdict().as_str(), verdict, "{ended_s_ago:?}");
     }
 }
+
+#[test]
+fn a_change_that_waits_for_the_takeover_degrades_the_cluster() {
+    let blocked = [("orders".to_owned(), "`perennial backup take-over`".to_owned())];
+    let health = with_blocked_rollouts(Cluster::new().health(), &blocked);
+    assert_eq!((health.verdict(), health.group_verdict()), (Verdict::Degraded, Verdict::Healthy));
+}
+
+#[test]
+fn an_artifact_on_no_majority_blocks_a_rolling_restart_unless_it_is_lost() {
+    for (replicas, verdict) in [(&[][..], Verdict::Healthy), (&[0], Verdict::Healthy), (&[0, 1], Verdict::Degraded)] {
+        assert_eq!(with_artifacts(Cluster::new().health(), replicas).group_verdict(), verdict, "{replicas:?}");
+    }
+}

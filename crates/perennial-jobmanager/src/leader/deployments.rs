@@ -190,6 +190,26 @@ impl Leader {
         Ok(self.meta.state().deployments().map_err(unreadable)?.into_iter().filter_map(switching).collect())
     }
 
+    /// The name of each deployment whose change waits for the takeover, with the reason.
+    pub(crate) fn blocked_rollouts(&self) -> Result<Vec<(String, String)>, Unavailable> {
+        let changing =
+            self.meta.state().deployments().map_err(unreadable)?.into_iter().filter(|it| it.rollout.is_some());
+        Ok(changing.filter_map(|known| self.obstacle(&known).map(|obstacle| (known.name, obstacle))).collect())
+    }
+
+    /// What a deployment waits for if its rollout or job comes from the backup of a cluster that may be alive. Both would write to the
+    /// same sinks.
+    fn obstacle(&self, deployment: &Deployment) -> Option<String> {
+        let takeover = &self.takeover;
+        match &deployment.rollout {
+            _ if takeover.is_drill() => takeover.obstacle(),
+            Some(_) if deployment.is_deleting => None,
+            Some(rollout) if rollout.cluster != self.cluster => takeover.obstacle(),
+            Some(_) => deployment.pinned_jobs().find_map(|job| takeover.obstacle_for(job)),
+            None => None,
+        }
+    }
+
     /// The name of each deployment that has state, with the location of that state, and of a savepoint that it is about to restore.
     pub(super) fn deployment_states(&self) -> Result<Vec<(String, String)>, ReadError> {
         let state = self.meta.state();

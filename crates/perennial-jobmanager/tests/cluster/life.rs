@@ -100,3 +100,10 @@ async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_
     steps.extend(at_once.map(|action| Step { action, pause: Some(Duration::ZERO) }));
     Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
 }
+
+#[tokio::test]
+async fn an_artifact_survives_the_replacement_of_each_member() {
+    let actions = [Action::ReplaceMember; 4].into_iter().chain([Action::BackUp]);
+    let steps = actions.map(|action| Step { action, pause: Some(Duration::ZERO) }).collect();
+    Box::pin(play(&Life { members: 3, has_external_checkpoints: true, steps })).await.unwrap();
+}

@@ -152,7 +152,7 @@ impl Reconciler {
         let Some(deployment) = deployment else { return Ok(true) };
         let is_prepared = next_job.and_then(|job| self.standbys.get(&job)).is_some_and(Standby::is_prepared);
         let observed = observe::all(&state, &deployment, is_prepared)?;
-        if let Some(obstacle) = self.obstacle(&deployment) {
+        if let Some(obstacle) = self.leader.obstacle(&deployment) {
             let is_own = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster == self.leader.cluster);
             let reason = format!("it waited for {obstacle}");
             if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
@@ -174,19 +174,6 @@ impl Reconciler {
             self.store(&deployment, Box::new(next), None).await?;
         }
         Ok(is_idle)
-    }
-
-    /// What a deployment waits for if its rollout or job comes from the backup of a cluster that may be alive. Both would write to the
-    /// same sinks.
-    fn obstacle(&self, deployment: &Deployment) -> Option<String> {
-        let takeover = &self.leader.takeover;
-        match &deployment.rollout {
-            _ if takeover.is_drill() => takeover.obstacle(),
-            Some(_) if deployment.is_deleting => None,
-            Some(rollout) if rollout.cluster != self.leader.cluster => takeover.obstacle(),
-            Some(_) => deployment.pinned_jobs().find_map(|job| takeover.obstacle_for(job)),
-            None => None,
-        }
     }
 
     async fn release_standbys(&mut self, needed: Option<JobId>) -> Result<(), ReadError> {
