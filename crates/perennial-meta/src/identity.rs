@@ -168,6 +168,10 @@ impl Identity {
 
     /// Whether the caller is a member of this group and means this member.
     pub(crate) fn check(&self, from: &RaftIdentity) -> Result<(), RaftRpcError> {
+        if self.is_for_predecessor(from) {
+            // A refusal would end the caller, whose membership is merely outdated.
+            return Err(RaftRpcError::NotReady(format!("{} has replaced member {}", self.name, from.to.0)));
+        }
         let checked = self.mismatch(from).map_or(Ok(()), |reason| Err(RaftRpcError::Refused(reason)));
         let checked = checked.and_then(|()| self.check_removed(from.from));
         if let Err(RaftRpcError::Refused(reason) | RaftRpcError::Removed(reason)) = &checked {
@@ -184,6 +188,14 @@ impl Identity {
             true => Ok(()),
             false => Err(RaftRpcError::Refused(format!("another process has started as {}", self.name(from.from)))),
         }
+    }
+
+    /// Whether the call is for an earlier member at this address.
+    fn is_for_predecessor(&self, from: &RaftIdentity) -> bool {
+        let is_same_cluster = from.cluster.is_some() && from.cluster == self.marker.cluster();
+        let members = self.members();
+        let is_replaced = members.nodes.get(&from.to.0).is_none_or(|node| node.name == self.name);
+        is_same_cluster && from.to < self.this && !members.nodes.is_empty() && is_replaced
     }
 
     fn mismatch(&self, from: &RaftIdentity) -> Option<String> {

@@ -67,14 +67,16 @@ async fn ask_all(config: &MetaConfig) -> Round {
     let mut round = Round::NoGroup(String::new());
     for answer in join_all(others.map(|peer| ask(peer, &config.name))).await {
         round = match (round, answer) {
-            (_, Round::Found(place)) => {
-                tracing::info!(name = config.name, id = place.id.0, cluster = %place.cluster, "found the place in the group");
-                return Round::Found(place);
-            }
+            // A follower may not have applied the newest change of the membership yet.
+            (Round::Found(first), Round::Found(second)) if second.index > first.index => Round::Found(second),
+            (Round::Found(place), _) | (_, Round::Found(place)) => Round::Found(place),
             (Round::NoGroup(reasons), Round::NoGroup(reason)) if reasons.is_empty() => Round::NoGroup(reason),
             (Round::NoGroup(reasons), Round::NoGroup(reason)) => Round::NoGroup(format!("{reasons}; {reason}")),
             _ => Round::NotAdded,
         };
+    }
+    if let Round::Found(place) = &round {
+        tracing::info!(name = config.name, id = place.id.0, cluster = %place.cluster, "found the place in the group");
     }
     round
 }

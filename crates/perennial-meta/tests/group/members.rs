@@ -127,6 +127,27 @@ async fn a_member_whose_disk_is_lost_comes_back_under_its_name() {
     assert!(fatal(&group, victim).await.contains("was removed from the group"));
 }
 
+/// The member that was away greets the predecessor, and reaches its replacement at the same address.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_missed_a_replacement_starts_again() {
+    let mut group = Group::started(5).await;
+    group.write(1).await;
+    let leader = group.leader().await;
+    let (away, lost) = ((leader + 1) % 5, (leader + 2) % 5);
+    for member in [away, lost] {
+        group.await_artifact(member, 1).await;
+        group.stop(member).await;
+    }
+    group.replace_disk(lost);
+    let name = group.name(lost);
+    group.ask_leader(async |store| store.replace_member(&name).await).await.unwrap();
+    group.start(lost).await;
+    group.write(2).await;
+    group.await_artifact(lost, 2).await;
+    group.start(away).await;
+    group.await_artifact(away, 2).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_removed_hands_over_first() {
     let mut group = Group::started(3).await;
