@@ -7,7 +7,8 @@ use std::fmt::{Debug, Write};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::dispatcher::{
-    ApplyDeployment, Ask, DeploymentError, DispatcherGateway, RollBackDeployment, SnapshotStatus, TakeSnapshot, query,
+    ApplyDeployment, Ask, DeploymentError, DispatcherGateway, RequestSnapshotError, RollBackDeployment, SnapshotStatus,
+    TakeSnapshot, query,
 };
 use perennial_rpc::group::{GroupGateway, Instruction, Node};
 use perennial_types::deployment::{
@@ -211,16 +212,17 @@ impl Operator {
                 self.note(rescaled);
             }
             (Action::Stop, Some(job)) => {
-                self.snapshot(job, SnapshotKind::Suspend { drain: false }).await;
+                if self.snapshot(job, SnapshotKind::Suspend { drain: false }).await.is_some() {
+                    self.desired.stopped = Some(job);
+                }
                 self.desired.ended.insert(job);
-                self.desired.stopped = Some(job);
             }
             (Action::Cancel, Some(job)) => {
                 self.note(self.cluster.dispatcher().cancel_job(job, RequestId::random()).await);
                 self.desired.ended.insert(job);
             }
             (Action::Savepoint, Some(job)) => {
-                self.savepoint = Some((job, self.snapshot(job, SnapshotKind::Savepoint).await))
+                self.savepoint = self.snapshot(job, SnapshotKind::Savepoint).await.map(|request| (job, request));
             }
             (Action::BackUp, _) => self.backup = Some(self.back_up().await?),
             (Action::StartCopy, _) if self.copy.is_none() => self.copy = Some(self.start_restored(false).await?),
@@ -285,10 +287,12 @@ impl Operator {
         Some(plan)
     }
 
-    async fn snapshot(&mut self, job: JobId, kind: SnapshotKind) -> RequestId {
+    /// Returns `None` if the job had ended before.
+    async fn snapshot(&mut self, job: JobId, kind: SnapshotKind) -> Option<RequestId> {
         let take = TakeSnapshot { job, request: RequestId::random(), kind, directory: None };
-        self.note(self.cluster.dispatcher().request_snapshot(take.clone()).await);
-        take.request
+        let requested = self.cluster.dispatcher().request_snapshot(take.clone()).await;
+        self.note(&requested);
+        (!matches!(requested, Err(RequestSnapshotError::AlreadyEnded { .. }))).then_some(take.request)
     }
 
     async fn back_up(&self) -> Checked<Backup> {
