@@ -29,5 +29,5 @@ pub use patience::Patience;
 pub use ports::free_ports;
 pub use process_meter::ProcessMeter;
 pub use sha256::Sha256;
-pub use task::{BoxFuture, boxed, spawn, spawn_blocking, wait};
+pub use task::{BoxFuture, boxed, next_output, spawn, spawn_blocking, wait};
 pub use task_group::{OnError, TaskFailure, TaskGroup};

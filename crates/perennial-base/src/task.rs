@@ -7,7 +7,7 @@
 use std::pin::Pin;
 
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 /// A future of which only the output is known.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -33,4 +33,33 @@ pub fn wait<T: Send>(runtime: &Handle, work: impl Future<Output = T> + Send) -> 
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     tokio::task::spawn_blocking(work)
+}
+
+/// The output of the next task that ends; `None` if the set is empty. A task's panic continues in the caller, and aborted tasks are
+/// skipped. Cancel-safe.
+pub async fn next_output<T: 'static>(tasks: &mut JoinSet<T>) -> Option<T> {
+    loop {
+        match tasks.join_next().await?.map_err(JoinError::try_into_panic) {
+            Ok(output) => return Some(output),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_aborted)) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_reaches_the_owner_of_the_set_and_an_abort_does_not() {
+        let owner = spawn(async {
+            let mut tasks = JoinSet::new();
+            tasks.spawn(boxed(std::future::pending::<()>())).abort();
+            assert_eq!(next_output(&mut tasks).await, None);
+            tasks.spawn(boxed(async { panic!("in the task") }));
+            next_output(&mut tasks).await
+        });
+        assert!(owner.await.unwrap_err().to_string().contains("in the task"));
+    }
 }

@@ -19,7 +19,7 @@ use crate::{BoxFuture, boxed};
 pub enum OnError {
     /// The component cannot go on: [`TaskGroup::failed`] resolves and the owner ends the process.
     StopProcess,
-    /// It is logged; the others go on.
+    /// An error is logged, and the other tasks continue. A panic is a bug, and counts as with [`OnError::StopProcess`].
     Report,
 }
 
@@ -102,14 +102,14 @@ impl TaskGroup {
         let work = crate::spawn(task.instrument(info_span!("task", name)));
         lock(&shared).insert(number, (name, work.abort_handle()));
         self.shared.tracker.spawn(boxed(async move {
-            let reason = match work.await {
+            let failed = match work.await {
                 Ok(Ok(())) => None,
-                Ok(Err(reason)) => Some(reason),
+                Ok(Err(reason)) => Some((reason, on_error)),
                 Err(ended) if ended.is_cancelled() => None,
-                Err(ended) => Some(ended.to_string()),
+                Err(ended) => Some((ended.to_string(), OnError::StopProcess)),
             };
             lock(&shared).remove(&number);
-            let Some(reason) = reason else { return };
+            let Some((reason, on_error)) = failed else { return };
             match on_error {
                 OnError::StopProcess => {
                     error!(task = name, reason, "task failed, the process cannot go on");
@@ -121,7 +121,7 @@ impl TaskGroup {
         }));
     }
 
-    /// Resolves when a task with [`OnError::StopProcess`] has failed; never otherwise.
+    /// Resolves when a task with [`OnError::StopProcess`] has failed, or any task has panicked; never otherwise.
     pub async fn failed(&self) -> TaskFailure {
         let mut failure = self.shared.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
@@ -206,7 +206,7 @@ mod tests {
     #[tokio::test]
     async fn a_panic_counts_as_a_failure() {
         let group = TaskGroup::new();
-        group.spawn("clumsy", OnError::StopProcess, async {
+        group.spawn("clumsy", OnError::Report, async {
             let broken: Result<(), Infallible> = if std::hint::black_box(true) { panic!("oops") } else { Ok(()) };
             broken
         });
