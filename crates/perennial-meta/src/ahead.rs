@@ -22,7 +22,8 @@ impl MetaStore {
             let inner = &self.inner;
             // Every TaskManager says it, with every heartbeat.
             let Ok(_alone) = inner.changing.try_lock() else { return };
-            let term = inner.raft.server_metrics().borrow_watched().vote.leader_id().term;
+            let own = inner.raft.server_metrics().borrow_watched().vote;
+            let term = own.leader_id().term;
             if epoch.0 <= term || !inner.identity.members().is_sole_voter(self.this()) {
                 return;
             }
@@ -32,7 +33,8 @@ impl MetaStore {
                 "TaskManagers have followed a later epoch: the data directory of this JobManager went back in time"
             );
             let last_log_id = Some(log_id(epoch.0, 0));
-            let request = VoteRequest { vote: Vote::new(epoch.0, NOBODY), last_log_id, leadership_transfer: true };
+            let request =
+                VoteRequest { vote: Vote::new(epoch.0, NOBODY), last_log_id, leadership_transfer_from: Some(own) };
             let voted = inner.raft.vote(request).await.map(drop);
             let elected = match voted {
                 Ok(()) => inner.raft.trigger().elect(false).await.map_err(|error| error.to_string()),

@@ -31,11 +31,8 @@ const REACHED_WITHIN: Duration = Duration::from_secs(2);
 /// Entries a learner may lack when it gets a vote: replicated within a moment.
 const PROMOTION_LAG_MAX: u64 = 1000;
 
-/// Time a member has to take over.
-const TAKE_OVER_DEADLINE: Duration = Duration::from_millis(1500);
-
-/// Time the others have to elect, after the one that was asked did not take over.
-const ELECTION_DEADLINE: Duration = Duration::from_secs(3);
+/// Time until a member has taken over, or the election after a failed transfer has ended.
+const TRANSFER_DEADLINE: Duration = Duration::from_millis(4500);
 
 /// Time a removed member has to hear of it; it finds out by itself later.
 const FAREWELL_DEADLINE: Duration = Duration::from_secs(1);
@@ -306,7 +303,10 @@ impl MetaStore {
             if member.this {
                 let next = may_lead(&seen, None)?;
                 let (leader, _) = self.hand_over_to(next.id).await?;
-                let reason = format!("it handed over to {}", self.inner.identity.name(leader));
+                let reason = match leader == member.id {
+                    true => format!("{} did not take over", next.name),
+                    false => format!("it handed over to {}", self.inner.identity.name(leader)),
+                };
                 return Err(Unavailable::NoLeader { reason }.into());
             }
             // Made before: afterwards its address is no longer known.
@@ -434,31 +434,27 @@ impl MetaStore {
         }
     }
 
-    /// Has a member lead, and waits until somebody else does.
+    /// Asks a member to lead, and returns the next leader with its epoch. If the member does not take over within an election timeout,
+    /// openraft starts an election, which this member may win again.
     async fn hand_over_to(&self, next: JobManagerId) -> Result<(JobManagerId, LeaderEpoch), GroupError> {
-        let raft = &self.inner.raft;
-        let stopped = || unavailable(WriteError::Stopped);
+        let (raft, stopped) = (&self.inner.raft, || unavailable(WriteError::Stopped));
+        let term = raft.metrics().borrow_watched().current_term;
+        self.inner.contact.hands_over();
         raft.trigger().transfer_leader(next.0).await.map_err(|_| stopped())?;
-        if let Ok(led) = tokio::time::timeout(TAKE_OVER_DEADLINE, self.other_leader()).await {
-            return led.ok_or_else(stopped);
-        }
-        // openraft takes no writes any more and does not step back. Without heartbeats the others elect.
-        raft.runtime_config().heartbeat(false);
-        let led = tokio::time::timeout(ELECTION_DEADLINE, self.other_leader()).await;
-        raft.runtime_config().heartbeat(true);
+        let led = tokio::time::timeout(TRANSFER_DEADLINE, self.leader_after(term)).await;
         let next = self.inner.identity.name(next);
         let nobody = || Unavailable::NoLeader { reason: format!("{next} did not take over, and nobody else did") };
         led.map_err(|_| nobody())?.ok_or_else(stopped)
     }
 
-    /// Who else leads, and in which epoch, once somebody does. `None` when the engine has ended.
-    async fn other_leader(&self) -> Option<(JobManagerId, LeaderEpoch)> {
+    /// Waits for a leader of a later term, or another leader of this one. `None` when the engine has ended.
+    async fn leader_after(&self, term: u64) -> Option<(JobManagerId, LeaderEpoch)> {
         let this = self.inner.identity.this().0;
         let mut metrics = self.inner.raft.metrics();
         loop {
             {
                 let now = metrics.borrow_watched();
-                if let Some(leader) = now.current_leader.filter(|leader| *leader != this) {
+                if let Some(leader) = now.current_leader.filter(|leader| *leader != this || now.current_term > term) {
                     return Some((JobManagerId(leader), LeaderEpoch(now.current_term)));
                 }
             }

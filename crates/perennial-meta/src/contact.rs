@@ -23,6 +23,8 @@ struct State {
     gone: Option<Gone>,
     /// The term in which a leader asked this member to take over, and when.
     asked: Option<(u64, Instant)>,
+    /// When this member last asked another to take over.
+    handed_over: Option<Instant>,
 }
 
 /// A leader whose process is gone.
@@ -71,6 +73,16 @@ impl Contact {
     /// A leader asks this member to take over from its term.
     pub(crate) fn asked_to_lead(&self, term: u64) {
         self.lock().asked = Some((term, Instant::now()));
+    }
+
+    /// This member asks another to take over.
+    pub(crate) fn hands_over(&self) {
+        self.lock().handed_over = Some(Instant::now());
+    }
+
+    /// When it last did so.
+    pub(crate) fn handed_over(&self) -> Option<Instant> {
+        self.lock().handed_over
     }
 
     /// Why there is an election, and since when the group has no leader.

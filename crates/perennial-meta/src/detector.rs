@@ -27,7 +27,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use perennial_base::boxed;
+use perennial_base::{boxed, next_output};
 use perennial_rpc::raft::RaftCall;
 use perennial_types::JobManagerId;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::contact::{Contact, Gone};
+use crate::format;
 use crate::ground;
 use crate::identity::Identity;
 use crate::log::LogStore;
@@ -99,7 +100,7 @@ const INBOX_MAX: usize = 32;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GoneReport {
     /// The leader's vote.
-    pub(crate) vote: Vote,
+    pub(crate) vote: format::Vote,
     /// The newest term the telling member knows of.
     pub(crate) round: u64,
     /// Where the log of the telling member ends.
@@ -233,7 +234,7 @@ impl Detector {
                     changed = metrics.changed() => if changed.is_ok() { Woken::Leadership } else { Woken::Stopped },
                     evidence = or_never(watching) => Woken::Gone(evidence),
                     Some(told) = inbox.recv() => Woken::Told(told),
-                    Some(Ok(done)) = work.join_next() => Woken::Done(done),
+                    Some(done) = next_output(work) => Woken::Done(done),
                     () = at(due) => Woken::Due,
                 }
             };
@@ -307,7 +308,7 @@ impl Detector {
     fn told(&mut self, told: Told) {
         let Told { from, report, reply } = told;
         match &self.case {
-            Some(case) if case.vote == report.vote => {
+            Some(case) if report.vote == case.vote.into() => {
                 let own = self.log_end();
                 self.apply(Event::Told { from, round: report.round, end: report.end, own }, Some(reply));
             }
@@ -404,7 +405,7 @@ impl Detector {
     }
 
     fn ask(&mut self, vote: Vote, round: u64, member: u64) {
-        let report = GoneReport { vote, round, end: self.log_end() };
+        let report = GoneReport { vote: vote.into(), round, end: self.log_end() };
         let peers = self.context.peers.clone();
         self.work.spawn(boxed(async move {
             let payload = Bytes::from(wire::encode(&report));
@@ -470,7 +471,7 @@ pub(crate) async fn or_never<F: Future + Unpin>(future: Option<F>) -> F::Output 
 }
 
 /// Resolves at a time that may not come.
-async fn at(due: Option<Instant>) {
+pub(crate) async fn at(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due).await,
         None => std::future::pending().await,

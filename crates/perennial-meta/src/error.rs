@@ -25,7 +25,7 @@ pub enum OpenError {
     },
     /// The directory lacks what this member has acknowledged before.
     #[error(
-        "{} has lost data this JobManager has acknowledged: {what}; restore the newest copy, or remove the directory and replace this \
+        "{} has lost data this JobManager has acknowledged: {what}; remove the directory and replace this \
          JobManager: perennial member replace NAME", path.display()
     )]
     Behind {

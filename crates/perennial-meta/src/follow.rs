@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::command::Command;
 use crate::contact::{Contact, Gone};
-use crate::detector::or_never;
+use crate::detector::{at, or_never};
+use crate::election;
 use crate::ground;
 use crate::identity::Identity;
 use crate::kv::{self, list};
@@ -65,6 +66,8 @@ pub(crate) struct Follow {
     pub(crate) fatal: watch::Sender<Option<String>>,
     /// A leader whom no quorum has acknowledged for so long stops serving, if answers do not take longer.
     pub(crate) lease: Duration,
+    /// Followers grant no vote for so long after they have heard from the leader.
+    pub(crate) election_timeout: Duration,
     /// How often the lease is looked at.
     pub(crate) tick: Duration,
     pub(crate) stop: CancellationToken,
@@ -96,6 +99,7 @@ impl Follow {
         let mut led = None;
         let mut lateness = Lateness::new(tokio::time::Instant::now());
         let mut voted = (None, tokio::time::Instant::now());
+        let mut turn_taken = None;
         loop {
             let now = metrics.borrow_watched().clone();
             if now.running_state.is_err() {
@@ -118,6 +122,12 @@ impl Follow {
             let round_trip = self.peers.round_trips.longest();
             let wait = lateness.wait().max(round_trip.silence());
             self.let_elect(voted.1, wait + self.stagger(round_trip, now.current_term));
+            let mut turn = self.turn(&now, wait, round_trip).filter(|turn| Some(*turn) != turn_taken);
+            if let Some(due) = turn.take_if(|due| *due <= tokio::time::Instant::now()) {
+                turn_taken = Some(due);
+                // An error means that openraft has stopped, which ends this loop.
+                _ = self.raft.trigger().elect(true).await;
+            }
             let silent = self.is_silent(&now, wait, round_trip);
             self.peers.set_silent(silent);
             let view = self.view_of(&now, progress, gone, wait);
@@ -169,6 +179,7 @@ impl Follow {
                 changed = self.progress.changed() => if changed.is_err() { break },
                 changed = self.gone.changed() => if changed.is_err() { break },
                 due = tick.tick() => lateness.note(due, tokio::time::Instant::now()),
+                () = at(turn) => {}
             }
         }
         if let Some((_, task)) = opening {
@@ -193,14 +204,33 @@ impl Follow {
         round_trip.stagger(rank, members.voters().count(), term)
     }
 
+    /// When this member starts a pre-vote, if it follows a leader and hears nothing more from it.
+    fn turn(
+        &self,
+        now: &RaftMetrics<TypeConfig>,
+        wait: Duration,
+        round_trip: RoundTrip,
+    ) -> Option<tokio::time::Instant> {
+        let is_following = now.state == ServerState::Follower && *self.gate.borrow() == Gate::Open;
+        let leader = now.current_leader.filter(|_| is_following)?;
+        let members = self.identity.members();
+        let rank =
+            members.voters().filter(|voter| voter.0 != leader).position(|voter| voter == self.identity.this())?;
+        Some(self.contact.last_word(leader)? + election::turn(self.election_timeout, rank, wait, round_trip)?)
+    }
+
     /// Timers elect once nothing was heard for as long as messages may travel or lie here, neither from a leader nor of a vote. That a leader's process is gone is
     /// seen by the detector, which needs no timers.
     fn let_elect(&self, voted: tokio::time::Instant, wait: Duration) {
         let heard = self.contact.age(self.identity.this().0).unwrap_or(Duration::MAX);
         // Nobody closes the gate meanwhile: whoever does forbids elections after that.
         let gate = self.gate.borrow();
-        if *gate == Gate::Open {
-            self.raft.runtime_config().elect(heard.min(voted.elapsed()) >= wait);
+        // A member that was asked to take over gets as much time as a candidate.
+        let began = self.contact.handed_over().map_or(voted, |asked| asked.max(voted));
+        let may_elect = heard.min(began.elapsed()) >= wait;
+        // Setting it wakes openraft, also without a change.
+        if *gate == Gate::Open && self.raft.runtime_config().is_elect_enabled() != may_elect {
+            self.raft.runtime_config().elect(may_elect);
         }
     }
 

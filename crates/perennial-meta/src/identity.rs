@@ -169,6 +169,7 @@ impl Identity {
     /// Whether the caller is a member of this group and means this member.
     pub(crate) fn check(&self, from: &RaftIdentity) -> Result<(), RaftRpcError> {
         if self.is_for_predecessor(from) {
+            self.check_removed(from.from)?;
             // A refusal would end the caller, whose membership is merely outdated.
             return Err(RaftRpcError::NotReady(format!("{} has replaced member {}", self.name, from.to.0)));
         }

@@ -119,6 +119,11 @@ pub(crate) trait View {
 
     /// All pairs whose key begins with `prefix`, in order of key.
     fn scan(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError>;
+
+    /// Like [`View::scan`] for a prefix of [`checkpoint`] keys, but may skip those that are no recovery points.
+    fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
+        self.scan(prefix)
+    }
 }
 
 /// A change to the map.

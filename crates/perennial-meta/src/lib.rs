@@ -19,8 +19,8 @@
 //! The peer list of the configuration founds the group; afterwards its members are those of the log (`members.rs`), and are
 //! changed one at a time (`change.rs`).
 //!
-//! Architecture invariants: only this crate names openraft and sled, and none of their types leaves it. Outside,
-//! Raft's term is the `LeaderEpoch`. `apply.rs` reads no clock and has no randomness.
+//! Architecture invariants: only this crate names openraft and sled, and none of their types leaves it or is serialized (`format.rs`).
+//! Outside, Raft's term is the `LeaderEpoch`. `apply.rs` reads no clock and has no randomness.
 //!
 //! Start with [`MetaStore`] and [`Command`]; inside, with `storage.rs` (what is on disk) and `store.rs` (what runs).
 
@@ -32,9 +32,11 @@ mod command;
 mod config;
 mod contact;
 mod detector;
+mod election;
 mod error;
 mod files;
 mod follow;
+mod format;
 mod ground;
 mod identity;
 mod inventory;

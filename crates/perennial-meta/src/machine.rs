@@ -79,7 +79,7 @@ impl Machine {
                 EntryPayload::Membership(members) => {
                     let old = std::mem::replace(&mut membership, StoredMembership::new(Some(id), members));
                     let mut changes = note_removed(&old, &membership);
-                    changes.push(put::<kv::membership::Membership>(&(), &membership));
+                    changes.push(put::<kv::membership::Membership>(&(), &(&membership).into()));
                     (Outcome::Ignored, changes)
                 }
                 EntryPayload::Normal(proposal) => {
@@ -131,17 +131,17 @@ impl Machine {
     }
 
     fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
-        if snapshot.meta != *meta {
+        let mut reader = self.snapshots.adopt(&snapshot.path, &snapshot.meta)?.reader()?;
+        if reader.meta != *meta {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a snapshot is not the one that was announced"));
         }
-        let snapshot = self.snapshots.adopt(&snapshot.path, meta)?;
-        let mut reader = snapshot.reader()?;
         self.state.install(meta.last_log_id.as_ref(), || reader.next_pair())?;
         (self.applied, self.membership) = (self.state.applied()?, self.state.membership()?);
         if let Some(cluster) = read::<kv::cluster::Cluster>(&self.state, &())? {
             self.marker.update(|marker| marker.cluster = Some(cluster))?;
         }
         self.tell()?;
+        tracing::info!(index = self.applied.map_or(0, |id| id.index), "snapshot installed");
         Ok(())
     }
 
@@ -188,8 +188,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     /// Writes the bytes here, where nothing is applied meanwhile; the slow part, making them durable, is the builder's.
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
-        Builder { snapshots: self.snapshots.clone(), written: Some(self.snapshots.write(&self.state, meta)) }
+        let (snapshots, state) = (self.snapshots.clone(), self.state.clone());
+        // On another thread, so that a large state delays no heartbeat.
+        let written = ground::spawn_blocking(move || snapshots.write(&state)).await;
+        Builder {
+            snapshots: self.snapshots.clone(),
+            written: Some(written.unwrap_or_else(|panic| Err(io::Error::other(panic)))),
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
@@ -200,7 +205,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
-        let current = self.snapshots.current()?;
+        let (snapshots, state) = (self.snapshots.clone(), self.state.clone());
+        let current = ground::spawn_blocking(move || snapshots.current_or_rewritten(&state)).await;
+        let current = current.map_err(io::Error::other)??;
         Ok(current.map(|file| openraft::Snapshot { meta: file.meta.clone(), snapshot: file }))
     }
 }

@@ -12,21 +12,21 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::SnapshotOf;
 use perennial_rpc::raft::{PayloadStream, RaftCall, RaftClientConfig, RaftRpcError};
+use perennial_types::planted::Bug;
 use perennial_types::{Incarnation, JobManagerId};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::format::{self, SnapshotHeader};
 use crate::ground::{self, RaftClient};
 use crate::identity::Identity;
 use crate::probe::RoundTrips;
-use crate::raft::{SnapshotMeta, TypeConfig, Vote};
+use crate::raft::{
+    AppendRequest, AppendResult, TransferRequest, TransferResult, TypeConfig, Vote, VoteRequest, VoteResponse,
+};
 use crate::snapshot::SnapshotFile;
 use crate::wire;
 
@@ -58,8 +58,11 @@ const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// Bytes of a snapshot sent in one message.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
-/// Time for a whole snapshot: 100 MB over a slow disk.
+/// Time for a snapshot transfer, in addition to what its size takes at [`SNAPSHOT_BYTES_PER_SECOND`].
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The slowest rate at which a snapshot is sent and installed.
+const SNAPSHOT_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Connections to all other members. Deadlines are given for a near member, and extended here by the measured round trip.
 pub(crate) struct Peers {
@@ -77,14 +80,6 @@ struct Connection {
     address: String,
     since: Instant,
     client: RaftClient,
-}
-
-/// First payload of a snapshot.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SnapshotHeader {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) bytes: u64,
 }
 
 impl Peers {
@@ -191,38 +186,41 @@ impl RaftNetworkFactory<TypeConfig> for Networks {
 }
 
 impl Network {
-    async fn ask<Q: Serialize, A: DeserializeOwned>(
+    async fn ask(&self, call: RaftCall, request: impl Serialize, deadline: Duration) -> Result<Bytes, RaftRpcError> {
+        self.peers.call(self.to, call, Bytes::from(wire::encode(&request)), deadline).await
+    }
+
+    async fn ask_for_vote(
         &self,
         call: RaftCall,
-        question: &Q,
-        deadline: Duration,
-    ) -> Result<A, RPCError<TypeConfig>> {
-        let payload = Bytes::from(wire::encode(question));
-        let answer = self.peers.call(self.to, call, payload, deadline).await;
-        answer.and_then(|bytes| wire::decode(&bytes)).map_err(rpc_error)
+        request: VoteRequest,
+        option: &RPCOption,
+    ) -> Result<VoteResponse, RPCError<TypeConfig>> {
+        let response = self.ask(call, format::VoteRequest::from(request), option.hard_ttl().max(VOTE_DEADLINE)).await;
+        response.and_then(|bytes| wire::read::<format::VoteResponse, _>(&bytes)).map_err(rpc_error)
     }
 
     async fn open_pipeline<S>(
         &self,
         mut input: S,
-    ) -> Result<BoxStream<'static, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
+    ) -> Result<BoxStream<'static, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
     where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        // openraft waits between attempts inside this stream. Opening the call before taking the first request would
-        // skip that wait, and a dead peer would make the leader spin.
+        // The call is opened only when there is something to send.
         let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
         if self.peers.is_silent() {
             return Err(silent());
         }
         let peers = self.peers.clone();
         let requests = stream::iter([first]).chain(input.take_while(move |_| std::future::ready(!peers.is_silent())));
-        let requests = requests.map(|request| Bytes::from(wire::encode(&request)));
+        let requests = requests.map(|request| Bytes::from(wire::encode(&format::AppendRequest::from(request))));
         let client = self.peers.client(self.to).map_err(rpc_error)?;
         let deadline = self.peers.round_trips.to(self.to).extend(STREAM_DEADLINE, 1);
         let opened = client.append_stream(self.peers.identity.toward(self.to), Box::pin(requests), deadline).await;
         let answers = self.peers.note(self.to, opened).map_err(rpc_error)?;
-        Ok(Box::pin(answers.map(|answer| answer.and_then(|bytes| wire::decode(&bytes)).map_err(rpc_error))))
+        let read = |bytes: Bytes| wire::read::<format::AppendResponse, _>(&bytes);
+        Ok(Box::pin(answers.map(move |answer| answer.and_then(read).map_err(rpc_error))))
     }
 }
 
@@ -231,25 +229,29 @@ impl RaftNetworkV2<TypeConfig> for Network {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
+        request: AppendRequest,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         if self.peers.is_silent() {
             return Err(silent());
         }
-        self.ask(RaftCall::Append, &request, option.hard_ttl().max(HEARTBEAT_DEADLINE)).await
+        let (previous, last, sent) = (request.prev_log_id, request.last_log_id(), Instant::now());
+        let deadline = option.hard_ttl().max(HEARTBEAT_DEADLINE);
+        let response = self.ask(RaftCall::Append, format::AppendRequest::from(request), deadline).await;
+        if Bug::LateHeartbeatsDiscarded.is_planted() && sent.elapsed() > option.hard_ttl() {
+            return Err(silent());
+        }
+        let response = response.and_then(|bytes| wire::decode::<format::HeartbeatResponse>(&bytes));
+        response.and_then(|response| Ok(response.into_result(previous, last)?)).map_err(rpc_error)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>>
     where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         match self.pipelined {
             true => Box::pin(async move { self.open_pipeline(input).await.map(|answers| answers as BoxStream<'s, _>) }),
@@ -257,20 +259,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
         }
     }
 
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(RaftCall::Vote, &request, option.hard_ttl().max(VOTE_DEADLINE)).await
+    async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
+        self.ask_for_vote(RaftCall::Vote, request, &option).await
     }
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<TypeConfig>,
+        request: VoteRequest,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(RaftCall::PreVote, &request, option.hard_ttl().max(VOTE_DEADLINE)).await
+    ) -> Result<VoteResponse, RPCError<TypeConfig>> {
+        self.ask_for_vote(RaftCall::PreVote, request, &option).await
     }
 
     async fn full_snapshot(
@@ -282,15 +280,20 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let file = snapshot.snapshot.file.try_clone().map_err(|error| NetworkError::new(&error))?;
         let bytes = file.metadata().map_err(|error| NetworkError::new(&error))?.len();
-        let header = wire::encode(&SnapshotHeader { vote, meta: snapshot.meta, bytes });
+        let header = wire::encode(&SnapshotHeader { vote: vote.into(), meta: (&snapshot.meta).into(), bytes });
+        let deadline = SNAPSHOT_DEADLINE + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
         let payloads = stream::iter([Bytes::from(header)]).chain(file_chunks(file));
         let client = self.peers.client(self.to).map_err(|error| StreamingError::from(rpc_error(error)))?;
-        let sent = client.install_snapshot(self.peers.identity.toward(self.to), Box::pin(payloads), SNAPSHOT_DEADLINE);
+        let sent = client.install_snapshot(self.peers.identity.toward(self.to), Box::pin(payloads), deadline);
         tokio::select! {
             // In this order because a simulation needs one; the two have nothing to do with each other.
             biased;
             answer = sent => {
-                let answer = self.peers.note(self.to, answer).and_then(|bytes| wire::decode(&bytes));
+                let answer = self.peers.note(self.to, answer);
+                if answer.is_ok() {
+                    tracing::info!(to = self.peers.identity.name(self.to), bytes, "snapshot sent");
+                }
+                let answer = answer.and_then(|bytes| wire::read::<format::SnapshotResponse, _>(&bytes));
                 answer.map_err(|error| StreamingError::from(rpc_error(error)))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -299,10 +302,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<TypeConfig>,
+        request: TransferRequest,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(RaftCall::TransferLeader, &request, option.hard_ttl()).await
+    ) -> Result<TransferResult, RPCError<TypeConfig>> {
+        let response =
+            self.ask(RaftCall::TransferLeader, format::TransferRequest::from(request), option.hard_ttl()).await;
+        response.and_then(|bytes| wire::read::<format::TransferResponse, _>(&bytes)).map_err(rpc_error)
     }
 
     fn backoff(&self) -> Option<Backoff> {

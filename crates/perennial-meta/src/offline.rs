@@ -240,7 +240,9 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
 fn renewed(key: &[u8], value: Vec<u8>, cluster: ClusterId, meta: &SnapshotMeta) -> Result<Option<Vec<u8>>, StateError> {
     Ok(match key.first() {
         Some(&kv::cluster::Cluster::PREFIX) => Some(kv::cluster::Cluster::encode(&cluster)),
-        Some(&kv::membership::Membership::PREFIX) => Some(kv::membership::Membership::encode(&meta.last_membership)),
+        Some(&kv::membership::Membership::PREFIX) => {
+            Some(kv::membership::Membership::encode(&(&meta.last_membership).into()))
+        }
         // Numbers begin anew, and so does what they refer to.
         Some(&kv::removed_member::RemovedMember::PREFIX) => None,
         // Those of an earlier restore.

@@ -50,9 +50,16 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, u64, BasicNode>;
+pub(crate) type Payload = alias::EntryPayloadOf<TypeConfig>;
+pub(crate) type Membership = alias::MembershipOf<TypeConfig>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
+pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
+pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
+pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
+pub(crate) type TransferResult = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
 /// The log id of a term and index.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {

@@ -163,6 +163,16 @@ impl StateReader {
         Ok(list::<kv::checkpoint::Checkpoints>(&Shared(&self.state), job.as_bytes())?)
     }
 
+    /// The same without the savepoints that were taken while the job kept running. Cheap however many of those there are.
+    pub fn recovery_points(&self, job: JobId) -> Result<Vec<CompletedCheckpoint>, ReadError> {
+        Ok(kv::checkpoint::recovery_points(&Shared(&self.state), job)?)
+    }
+
+    /// The numbers of [`StateReader::checkpoints`], without reading them.
+    pub fn checkpoint_ids(&self, job: JobId) -> Vec<perennial_types::CheckpointId> {
+        Shared(&self.state).checkpoint_ids(job)
+    }
+
     /// Checkpoints of a job whose files are to be deleted, ascending by number.
     pub fn discarded(&self, job: JobId) -> Result<Vec<DiscardedCheckpoint>, ReadError> {
         Ok(list::<kv::discarded::Discarded>(&Shared(&self.state), job.as_bytes())?)

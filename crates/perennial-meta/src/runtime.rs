@@ -6,15 +6,10 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use perennial_base::boxed;
-use perennial_types::planted::Bug;
 
 use crate::ground;
 
-/// Added to openraft's timeouts. It gives a heartbeat one heartbeat interval and a vote the shortest election timeout, and discards
-/// later responses; neither can be configured separately. With this, the deadlines of `network.rs` end these calls instead.
-const TIMEOUT_EXTENSION: Duration = Duration::from_secs(2);
-
-/// tokio's, but tasks are boxed (`perennial_base::spawn` says why), timeouts are longer, and random numbers come from [`ground`].
+/// tokio's, but tasks are boxed (`perennial_base::spawn` says why), and random numbers come from [`ground`].
 pub(crate) struct Runtime(TokioRuntime);
 
 impl fmt::Debug for Runtime {
@@ -53,8 +48,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        let extension = if Bug::LateHeartbeatsDiscarded.is_planted() { Duration::ZERO } else { TIMEOUT_EXTENSION };
-        TokioRuntime::timeout(duration.saturating_add(extension), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

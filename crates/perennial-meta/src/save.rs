@@ -42,11 +42,8 @@ impl MetaStore {
                     return Err(store(format!("no snapshot was written within {} s", SNAPSHOT_DEADLINE.as_secs())));
                 }
             }
-            let snapshots = self.inner.snapshots.clone();
-            let current = ground::spawn_blocking(move || snapshots.current()).await;
-            let current =
-                current.map_err(|error| store(error.to_string()))?.map_err(|error| store(error.to_string()))?;
-            let file = current.ok_or_else(|| store("there is no snapshot".to_owned()))?.file;
+            let current = self.inner.raft.get_snapshot().await.map_err(|error| store(error.to_string()))?;
+            let file = current.ok_or_else(|| store("there is no snapshot".to_owned()))?.snapshot.file;
             let size = file.metadata().map_err(|error| store(error.to_string()))?.len();
             Ok(SnapshotContent { size, bytes: chunks(file) })
         })

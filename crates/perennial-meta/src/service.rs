@@ -1,6 +1,4 @@
 //! The side that is called: checks who calls, then lets openraft answer.
-//!
-//! Two of openraft's responses are corrected here: a heartbeat does not wait for the disk, and a snapshot does.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -8,9 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::AppendError;
 use perennial_base::BoxFuture;
 use perennial_rpc::raft::{PayloadStream, RaftCall, RaftGateway, RaftIdentity, RaftRpcError};
 use serde::Serialize;
@@ -20,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 use crate::admission::{Greeting, Seen, Welcome, judge};
 use crate::contact::Contact;
 use crate::detector::{DetectorHandle, GoneReport};
+use crate::format::{self, SnapshotHeader};
 use crate::ground;
 use crate::identity::Identity;
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::marker::{Floor, MarkerFile};
 use crate::members::Members;
-use crate::network::SnapshotHeader;
-use crate::raft::TypeConfig;
+use crate::raft::{AppendRequest, SnapshotMeta, TransferRequest, TypeConfig, VoteRequest};
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::wire;
 
@@ -86,10 +82,10 @@ impl RaftGateway for Handle {
             let answers = service.raft.stream_append(requests);
             let contact = service.contact.clone();
             let answers = answers.map(move |answer| {
-                if answer.as_ref().is_ok_and(|appended| !matches!(appended, Err(StreamAppendError::HigherVote(_)))) {
+                if answer.as_ref().is_ok_and(|appended| !matches!(appended, Err(AppendError::HigherVote(_)))) {
                     contact.heard(from.from.0);
                 }
-                answer.map(|answer| encoded(&answer)).map_err(stopped)
+                answer.map(|answer| encoded(&format::AppendResponse::from(answer))).map_err(stopped)
             });
             // A pipeline without requests would outlive openraft, and hold up the end of the RPC server.
             Ok(Box::pin(answers.take_until(service.stop.clone().cancelled_owned())) as PayloadStream)
@@ -147,28 +143,28 @@ impl Service {
                 Ok(Bytes::new())
             }
             RaftCall::Vote => {
-                let request: VoteRequest<TypeConfig> = wire::decode(&payload)?;
-                self.raft.vote(request).await.map(|answer| encoded(&answer)).map_err(stopped)
+                let response = self.raft.vote(self.vote_request(&payload).await?).await.map_err(stopped)?;
+                Ok(encoded(&format::VoteResponse::from(response)))
             }
             RaftCall::PreVote => {
-                let request: VoteRequest<TypeConfig> = wire::decode(&payload)?;
-                self.raft.pre_vote(request).await.map(|answer| encoded(&answer)).map_err(stopped)
+                let response = self.raft.pre_vote(self.vote_request(&payload).await?).await.map_err(stopped)?;
+                Ok(encoded(&format::VoteResponse::from(response)))
             }
             RaftCall::Append => {
-                let request: AppendEntriesRequest<TypeConfig> = wire::decode(&payload)?;
-                check_entries(&request)?;
-                let answer = self.heartbeat(request).await?;
-                if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                let request = wire::read::<format::AppendRequest, _>(&payload)?;
+                let result = self.raft.append_entries(request).await.map_err(stopped)?;
+                if !matches!(result, Err(AppendError::HigherVote(_))) {
                     self.contact.heard(from.from.0);
                 }
-                Ok(encoded(&answer))
+                Ok(encoded(&format::HeartbeatResponse::from(result)))
             }
             RaftCall::TransferLeader => {
-                let request: TransferLeaderRequest<TypeConfig> = wire::decode(&payload)?;
+                let request = wire::read::<format::TransferRequest, TransferRequest>(&payload)?;
                 if *request.to_node_id() == self.identity.this().0 {
                     self.contact.asked_to_lead(request.from_leader().leader_id().term);
                 }
-                self.raft.handle_transfer_leader(request).await.map(|answer| encoded(&answer)).map_err(stopped)
+                let result = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+                Ok(encoded(&format::TransferResponse::from(result)))
             }
             RaftCall::LeaderGone => {
                 let report: GoneReport = wire::decode(&payload)?;
@@ -177,24 +173,10 @@ impl Service {
         }
     }
 
-    /// Answers a single append, which leaders send only as a heartbeat.
-    ///
-    /// openraft responds when all earlier appends are durable, so slow disks of followers would end the leadership. A heartbeat
-    /// acknowledges no entries. It confirms that this member has not voted in a later term, which is known without the disk.
-    async fn heartbeat(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftRpcError> {
-        let vote = request.vote;
-        // A log that lacks what it has acknowledged has to be reported as a conflict.
-        let is_plain = request.entries.is_empty() && self.log.last().is_ok_and(|last| request.prev_log_id <= last);
-        let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
-        tokio::select! {
-            // openraft handles both in this order, so the heartbeat has renewed the lease when the vote is read.
-            biased;
-            answer = self.raft.append_entries(request) => answer.map_err(stopped),
-            Ok(true) = follows, if is_plain => Ok(AppendEntriesResponse::Success),
-        }
+    async fn vote_request(&self, payload: &[u8]) -> Result<VoteRequest, RaftRpcError> {
+        let request: format::VoteRequest = wire::decode(payload)?;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        Ok(request.received_with(own)?)
     }
 
     /// Answers a greeting: remembers the caller's directory, or refuses one that has forgotten something.
@@ -248,8 +230,9 @@ impl Service {
         let first = payloads.next().await;
         let first = first.ok_or_else(|| RaftRpcError::Malformed("a snapshot without a header".to_owned()))??;
         let header: SnapshotHeader = wire::decode(&first)?;
+        let (vote, meta) = (header.vote.try_into()?, SnapshotMeta::try_from(header.meta)?);
         let io = |error: std::io::Error| RaftRpcError::NotReady(format!("could not store a snapshot: {error}"));
-        let (path, file) = self.snapshots.incoming().map_err(io)?;
+        let (path, file) = self.snapshots.temporary().map_err(io)?;
         let incoming = Incoming(path);
         let mut file = Some(file);
         let mut received = 0;
@@ -270,17 +253,19 @@ impl Service {
         });
         let checked = checked.await.map_err(|error| io(std::io::Error::other(error)))?;
         let snapshot = checked.map_err(|error| RaftRpcError::Malformed(format!("a snapshot is damaged: {error}")))?;
-        if snapshot.meta != header.meta {
+        if snapshot.meta != meta {
             return Err(RaftRpcError::Malformed("a snapshot is not the one its header announces".to_owned()));
         }
-        let snapshot = openraft::Snapshot { meta: header.meta, snapshot };
-        let installed = self.raft.install_full_snapshot(header.vote, snapshot).await;
-        drop(incoming);
-        let answer = installed.map_err(stopped)?;
+        let snapshot = openraft::Snapshot { meta, snapshot };
+        let raft = self.raft.clone();
+        // A task of its own: if the call is cancelled, openraft still installs the file, which must exist until then.
+        let installed = perennial_base::spawn(async move {
+            let _incoming = incoming;
+            raft.install_full_snapshot(vote, snapshot).await
+        });
+        let answer = installed.await.map_err(stopped)?.map_err(stopped)?;
         self.contact.heard(from.from.0);
-        // If the log already has the snapshot's entries, openraft skips it and responds at once, although they may not be durable yet.
-        self.log.sync().await.map_err(stopped)?;
-        Ok(encoded(&answer))
+        Ok(encoded(&format::SnapshotResponse::from(answer)))
     }
 }
 
@@ -307,15 +292,9 @@ fn stopped(error: impl std::fmt::Display) -> RaftRpcError {
 }
 
 /// The requests of a pipeline. It ends at the first that cannot be read, which is logged.
-fn decoded(
-    peer: String,
-    requests: PayloadStream,
-) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
+fn decoded(peer: String, requests: PayloadStream) -> impl Stream<Item = AppendRequest> + Send + 'static {
     requests.scan((), move |(), payload| {
-        let request = payload.and_then(|payload| {
-            let request: AppendEntriesRequest<TypeConfig> = wire::decode(&payload)?;
-            check_entries(&request).map(|()| request)
-        });
+        let request = payload.and_then(|payload| wire::read::<format::AppendRequest, _>(&payload));
         let request = match request {
             Ok(request) => Some(request),
             Err(error @ RaftRpcError::Malformed(_)) => {
@@ -327,17 +306,4 @@ fn decoded(
         };
         std::future::ready(request)
     })
-}
-
-/// openraft asserts that entries follow each other; a caller is not believed.
-pub(crate) fn check_entries(request: &AppendEntriesRequest<TypeConfig>) -> Result<(), RaftRpcError> {
-    let mut next = request.prev_log_id.map_or(0, |id| id.index.saturating_add(1));
-    for entry in &request.entries {
-        if entry.log_id.index != next {
-            let text = format!("an append has entry {} where {next} is due", entry.log_id.index);
-            return Err(RaftRpcError::Malformed(text));
-        }
-        next = next.saturating_add(1);
-    }
-    Ok(())
 }

@@ -6,24 +6,27 @@
 //! | Part | Layout, numbers big-endian |
 //! | --- | --- |
 //! | magic | `PSNP`, version byte |
-//! | header | length (4 bytes), postcard of openraft's `SnapshotMeta` |
+//! | header | length (4 bytes), postcard of [`format::SnapshotMeta`] |
 //! | pair, repeated | key length + 1 (4 bytes), value length (4 bytes), key, value |
 //! | end | 0 (4 bytes), CRC-32 of everything before it (4 bytes) |
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::error::OpenError;
 use crate::files;
+use crate::format;
 use crate::kv::StateError;
 use crate::raft::{SnapshotMeta, term_of};
 use crate::state::StateDb;
 
 const MAGIC: [u8; 5] = *b"PSNP\x01";
 
-/// Longest header, key or value that is believed: the largest command with room to spare.
-const PART_BYTES_MAX: usize = 16 << 20;
+/// A length is read before the checksum is known, so it reserves no more memory than this.
+const PREALLOCATED_BYTES_MAX: usize = 1 << 20;
 
 /// A whole snapshot file, checked when it was opened.
 #[derive(Debug)]
@@ -40,6 +43,10 @@ pub(crate) struct SnapshotFile {
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
+    /// Whether a snapshot was in place at any time, so that the log may have been purged up to it.
+    is_required: Arc<AtomicBool>,
+    /// Numbers the temporary files. A name is never reused, because files are renamed and removed by path.
+    temporaries: Arc<AtomicU64>,
 }
 
 /// A snapshot whose bytes are written but neither durable nor in place.
@@ -55,7 +62,7 @@ impl SnapshotDir {
     pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
         let created = std::fs::create_dir_all(dir);
         created.map_err(|source| OpenError::io("create", dir, source))?;
-        let snapshots = Self { dir: dir.to_owned() };
+        let snapshots = Self { dir: dir.to_owned(), is_required: Arc::default(), temporaries: Arc::default() };
         let cleaned = snapshots.remove_but(&snapshots.newest().map_err(|source| OpenError::io("read", dir, source))?);
         cleaned.map_err(|source| OpenError::io("clean", dir, source))?;
         Ok(snapshots)
@@ -63,10 +70,30 @@ impl SnapshotDir {
 
     /// The newest file, checked from end to end.
     pub(crate) fn current(&self) -> io::Result<Option<SnapshotFile>> {
-        match self.newest()? {
-            Some(path) => SnapshotFile::open(path).map(Some),
-            None => Ok(None),
+        while let Some(path) = self.newest()? {
+            match SnapshotFile::open(path.clone()) {
+                // A newer snapshot has replaced it since the listing.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && self.newest()? != Some(path) => {}
+                opened => return opened.inspect(|_| self.is_required.store(true, Ordering::Relaxed)).map(Some),
+            }
         }
+        Ok(None)
+    }
+
+    /// The same, but a file that is damaged or has vanished is replaced by a snapshot of the state, which must not change meanwhile.
+    /// Fails if the state lacks entries of that file.
+    pub(crate) fn current_or_rewritten(&self, state: &StateDb) -> io::Result<Option<SnapshotFile>> {
+        let error = match self.current() {
+            Ok(None) if self.is_required.load(Ordering::Relaxed) => io::ErrorKind::NotFound.into(),
+            Ok(current) => return Ok(current),
+            Err(error) => error,
+        };
+        let last_index = self.last_index()?;
+        if state.applied()?.is_none_or(|applied| applied.index < last_index) {
+            return Err(error);
+        }
+        tracing::warn!(dir = %self.dir.display(), %error, "the metadata snapshot is unreadable and is written again from the applied state");
+        self.finish(&self.write(state)?).map(Some)
     }
 
     /// Path of the newest file.
@@ -91,7 +118,8 @@ impl SnapshotDir {
     }
 
     /// Writes the whole state beside its place. The state must not change meanwhile.
-    pub(crate) fn write(&self, state: &StateDb, meta: SnapshotMeta) -> io::Result<Unfinished> {
+    pub(crate) fn write(&self, state: &StateDb) -> io::Result<Unfinished> {
+        let meta = SnapshotMeta { last_log_id: state.applied()?, last_membership: state.membership()? };
         self.write_pairs(meta, |put| state.each(put))
     }
 
@@ -101,10 +129,10 @@ impl SnapshotDir {
         meta: SnapshotMeta,
         pairs: impl FnOnce(&mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<Unfinished> {
-        let temporary = self.path_of(&meta).with_extension("writing");
-        let mut out = Checked::new(BufWriter::new(File::create(&temporary)?));
+        let (temporary, file) = self.temporary()?;
+        let mut out = Checked::new(BufWriter::new(file));
         out.write_all(&MAGIC)?;
-        let header = postcard::to_stdvec(&meta).map_err(io::Error::other)?;
+        let header = postcard::to_stdvec(&format::SnapshotMeta::from(&meta)).map_err(io::Error::other)?;
         out.write_all(&length(header.len())?)?;
         out.write_all(&header)?;
         pairs(&mut |key, value| {
@@ -126,33 +154,32 @@ impl SnapshotDir {
         self.adopt(&unfinished.temporary, &unfinished.meta)
     }
 
-    /// A file to receive a snapshot into. A new one each time, for transfers can overlap.
-    pub(crate) fn incoming(&self) -> io::Result<(PathBuf, File)> {
-        for number in 0_u32.. {
-            let path = self.dir.join(format!("{number}.incoming"));
-            match File::create_new(&path) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                created => return created.map(|file| (path, file)),
-            }
-        }
-        Err(io::Error::other("no free name for an incoming snapshot"))
+    /// A new file to write or receive a snapshot into. Several can be in progress, also for the same entry.
+    pub(crate) fn temporary(&self) -> io::Result<(PathBuf, File)> {
+        let path = self.dir.join(format!("{}.tmp", self.temporaries.fetch_add(1, Ordering::Relaxed)));
+        File::create_new(&path).map(|file| (path, file))
     }
 
-    /// Puts a checked and synced file into its place, as the only one.
+    /// Puts a checked and synced file into its place, and removes all but the newest.
     pub(crate) fn adopt(&self, path: &Path, meta: &SnapshotMeta) -> io::Result<SnapshotFile> {
-        let place = self.path_of(meta);
+        // Opened first: a newer snapshot may have been finished meanwhile, and this one is then removed below.
+        let (opened, place) = (File::open(path)?, self.path_of(meta));
         if path != place {
             std::fs::rename(path, &place)?;
             files::sync_parent(&place)?;
         }
+        self.is_required.store(true, Ordering::Relaxed);
         let newest = self.newest()?;
         for file in self.files()? {
-            let older = file.extension().is_some_and(|extension| extension == "snapshot");
-            if older && Some(&file) != newest.as_ref() {
-                std::fs::remove_file(&file)?;
+            if file.extension().is_some_and(|extension| extension == "snapshot") && Some(&file) < newest.as_ref() {
+                // Another thread may be removing the same file.
+                match std::fs::remove_file(&file) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
             }
         }
-        Ok(SnapshotFile { file: File::open(&place)?, path: place, meta: meta.clone() })
+        Ok(SnapshotFile { file: opened, path: place, meta: meta.clone() })
     }
 
     fn path_of(&self, meta: &SnapshotMeta) -> PathBuf {
@@ -212,7 +239,9 @@ impl<R: Read> SnapshotReader<R> {
             return Err(damaged("it is no snapshot of a version this build reads"));
         }
         let header = input.part()?.ok_or_else(|| damaged("its header is empty"))?;
-        let meta = postcard::from_bytes(&header).map_err(|error| damaged(format!("its header: {error}")))?;
+        let invalid = |error: &dyn std::fmt::Display| damaged(format!("its header: {error}"));
+        let meta: format::SnapshotMeta = postcard::from_bytes(&header).map_err(|error| invalid(&error))?;
+        let meta = SnapshotMeta::try_from(meta).map_err(|error| invalid(&error))?;
         Ok(Self { input, meta })
     }
 
@@ -261,12 +290,12 @@ impl<R: Read> Checked<R> {
         if length == 0 { Ok(None) } else { self.read_part(length).map(Some) }
     }
 
+    /// Allocates only for bytes that exist, so a damaged length needs no limit, and whatever can be written can be read.
     fn read_part(&mut self, length: u32) -> io::Result<Vec<u8>> {
-        if length as usize > PART_BYTES_MAX {
-            return Err(damaged(format!("it has a part of {length} bytes")));
+        let mut bytes = Vec::with_capacity((length as usize).min(PREALLOCATED_BYTES_MAX));
+        if self.inner.by_ref().take(length.into()).read_to_end(&mut bytes)? < length as usize {
+            return Err(damaged("it ends early"));
         }
-        let mut bytes = vec![0; length as usize];
-        self.inner.read_exact(&mut bytes).map_err(cut_short)?;
         self.crc.update(&bytes);
         Ok(bytes)
     }
@@ -287,5 +316,37 @@ fn cut_short(error: io::Error) -> io::Error {
 impl From<StateError> for io::Error {
     fn from(error: StateError) -> Self {
         io::Error::other(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::log_id;
+
+    fn write(snapshots: &SnapshotDir, index: u64, value: &[u8]) -> Unfinished {
+        let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), ..SnapshotMeta::default() };
+        snapshots.write_pairs(meta, |put| put(b"key", value)).unwrap()
+    }
+
+    #[test]
+    fn a_large_value_is_read_and_a_damaged_length_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (snapshots, value) = (SnapshotDir::open(dir.path()).unwrap(), vec![7; 17 << 20]);
+        let path = snapshots.finish(&write(&snapshots, 1, &value)).unwrap().path;
+        let read = snapshots.current().unwrap().unwrap().reader().unwrap().next_pair().unwrap();
+        assert!(read == Some((b"key".to_vec(), value)));
+        std::fs::write(path, [&MAGIC[..], &[0xff; 8]].concat()).unwrap();
+        assert_eq!(snapshots.current().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[test]
+    fn snapshots_may_be_finished_in_any_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = SnapshotDir::open(dir.path()).unwrap();
+        for unfinished in [2, 1, 2].map(|index| write(&snapshots, index, b"value")) {
+            snapshots.finish(&unfinished).unwrap();
+        }
+        assert_eq!((snapshots.last_index().unwrap(), snapshots.files().unwrap().len()), (2, 1));
     }
 }

@@ -13,6 +13,7 @@
 //! ```
 //! A crash loses the newest of them from the tree, and the next start applies these entries of the log again.
 
+mod checkpoint_index;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -20,10 +21,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use perennial_types::{CheckpointId, JobId};
+
 use crate::error::OpenError;
 use crate::ground;
 use crate::kv::{self, Change, Kind, Pair, StateError, View, delete, put, read};
 use crate::raft::{LogId, StoredMembership, log_id, term_of};
+use checkpoint_index::CheckpointIndex;
 pub(crate) use tree::{Tree, open as open_sled};
 
 /// Key-value pairs written in one batch while a snapshot is installed.
@@ -62,6 +66,8 @@ struct Unwritten {
     fresh: Changes,
     /// Those on their way into the tree.
     writing: Arc<Changes>,
+    /// Covers the tree too. Under the same lock as the changes, so that readers see both or neither.
+    checkpoints: CheckpointIndex,
 }
 
 impl Unwritten {
@@ -120,7 +126,10 @@ impl StateDb {
 
     /// The membership in force at the last entry applied.
     pub(crate) fn membership(&self) -> Result<StoredMembership, StateError> {
-        Ok(read::<kv::membership::Membership>(self, &())?.unwrap_or_default())
+        let Some(stored) = read::<kv::membership::Membership>(self, &())? else {
+            return Ok(StoredMembership::default());
+        };
+        StoredMembership::try_from(stored).map_err(|error| StateError(error.to_string()))
     }
 
     /// Nothing pending.
@@ -160,6 +169,7 @@ impl StateDb {
             if key == kv::applied::Applied::key(&()) {
                 continue;
             }
+            self.unwritten_mut().checkpoints.update(&key, Some(&value));
             batch.push(Change::Put(key, value));
             if batch.len() == INSTALL_BATCH {
                 self.write(std::mem::take(&mut batch))?;
@@ -242,6 +252,7 @@ impl Pending<'_> {
     pub(crate) fn write(self, id: &LogId) -> Result<(), StateError> {
         let full = {
             let mut unwritten = self.state.unwritten_mut();
+            self.changes.iter().for_each(|(key, value)| unwritten.checkpoints.update(key, value.as_deref()));
             unwritten.fresh.extend(self.changes);
             unwritten.fresh.extend(changes([put_applied(id)]));
             unwritten.fresh.len() > self.state.inner.tree.unwritten_max()
@@ -261,6 +272,10 @@ impl View for Pending<'_> {
     fn scan(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
         Ok(overlay(prefix, &self.changes, self.state.scan(prefix)?))
     }
+
+    fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
+        Ok(overlay(prefix, &self.changes, self.state.scan_recovery_points(prefix)?))
+    }
 }
 
 impl View for StateDb {
@@ -277,6 +292,15 @@ impl View for StateDb {
         let unwritten = self.unwritten();
         Ok(unwritten.over(prefix, self.inner.tree.scan(prefix)?))
     }
+
+    fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
+        let (unwritten, mut pairs) = (self.unwritten(), Vec::new());
+        for key in unwritten.checkpoints.recovery_points(prefix) {
+            let value = unwritten.get(key).map_or_else(|| self.inner.tree.get(key), |changed| Ok(changed.clone()))?;
+            pairs.extend(value.map(|value| (key.clone(), value)));
+        }
+        Ok(pairs)
+    }
 }
 
 /// A [`View`] for readers: waits while a snapshot is installed.
@@ -291,6 +315,20 @@ impl View for Shared<'_> {
     fn scan(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
         let _whole = self.0.inner.installing.read().unwrap_or_else(PoisonError::into_inner);
         self.0.scan(prefix)
+    }
+
+    fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
+        let _whole = self.0.inner.installing.read().unwrap_or_else(PoisonError::into_inner);
+        self.0.scan_recovery_points(prefix)
+    }
+}
+
+impl Shared<'_> {
+    /// The numbers of a job's checkpoints and savepoints, ascending, without reading any of them.
+    pub(crate) fn checkpoint_ids(&self, job: JobId) -> Vec<CheckpointId> {
+        let _whole = self.0.inner.installing.read().unwrap_or_else(PoisonError::into_inner);
+        let prefix = kv::checkpoint::prefix(job);
+        self.0.unwritten().checkpoints.all(&prefix).filter_map(|key| kv::checkpoint::id_in(key)).collect()
     }
 }
 
@@ -332,7 +370,8 @@ fn open_checked(dir: &Path) -> Result<StateDb, String> {
     };
     let mut pairs = 0_usize;
     state
-        .each::<StateError>(|_, _| {
+        .each::<StateError>(|key, value| {
+            state.unwritten_mut().checkpoints.update(key, Some(value));
             pairs += 1;
             Ok(())
         })

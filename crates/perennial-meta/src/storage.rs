@@ -84,7 +84,7 @@ impl Storage {
         let marker = Arc::new(marker);
         let directory = if marker.get().admitted { Directory::Returning } else { Directory::New };
         let log = LogStore::open(&dir.join("log"), marker.clone())?;
-        let snapshots = open_snapshots(&dir.join("snapshot"), &log)?;
+        let (snapshots, damage) = open_snapshots(&dir.join("snapshot"), &log)?;
         let now = position(&log, &snapshots).map_err(|source| OpenError::io("read", &dir, source))?;
         let floor = marker.get().floor;
         if !floor.admits(now) {
@@ -95,6 +95,12 @@ impl Storage {
             return Err(OpenError::Behind { path: dir, what });
         }
         let state = open_state(&dir.join("state"), &marker, now)?;
+        if let Some(damage) = damage
+            && let Err(error) = snapshots.current_or_rewritten(&state)
+        {
+            tracing::warn!(%error, "the metadata snapshot cannot be written again from the state");
+            return Err(damage);
+        }
         Ok(Self { marker, log, snapshots, state, directory, lock })
     }
 }
@@ -191,11 +197,11 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
     Ok(file)
 }
 
-/// A damaged snapshot is only needed when the log no longer reaches back to its first entry.
-fn open_snapshots(dir: &Path, log: &LogStore) -> Result<SnapshotDir, OpenError> {
+/// A damaged snapshot is only needed when the log no longer reaches back to its first entry; the damage is then returned.
+fn open_snapshots(dir: &Path, log: &LogStore) -> Result<(SnapshotDir, Option<OpenError>), OpenError> {
     let snapshots = SnapshotDir::open(dir)?;
     let error = match snapshots.current() {
-        Ok(_) => return Ok(snapshots),
+        Ok(_) => return Ok((snapshots, None)),
         Err(error) => error,
     };
     let path = snapshots.newest().ok().flatten().unwrap_or_else(|| PathBuf::from(dir));
@@ -204,11 +210,11 @@ fn open_snapshots(dir: &Path, log: &LogStore) -> Result<SnapshotDir, OpenError> 
         return Err(OpenError::io("read", &path, error));
     }
     if log.is_purged() {
-        return Err(OpenError::Damaged { path, what: error.to_string() });
+        return Ok((snapshots, Some(OpenError::Damaged { path, what: error.to_string() })));
     }
     tracing::warn!(path = %path.display(), %error, "a damaged snapshot is dropped; the log holds all of it");
     std::fs::remove_file(&path).map_err(|source| OpenError::io("remove", &path, source))?;
-    Ok(snapshots)
+    Ok((snapshots, None))
 }
 
 /// A state of another cluster, or ahead of log and snapshot, is not theirs.

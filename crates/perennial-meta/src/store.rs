@@ -10,7 +10,7 @@ use openraft::errors::{
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::raft::{ClientWriteResponse, ReadPolicy};
 use openraft::{Instant as _, ServerState, SnapshotPolicy};
-use perennial_base::{BoxFuture, DiskGate, unix_ms};
+use perennial_base::{BoxFuture, DiskGate, boxed, unix_ms};
 use perennial_rpc::raft::{RaftService, raft_service};
 use perennial_types::{ClusterId, JobManagerId, LeaderEpoch};
 use tokio::sync::{mpsc, watch};
@@ -40,7 +40,6 @@ use crate::reader::StateReader;
 use crate::round_trip::warning_threshold;
 use crate::service::{Gate, Handle, Raft, Service};
 use crate::silence::{Patience, Silence};
-use crate::snapshot::SnapshotDir;
 use crate::state::StateDb;
 use crate::storage::{Storage, position};
 use crate::trim;
@@ -151,10 +150,10 @@ pub(crate) struct Inner {
     pub(crate) marker: Arc<MarkerFile>,
     /// Held while the members or the leader are changed on demand: one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) contact: Arc<Contact>,
     service: Handle,
     meters: Arc<Meters>,
     log: LogStore,
-    pub(crate) snapshots: SnapshotDir,
     pub(crate) state: StateDb,
     view: watch::Receiver<LeadershipView>,
     beginning: watch::Receiver<Option<Beginning>>,
@@ -253,7 +252,7 @@ impl MetaStore {
     ///
     /// openraft's lease is fixed, and with a long round trip it expires shortly before each heartbeat response renews it.
     pub(crate) async fn with_lease<'a>(&self, propose: impl Fn() -> BoxFuture<'a, Proposed>) -> Proposed {
-        let (mut metrics, mut view) = (self.inner.raft.metrics(), self.leadership());
+        let (mut metrics, view) = (self.inner.raft.metrics(), self.leadership());
         let serving = view.borrow().serving;
         loop {
             let acknowledged = metrics.borrow_watched().last_quorum_acked;
@@ -266,11 +265,10 @@ impl MetaStore {
                 return proposed;
             }
             while metrics.borrow_and_update().last_quorum_acked == acknowledged {
-                tokio::select! {
-                    // First, so that nothing is proposed again after the leadership has ended.
-                    biased;
-                    _ = view.wait_for(|view| view.serving != serving) => return proposed,
-                    changed = metrics.changed() => if changed.is_err() { return proposed },
+                // The view is polled: its channel wakes several writers in random order, which the simulation cannot repeat.
+                let changed = tokio::time::timeout(self.inner.config.heartbeat_interval, metrics.changed()).await;
+                if matches!(changed, Ok(Err(_))) || view.borrow().serving != serving {
+                    return proposed;
                 }
             }
         }
@@ -394,7 +392,7 @@ impl MetaStore {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
-            return self.inner.service.0.contact.age(self.this().0);
+            return self.inner.contact.age(self.this().0);
         }
         // Alone, it is the quorum.
         match self.inner.identity.members().is_sole_voter(self.this()) {
@@ -584,9 +582,10 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         gone: gone_sender,
         stop: stop.clone(),
     });
-    perennial_base::spawn(detector.run());
-    // A follower stands for election after the longest timeout without the leader and then at least the shortest:
-    // before that nobody else can have been elected.
+    let spawn = |task| supervise(task, fatal_sender.clone());
+    spawn(boxed(detector.run()));
+    // A leader serves a little longer than followers wait for it: a late acknowledgement then costs no restart of its JobMasters.
+    // Fences and read barriers keep that safe.
     let lease = config.election_timeout_max + config.election_timeout_min;
     let follow = Follow {
         raft: raft.clone(),
@@ -610,14 +609,15 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         beginning: beginning_sender,
         fatal: fatal_sender.clone(),
         lease,
+        election_timeout: config.election_timeout_max,
         tick: config.heartbeat_interval,
         stop: stop.clone(),
     };
-    perennial_base::spawn(follow.run());
-    perennial_base::spawn(probe::run(peers.clone(), stop.clone()));
-    perennial_base::spawn(settle(state.clone(), fatal_sender.clone(), stop.clone()));
-    perennial_base::spawn(note(log.clone(), fatal_sender.clone(), stop.clone()));
-    perennial_base::spawn(trim::run(raft.clone(), log.clone(), snapshots.clone(), stop.clone()));
+    spawn(boxed(follow.run()));
+    spawn(boxed(probe::run(peers.clone(), stop.clone())));
+    spawn(boxed(settle(state.clone(), fatal_sender.clone(), stop.clone())));
+    spawn(boxed(note(log.clone(), fatal_sender.clone(), stop.clone())));
+    spawn(boxed(trim::run(raft.clone(), log.clone(), snapshots.clone(), stop.clone())));
     let joining = Joining {
         raft: raft.clone(),
         config: config.clone(),
@@ -625,7 +625,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         peers: peers.clone(),
         marker: marker.clone(),
         gate: gate_sender,
-        fatal: fatal_sender,
+        fatal: fatal_sender.clone(),
     };
     let position = {
         let (log, snapshots) = (log.clone(), snapshots.clone());
@@ -633,22 +633,22 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
     };
     // One decision at a time: the next round of greetings waits until the last one was acted upon.
     let (decided, mut decisions) = mpsc::channel(1);
-    perennial_base::spawn(greet_all(identity.clone(), peers.clone(), marker.clone(), directory, position, decided));
+    spawn(boxed(greet_all(identity.clone(), peers.clone(), marker.clone(), directory, position, decided)));
     let stopped = stop.clone();
-    perennial_base::spawn(async move {
+    spawn(boxed(async move {
         while let Some(Some(decision)) = stopped.run_until_cancelled(decisions.recv()).await {
             joining.decided(decision).await;
         }
-    });
+    }));
     let receiving = Arc::default();
     let service = Service {
         raft: raft.clone(),
         identity: identity.clone(),
         marker: marker.clone(),
         log: log.clone(),
-        snapshots: snapshots.clone(),
+        snapshots,
         gate,
-        contact,
+        contact: contact.clone(),
         detector: detector_handle,
         stop: stop.clone(),
         receiving,
@@ -663,10 +663,10 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         peers,
         marker,
         changing,
+        contact,
         service,
         meters,
         log,
-        snapshots,
         state,
         view,
         beginning,
@@ -678,6 +678,18 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         runtime,
         _lock: lock,
     })
+}
+
+/// Starts a task of the store. If it panics, the member fails.
+fn supervise(task: BoxFuture<'static, ()>, fatal: watch::Sender<Option<String>>) {
+    let running = perennial_base::spawn(task);
+    perennial_base::spawn(async move {
+        if let Err(error) = running.await
+            && error.is_panic()
+        {
+            fatal.send_replace(Some(format!("the metadata store has failed: {error}")));
+        }
+    });
 }
 
 /// Writes what is applied into the state's tree, for many entries together.
@@ -770,8 +782,8 @@ impl Joining {
                          replace {name}. It joins at its next start"
                     ),
                     false => format!(
-                        "{reason}; this JobManager must not take part with the data directory {dir}: restore the newest copy of it, or \
-                         remove it and replace this JobManager: perennial member replace {name}"
+                        "{reason}; this JobManager must not take part with the data directory {dir}: remove it and \
+                         replace this JobManager: perennial member replace {name}"
                     ),
                 };
                 self.fatal.send_replace(Some(reason));

@@ -111,7 +111,9 @@ fn kept(places: &Places, state: &StateReader, job: JobId) -> Result<Kept, Cannot
     let mut kept = Kept::default();
     let in_flight = state.checkpoint_head(job)?.map(|head| head.in_flight).unwrap_or_default();
     kept.checkpoints.extend(in_flight.iter().map(|reserved| reserved.id));
-    for completed in state.checkpoints(job)? {
+    kept.checkpoints.extend(state.checkpoint_ids(job));
+    for completed in state.recovery_points(job)? {
+        // It may have been completed since the numbers were read.
         kept.checkpoints.insert(completed.id);
         // A savepoint stands alone.
         if !completed.kind.is_savepoint() {

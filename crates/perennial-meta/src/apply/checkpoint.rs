@@ -60,7 +60,7 @@ pub(super) fn complete(view: &impl View, job: JobId, completed: CompletedCheckpo
         let outcome = SnapshotOutcome::Completed { checkpoint: id, location: completed.location.clone() };
         changes.extend(snapshot_request::settle(view, job, request, outcome)?);
     }
-    let mut kept = list::<kv::checkpoint::Checkpoints>(view, job.as_bytes())?;
+    let mut kept = kv::checkpoint::recovery_points(view, job)?;
     kept.push(completed.clone());
     kept.retain(|checkpoint| !checkpoint.kind.is_savepoint());
     kept.sort_by_key(|checkpoint| checkpoint.id);

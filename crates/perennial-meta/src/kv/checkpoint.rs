@@ -4,7 +4,7 @@
 
 use perennial_types::{CheckpointId, JobId};
 
-use super::Kind;
+use super::{Kind, StateError, View};
 use crate::record::CompletedCheckpoint;
 
 /// See the module.
@@ -20,6 +20,24 @@ impl Kind for Checkpoints {
         bytes.extend_from_slice(job.as_bytes());
         bytes.extend_from_slice(&checkpoint.0.to_be_bytes());
     }
+}
+
+/// What the keys of a job begin with.
+pub(crate) fn prefix(job: JobId) -> Vec<u8> {
+    [&[Checkpoints::PREFIX][..], job.as_bytes()].concat()
+}
+
+/// The number in a key.
+pub(crate) fn id_in(key: &[u8]) -> Option<CheckpointId> {
+    key.last_chunk().map(|id| CheckpointId(u64::from_be_bytes(*id)))
+}
+
+/// A job's checkpoints and the savepoints that have stopped it, ascending by number. The cost does not depend on its other savepoints.
+pub(crate) fn recovery_points(view: &impl View, job: JobId) -> Result<Vec<CompletedCheckpoint>, StateError> {
+    let pairs = view.scan_recovery_points(&prefix(job))?;
+    let mut points = pairs.iter().map(|(_, value)| Checkpoints::decode(value)).collect::<Result<Vec<_>, _>>()?;
+    points.retain(|completed| completed.kind.is_recovery_point());
+    Ok(points)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Raft's membership and the entry that set it.
 //!
-//! Key: `03`. Value: `01`, then Raft's form.
+//! Key: `03`. Value: `01`, then [`StoredMembership`].
 
-use crate::raft::StoredMembership;
+use crate::format::StoredMembership;
 
 use super::Kind;
 
@@ -34,7 +34,7 @@ mod tests {
         let members = openraft::Membership::new(vec![[1, 2].into()], nodes).unwrap();
         check_golden::<Membership>(
             &(),
-            &StoredMembership::new(Some(log_id(1, 0)), members),
+            &(&crate::raft::StoredMembership::new(Some(log_id(1, 0)), members)).into(),
             "03",
             "0101010001020102020103613a310203623a32",
         );

@@ -31,6 +31,7 @@ use openraft::impls::leader_id_std::LeaderId;
 
 use super::disk::Positions;
 use crate::command::COMMAND_BYTES_MAX;
+use crate::format;
 use crate::raft::{LogId, Payload, Proposal, Vote, term_of};
 
 /// Bytes of a record's head. Records begin at multiples of [`ALIGNMENT`].
@@ -273,7 +274,7 @@ impl StoredPayload {
             }
             Payload::Membership(members) => {
                 out.put_u8(MEMBERSHIP);
-                out.put_slice(&postcard::to_stdvec(members).map_err(invalid)?);
+                out.put_slice(&postcard::to_stdvec(&format::Membership::from(members)).map_err(invalid)?);
             }
         }
         Ok(())
@@ -283,7 +284,10 @@ impl StoredPayload {
         match body.try_get_u8().map_err(invalid)? {
             BLANK => Ok(Self(Payload::Blank)),
             COMMAND => Ok(Self(Payload::Normal(Proposal(Bytes::copy_from_slice(body))))),
-            MEMBERSHIP => postcard::from_bytes(body).map(|members| Self(Payload::Membership(members))).map_err(invalid),
+            MEMBERSHIP => {
+                let members: format::Membership = postcard::from_bytes(body).map_err(invalid)?;
+                Ok(Self(Payload::Membership(members.try_into().map_err(invalid)?)))
+            }
             kind => Err(invalid(format!("an entry of unknown kind {kind}"))),
         }
     }

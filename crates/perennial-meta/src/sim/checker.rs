@@ -135,7 +135,7 @@ impl Checker {
             EntryPayload::Blank => Ok((Outcome::Ignored, Vec::new())),
             EntryPayload::Membership(members) => {
                 let members = StoredMembership::new(Some(crate::raft::log_id(term, index)), members.clone());
-                Ok((Outcome::Ignored, vec![put::<kv::membership::Membership>(&(), &members)]))
+                Ok((Outcome::Ignored, vec![put::<kv::membership::Membership>(&(), &(&members).into())]))
             }
             EntryPayload::Normal(proposal) => {
                 let command = Command::decode(&proposal.0).map_err(|error| StateError(error.to_string()))?;

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
-use openraft::raft::{VoteRequest, VoteResponse};
 use perennial_rpc::raft::{PayloadStream, RaftCall, RaftGateway};
 use perennial_rpc::taskmanager::{Action, Command as TaskCommand, FromTaskManager};
 use perennial_types::{ExecutionAttemptId, Fence, JobId, LeaderEpoch};
@@ -24,7 +23,8 @@ use super::taskmanager::{Conversations, TaskManager};
 use super::{Bug, Coverage, Report, lock};
 use crate::command::{Command, Outcome};
 use crate::error::WriteError;
-use crate::raft::TypeConfig;
+use crate::format;
+use crate::raft::{VoteRequest, VoteResponse};
 use crate::store::Written;
 use crate::wire;
 
@@ -84,7 +84,7 @@ enum Answer {
 enum Said {
     Wrote { client: u64, attempt: u64, command: Command, result: Result<Written, WriteError> },
     Read { client: u64, attempt: u64, result: Result<Option<String>, WriteError> },
-    Voted { vote: VoteResponse<TypeConfig>, request: VoteRequest<TypeConfig> },
+    Voted { vote: VoteResponse, request: VoteRequest },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -621,8 +621,9 @@ impl World {
             let answer = gateway.call(call, identity, payload.clone()).await;
             if call == RaftCall::Vote
                 && let Ok(answer) = &answer
-                && let (Ok(vote), Ok(request)) = (wire::decode(answer), wire::decode(&payload))
             {
+                let vote = wire::read::<format::VoteResponse, VoteResponse>(answer).unwrap();
+                let request = wire::decode::<format::VoteRequest>(&payload).unwrap().received_with(vote.vote).unwrap();
                 lock(&said).push(Said::Voted { vote, request });
             }
             net.reply(id, to, from, answer);

@@ -168,7 +168,7 @@ fn a_state_ahead_of_the_log_is_a_loss_only_where_nobody_else_could_have_committe
         let nodes = (1..=members).map(|id| (id, BasicNode::new(""))).collect::<BTreeMap<_, _>>();
         let voters = openraft::Membership::new(vec![(1..=members).collect()], nodes).unwrap();
         let membership = StoredMembership::new(Some(log_id(1, 0)), voters);
-        pending.add(vec![put::<kv::membership::Membership>(&(), &membership)]);
+        pending.add(vec![put::<kv::membership::Membership>(&(), &(&membership).into())]);
         pending.write(&log_id(1, ENTRIES)).unwrap();
         state.flush().unwrap();
         state.close();

@@ -391,3 +391,17 @@ async fn a_process_that_its_group_does_not_know_waits_until_it_was_added() {
         store.shutdown().await;
     }
 }
+
+/// The leader still counts the target as reached, so the transfer begins.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_to_a_member_that_has_just_stopped_ends_with_a_leader() {
+    let mut group = Group::started(3).await;
+    group.write(1).await;
+    let target = group.follower().await;
+    let name = group.name(target);
+    group.await_artifact(target, 1).await;
+    group.stop(target).await;
+    let refusal = refused(group.ask_leader(async |store| store.transfer_leader(Some(&name)).await).await);
+    assert!(refusal.contains("did not take over in time") || refusal.contains("heard of"), "{refusal}");
+    group.write(2).await;
+}

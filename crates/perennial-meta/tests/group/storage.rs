@@ -1,6 +1,6 @@
 //! Damage, snapshots, rebuilding.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use perennial_meta::{Command, OpenError};
 use perennial_types::JobManagerId;
@@ -104,6 +104,66 @@ async fn a_log_of_large_entries_stays_short() {
     group.await_artifact(follower, 1).await;
 }
 
+/// A group of three whose logs are purged, and a member that needs a snapshot to catch up.
+async fn group_with_member_away() -> (Group, usize) {
+    let mut group = Group::new(3).await;
+    (group.snapshot_entries, group.log_entries_kept) = (100, 0);
+    group.start_all().await;
+    group.write(0).await;
+    let away = group.follower().await;
+    group.await_artifact(away, 0).await;
+    group.stop(away).await;
+    for start in (1..601).step_by(50) {
+        group.write_many(start..start + 50).await;
+    }
+    for member in (0..3).filter(|member| *member != away) {
+        group.await_artifact(member, 600).await;
+        let is_settled = async || Some(group.store(member).standing()).filter(|it| it.snapshot + 100 > it.last_log);
+        eventually("no further snapshot is due", is_settled).await;
+    }
+    (group, away)
+}
+
+fn flip_a_bit(path: &Path) {
+    let mut bytes = std::fs::read(path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_writes_a_damaged_or_missing_snapshot_again_for_a_member_that_needs_it() {
+    for damage in [flip_a_bit, |path: &Path| std::fs::remove_file(path).unwrap()] {
+        let (mut group, away) = group_with_member_away().await;
+        // Either of the two may lead when the member returns.
+        for member in (0..3).filter(|member| *member != away) {
+            damage(&snapshots(&group, member).pop().unwrap());
+        }
+        group.start(away).await;
+        group.await_artifact(away, 600).await;
+        check_artifacts(&group, away, 0..601);
+        group.write(601).await;
+        for member in 0..3 {
+            group.await_artifact(member, 601).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_damaged_at_the_start_is_written_again() {
+    let (mut group, away) = group_with_member_away().await;
+    let member = (away + 1) % 3;
+    group.stop(member).await;
+    flip_a_bit(&snapshots(&group, member).pop().unwrap());
+    group.start(member).await;
+    group.stop(member).await;
+    // Now the new snapshot is all that the member has of the purged entries.
+    std::fs::remove_dir_all(group.dir(member).join("meta/state")).unwrap();
+    group.start(member).await;
+    group.await_artifact(member, 600).await;
+    check_artifacts(&group, member, 0..601);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
     let mut group = Group::new(1).await;
@@ -127,8 +187,12 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
     let mut bad = good.clone();
     bad[good.len() / 2] ^= 1;
     std::fs::write(&snapshot, &bad).unwrap();
+    // With the state, the snapshot would be written again.
+    std::fs::rename(meta.join("state"), meta.join("state-aside")).unwrap();
     let refused = group.try_start(0).await.unwrap_err();
     assert!(matches!(&refused, OpenError::Damaged { path, .. } if *path == snapshot), "{refused}");
+    std::fs::remove_dir_all(meta.join("state")).unwrap();
+    std::fs::rename(meta.join("state-aside"), meta.join("state")).unwrap();
     std::fs::write(&snapshot, &good).unwrap();
 
     let marker = std::fs::read(meta.join("marker")).unwrap();

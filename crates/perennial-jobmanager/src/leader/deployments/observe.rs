@@ -29,7 +29,7 @@ pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option
     let Some(id) = deployment.job else { return Ok(None) };
     let Some(record) = state.job(id)? else { return Ok(None) };
     // What the job was started from is listed as a savepoint, which is no recovery point.
-    let checkpoint = state.checkpoints(id)?.into_iter().rfind(|checkpoint| checkpoint.kind.is_recovery_point());
+    let checkpoint = state.recovery_points(id)?.pop();
     let mut causes = state.exceptions(id)?.unwrap_or_default().entries.into_iter().map(|entry| entry.root);
     let own = causes.find(|cause| matches!(cause.kind, TaskFailed | ExecutorFailed));
     let failure = own.map(|cause| cause.text).or(record.failure.filter(|_| record.status == JobStatus::Failed));

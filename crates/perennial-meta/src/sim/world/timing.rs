@@ -8,7 +8,7 @@ use perennial_rpc::raft::RaftGateway;
 use perennial_types::JobManagerId;
 
 use super::*;
-use crate::network::SnapshotHeader;
+use crate::format::SnapshotHeader;
 use crate::sim::member::SNAPSHOT_ENTRIES;
 use crate::store::MetaStore;
 
@@ -109,6 +109,19 @@ fn distant_members_keep_their_first_leader() {
     }
 }
 
+/// openraft's own timers would elect after 450 to 600 ms.
+#[test]
+fn a_silent_leader_is_replaced_right_after_its_lease() {
+    for seed in [THREE, FIVE] {
+        let (mut world, leader) = World::elected(seed, 0, false);
+        world.pass(500, |_| false);
+        world.strike(Fault::Freeze(leader), 2 * HEAL_MS);
+        let is_elected = |world: &World| world.members.iter().any(|it| it.node != leader && it.leads().is_some());
+        assert!(world.pass(390, is_elected), "seed {seed}: {}", world.standing());
+        world.end_without_violations();
+    }
+}
+
 /// Votes that took more than 150 ms were discarded before.
 #[test]
 fn distant_members_replace_a_leader_however_it_fails() {
@@ -129,7 +142,7 @@ fn distant_members_replace_a_leader_however_it_fails() {
     }
 }
 
-/// openraft answers a heartbeat only when the entries before it are durable.
+/// A heartbeat acknowledges no entries, so its response must not wait for them.
 #[test]
 fn a_leader_serves_while_its_followers_wait_for_their_disks() {
     let (mut world, leader) = World::elected(THREE, 0, false);
@@ -144,7 +157,7 @@ fn a_leader_serves_while_its_followers_wait_for_their_disks() {
     world.end_without_violations();
 }
 
-/// openraft acknowledges a snapshot at once if the log has its entries, durable or not.
+/// The response acknowledges the entries of the snapshot, also if the follower skips it.
 #[test]
 fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
     let (mut world, leader) = World::elected(THREE, 0, true);
@@ -159,12 +172,13 @@ fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
         index > disk.synced_index() && world.store(follower).standing().committed >= index
     };
     assert!(world.pass(HEAL_MS, is_ahead_of_disk), "{}", world.standing());
-    let snapshot = store.inner.snapshots.current().unwrap().unwrap();
+    let snapshot = store.gateway().0.snapshots.current().unwrap().unwrap();
     let index = snapshot.meta.last_log_id.unwrap().index;
     let mut content = vec![0; snapshot.file.metadata().unwrap().len() as usize];
     snapshot.file.read_exact_at(&mut content, 0).unwrap();
     let vote = crate::raft::Vote::new_committed(world.members[leader].serving().unwrap(), store.this().0);
-    let header = wire::encode(&SnapshotHeader { vote, meta: snapshot.meta, bytes: content.len() as u64 });
+    let header =
+        wire::encode(&SnapshotHeader { vote: vote.into(), meta: (&snapshot.meta).into(), bytes: content.len() as u64 });
     let payloads = futures_util::stream::iter([header, content].map(|payload| Ok(Bytes::from(payload))));
     let receiver = world.store(follower);
     let sent = receiver.gateway().install_snapshot(store.inner.identity.toward(receiver.this()), Box::pin(payloads));
