@@ -665,7 +665,7 @@
 # Takes a whole number.
 # web.checkpoints.history: 10
 
-# Number of recent failures in a job's exception history.
+# Number of recent failures in a job's exception history. It also keeps at most 2 MB of them.
 # Takes a whole number, at least 1.
 # web.exception-history-size: 16
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use perennial_base::{OnError, TaskGroup, boxed};
+use perennial_base::{OnError, TaskGroup, boxed, next_output};
 use perennial_coordination::attendance::{Effect, Silences, Watch};
 use perennial_meta::{COMMANDS_READ, MetaStore};
 use perennial_rpc::attendance::{AttendanceClient, AttendanceGateway, Attendant, Attending};
@@ -169,15 +169,14 @@ async fn ask_others(meta: &MetaStore, deadline: Duration) -> BTreeMap<JobManager
         asked.spawn(boxed(async move { (member.id, ask(&member.address, deadline).await) }));
     }
     let mut answers = BTreeMap::new();
-    while let Some(answered) = asked.join_next().await {
+    while let Some(answered) = next_output(&mut asked).await {
         match answered {
-            Ok((id, Ok(Attending { attendants, .. }))) => {
+            (id, Ok(Attending { attendants, .. })) => {
                 let silences =
                     attendants.into_iter().map(|attendant| (attendant.taskmanager, attendant.silence)).collect();
                 answers.insert(id, silences);
             }
-            Ok((id, Err(error))) => debug!(jobmanager = %id, error, "it does not say whom it hears"),
-            Err(error) => debug!(%error, "a JobManager could not be asked"),
+            (id, Err(error)) => debug!(jobmanager = %id, error, "it does not say whom it hears"),
         }
     }
     answers

@@ -29,7 +29,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use perennial_base::{OnError, TaskGroup, boxed};
+use perennial_base::{OnError, TaskGroup, boxed, next_output};
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
 use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
@@ -206,8 +206,8 @@ impl BlobHandle {
             }));
         }
         let mut lists = HashMap::new();
-        while let Some(answered) = asked.join_next().await {
-            lists.extend(answered);
+        while let Some((member, list)) = next_output(&mut asked).await {
+            lists.insert(member, list);
         }
         lists
     }
@@ -286,9 +286,9 @@ impl BlobGateway for BlobHandle {
             }));
         }
         while copies.iter().any(|copies| *copies < needed)
-            && let Some(answered) = asked.join_next().await
+            && let Some(answered) = next_output(&mut asked).await
         {
-            let there = answered.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
+            let there = answered.unwrap_or_default();
             copies.iter_mut().zip(there).for_each(|(copies, there)| *copies += usize::from(there));
         }
         Ok(copies.into_iter().map(|copies| copies >= needed).collect())

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, TaskGroup, boxed, unix_ms};
+use perennial_base::{OnError, TaskGroup, boxed, next_output, unix_ms};
 use perennial_diagnosis::{
     Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
     with_provisioning, with_rollouts,
@@ -137,8 +137,8 @@ impl Peers {
             }));
         }
         let mut replies = Vec::new();
-        while let Some(reply) = asked.join_next().await {
-            replies.extend(reply);
+        while let Some(reply) = next_output(&mut asked).await {
+            replies.push(reply);
         }
         replies
     }

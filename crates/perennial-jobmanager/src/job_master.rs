@@ -2,6 +2,8 @@
 
 mod claiming;
 pub(crate) mod crash_points;
+mod entries;
+mod log_writer;
 mod probe;
 mod roll_call;
 mod statistics;
@@ -9,24 +11,23 @@ mod storage;
 mod view;
 pub(crate) mod wire;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::unix_ms;
-use perennial_base::{Backoff, boxed};
+use perennial_base::{boxed, next_output, unix_ms};
 use perennial_coordination::checkpoint::{Snapshot, StateAssigner};
-use perennial_coordination::execution_graph::{Assignment, Placement};
-use perennial_coordination::job::{Command as JobCommand, Effect, Event, Intent, IntentKind, Job, Timer};
-use perennial_meta::{ArtifactRecord, Command, ExecutionRecord, MetaStore, Outcome, WriteError};
+use perennial_coordination::execution_graph::Assignment;
+use perennial_coordination::job::{Command as JobCommand, Effect, Event, Job, Timer};
+use perennial_meta::{ArtifactRecord, MetaStore};
 use perennial_rpc::taskmanager::Action;
 use perennial_state::Places;
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ClusterId, Incarnation, JobId, JobOrigin, JobStatus, PlanRequest, TaskManagerId,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tracing::{debug, info, warn};
+use tokio::task::{JoinError, JoinSet};
+use tracing::{debug, error, info, warn};
 
 use crate::blobs::BlobHandle;
 use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse};
@@ -35,6 +36,8 @@ use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
 use crate::session::Sessions;
 use crate::settings::Checkpointing;
 use crate::takeover::{self, Takeover};
+use log_writer::LogWriter;
+pub(crate) use log_writer::record;
 use statistics::Statistics;
 
 /// Mail waiting for a JobMaster: the reports of a large job's deployment; senders wait when it is full.
@@ -42,12 +45,6 @@ const INBOX_CAPACITY: usize = 1024;
 
 /// Mail taken at once, before the job is shown anew: bounds how long a change stays unseen.
 const BATCH_MAX: usize = 256;
-
-/// First and longest wait between attempts to record something: the log is not there during an election.
-const RECORD_RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-
-/// Placements in one entry: with the longest names of TaskManagers they take less than the log accepts.
-const PLACEMENTS_MAX: usize = 20_000;
 
 /// What does not change about a job.
 pub(crate) struct About {
@@ -72,8 +69,6 @@ pub(crate) struct About {
     pub(crate) has_directory: bool,
     /// Whether all members know such checkpoints.
     pub(crate) cluster_places: ClusterPlaces,
-    /// Failures of it that the log remembers.
-    pub(crate) exceptions_kept: u32,
     /// Checkpoints of it that are shown after their end.
     pub(crate) checkpoints_shown: u32,
     /// Whether this leader has found it in the log, and was not given it by a user.
@@ -119,16 +114,9 @@ pub(crate) struct JobMaster {
     /// Both ends: what is granted is taken out here, so that no grant replaces another.
     offers: watch::Receiver<Offer>,
     offered: watch::Sender<Offer>,
-    /// Writes, timers and probes; each ends with what it has to tell the job.
+    /// Timers, probes and writes of checkpoint metadata; each ends with what it has to tell the job.
     tasks: JoinSet<Event>,
-    /// Intents behind the one that is being recorded, oldest first.
-    intents: VecDeque<Intent>,
-    recording: bool,
-    /// Log index of what was recorded last.
-    index: u64,
-    /// Which revision of the exception history the log has, and which one is on its way there.
-    exceptions_recorded: u64,
-    exceptions_recording: u64,
+    log: LogWriter,
     places: HashMap<TaskManagerId, Place>,
     /// The session by which each TaskManager has said last what it runs, or was told something for the first time.
     heard: HashMap<TaskManagerId, u64>,
@@ -187,11 +175,7 @@ impl JobMaster {
             offers,
             offered,
             tasks: JoinSet::new(),
-            intents: VecDeque::new(),
-            recording: false,
-            index: 0,
-            exceptions_recorded: 0,
-            exceptions_recording: 0,
+            log: LogWriter::new(meta.clone(), about.job, about.places.clone()),
             places,
             heard: HashMap::new(),
             ended_ms: None,
@@ -261,7 +245,7 @@ impl JobMaster {
         self.inbox.close();
         while let Some(mail) = self.inbox.recv().await {
             if let Mail::Here { session, event: Event::TaskManagerHere { executor: Some(_), .. }, .. } = mail {
-                self.sessions.command(&session, self.index, self.about.job, None, Action::StopExecutor);
+                self.sessions.command(&session, self.log.index(), self.about.job, None, Action::StopExecutor);
             }
         }
     }
@@ -275,23 +259,13 @@ impl JobMaster {
                 events.extend(self.read(mail));
                 events
             }
-            Some(Ok(event)) = self.tasks.join_next(), if !self.tasks.is_empty() => {
-                if let Event::Recorded { index, .. } = &event {
-                    self.index = *index;
-                    self.exceptions_recorded = self.exceptions_recording;
-                }
-                if matches!(event, Event::Recorded { .. } | Event::NotRecorded { .. }) {
-                    self.recording = false;
-                    self.record_next();
-                }
+            Some(event) = self.log.written() => {
+                self.record_next();
                 vec![event]
             }
-            Some(cleaned) = self.cleaning.join_next(), if !self.cleaning.is_empty() => {
-                self.on_cleaned(cleaned.unwrap_or_else(|_| Ok(Vec::new())))
-            }
-            Some(gone) = self.cleaning_elsewhere.join_next(), if !self.cleaning_elsewhere.is_empty() => {
-                self.on_cleaned(Ok(gone.unwrap_or_default()))
-            }
+            Some(event) = next_output(&mut self.tasks) => vec![event],
+            Some(cleaned) = self.cleaning.join_next() => self.on_cleaned(or_log(cleaned).unwrap_or(Ok(Vec::new()))),
+            Some(gone) = self.cleaning_elsewhere.join_next() => self.on_cleaned(Ok(or_log(gone).unwrap_or_default())),
             () = self.roll_calls.answered() => {
                 self.trigger_after_roll_call();
                 Vec::new()
@@ -366,11 +340,7 @@ impl JobMaster {
         let job = self.about.job;
         match effect {
             Effect::Record(intent) => {
-                if matches!(intent, Intent::End { .. }) {
-                    // What has not begun to be recorded is no news any more.
-                    self.intents.clear();
-                }
-                self.intents.push_back(intent);
+                self.log.push(intent);
                 self.record_next();
             }
             Effect::RequestSlots(count) => self.resources.request(job, count, self.offered.clone()).await,
@@ -460,152 +430,6 @@ impl JobMaster {
         }));
     }
 
-    /// Records intents one after the other: their order in the log is the order they were decided in.
-    fn record_next(&mut self) {
-        if self.recording {
-            return;
-        }
-        let Some(mut intent) = self.intents.pop_front() else { return };
-        self.recording = true;
-        let kind = intent.kind();
-        if matches!(intent, Intent::End { .. }) {
-            self.ended_ms = Some(unix_ms());
-        }
-        if let Intent::AbortCheckpoint { checkpoint, reason, .. } = &intent {
-            warn!(checkpoint = checkpoint.0, reason, "checkpoint aborted");
-            self.statistics.aborting(*checkpoint, reason);
-        }
-        let first = self.first_commands(&mut intent);
-        let stopped = self.stopped_with(&intent);
-        let last = self.command_of(intent).map(|command| self.with_exceptions(command));
-        let (meta, job, places) = (self.meta.clone(), self.about.job, self.about.places.clone());
-        self.tasks.spawn(boxed(async move {
-            if let Some(savepoint) = stopped {
-                storage::note_committed(places, savepoint).await;
-            }
-            let recorded = async {
-                for command in first {
-                    record(&meta, job, command).await?;
-                }
-                record(&meta, job, last?).await
-            }
-            .await;
-            match recorded {
-                Ok(index) => Event::Recorded { kind, index },
-                Err(reason) => Event::NotRecorded { kind, reason },
-            }
-        }));
-        match kind {
-            IntentKind::CompleteCheckpoint(checkpoint) => {
-                crash_points::reach_of("completing", self.job.checkpoints().is_requested(checkpoint));
-            }
-            IntentKind::Reshape => crash_points::reach("rescale-stopped"),
-            _ => {}
-        }
-    }
-
-    /// The savepoint that a job was stopped with, when it is about to be recorded that the job has finished.
-    fn stopped_with(&self, intent: &Intent) -> Option<String> {
-        let has_finished = matches!(intent, Intent::End { status: JobStatus::Finished, .. });
-        let newest = self.job.checkpoints().completed().filter(|newest| has_finished && newest.kind.ends_job());
-        newest.map(|newest| newest.location.clone())
-    }
-
-    /// Takes from an intent what its last entry does not say, as entries to be written before.
-    ///
-    /// Of a large placement the last entry has no room for everything; a new leader that finds some of them without the last withdraws them. And
-    /// the log does not know that a checkpoint is taken for a savepoint, so the end of the request does not end the checkpoint.
-    fn first_commands(&self, intent: &mut Intent) -> Vec<Command> {
-        let placements = match intent {
-            Intent::Placement(placements) => placements,
-            Intent::AbortCheckpoint { checkpoint, reason, fails: Some(_) } => {
-                return vec![self.abort_command(*checkpoint, reason.clone())];
-            }
-            _ => return Vec::new(),
-        };
-        let mut first = Vec::new();
-        while placements.len() > PLACEMENTS_MAX {
-            let rest = placements.split_off(PLACEMENTS_MAX);
-            first.push(self.place_executions(std::mem::replace(placements, rest)));
-        }
-        first
-    }
-
-    fn abort_command(&self, checkpoint: CheckpointId, reason: String) -> Command {
-        Command::AbortCheckpoint { job: self.about.job, checkpoints: vec![checkpoint], reason }
-    }
-
-    fn place_executions(&self, placements: Vec<Placement>) -> Command {
-        let executions = placements.into_iter().map(|placement| self.execution_record(placement)).collect();
-        Command::PlaceExecutions { job: self.about.job, executions, at_ms: unix_ms() }
-    }
-
-    /// The entry that says it, or why the log has none for it.
-    fn command_of(&mut self, intent: Intent) -> Result<Command, String> {
-        let (job, at_ms) = (self.about.job, unix_ms());
-        Ok(match intent {
-            Intent::Placement(placements) => self.place_executions(placements),
-            Intent::Deployment => Command::SetStatus { job, status: JobStatus::Created, at_ms, failure: None },
-            Intent::Running => Command::SetStatus { job, status: JobStatus::Running, at_ms, failure: None },
-            Intent::Restarting { cause } => {
-                Command::SetStatus { job, status: JobStatus::Restarting, at_ms, failure: Some(cause) }
-            }
-            Intent::Failing { cause } => {
-                Command::SetStatus { job, status: JobStatus::Failing, at_ms, failure: Some(cause) }
-            }
-            Intent::FinishExecutions { attempts } => Command::FinishExecutions { job, attempts },
-            Intent::End { status, failure } => {
-                let retain_checkpoints = self.about.checkpointing.externalized.keeps(status);
-                Command::EndJob { job, status, at_ms: self.ended_ms.unwrap_or(at_ms), failure, retain_checkpoints }
-            }
-            Intent::ReserveCheckpoint(Snapshot { checkpoint, kind, request, location }) => Command::ReserveCheckpoint {
-                job,
-                checkpoint,
-                kind,
-                directory: location.unwrap_or_else(|| checkpoints::directory(&self.claim.directory, job)),
-                request,
-                deleted: std::mem::take(&mut self.deleted),
-                at_ms,
-            },
-            Intent::CompleteCheckpoint(stored) => Command::CompleteCheckpoint {
-                job,
-                completed: checkpoints::completed(&stored),
-                retained: self.job.checkpoints().retained(stored.checkpoint(), self.about.checkpointing.retained),
-            },
-            Intent::AbortCheckpoint { reason, fails: Some(request), .. } => {
-                Command::FailSnapshot { job, request, reason }
-            }
-            Intent::AbortCheckpoint { checkpoint, reason, fails: None } => self.abort_command(checkpoint, reason),
-            Intent::Rescale { request, advance } => Command::AdvanceRescale { job, request, advance, at_ms },
-            Intent::Exceptions => {
-                let (news, kept) = (self.job.exceptions_since(self.exceptions_recorded), self.about.exceptions_kept);
-                Command::RecordExceptions { job, news, kept, then: None }
-            }
-        })
-    }
-
-    /// What has failed since the last entry goes with the next one.
-    fn with_exceptions(&mut self, command: Command) -> Command {
-        self.exceptions_recording = self.job.exceptions_revision();
-        let (job, kept) = (self.about.job, self.about.exceptions_kept);
-        match (command, self.job.exceptions_since(self.exceptions_recorded)) {
-            (command @ Command::RecordExceptions { .. }, _) => command,
-            (command, news) if news.entries.is_empty() => command,
-            (command, news) => Command::RecordExceptions { job, news, kept, then: Some(Box::new(command)) },
-        }
-    }
-
-    fn execution_record(&self, Placement { attempt, assignment }: Placement) -> ExecutionRecord {
-        let place = self.places.get(&assignment.taskmanager);
-        ExecutionRecord {
-            attempt,
-            incarnation: place.map_or(Incarnation::from_bytes([0; 16]), |place| place.incarnation),
-            taskmanager: assignment.taskmanager,
-            slot: assignment.slot,
-            allocation: assignment.allocation,
-        }
-    }
-
     fn log_change(&self, before: JobStatus) {
         let status = self.job.status();
         match status {
@@ -649,33 +473,13 @@ impl JobMaster {
     }
 }
 
+/// A cleanup that panics leaves files for the next one, which is no reason to fail the job.
+fn or_log<T>(cleaned: Result<T, JoinError>) -> Option<T> {
+    cleaned.inspect_err(|error| error!(%error, "old checkpoints were not deleted")).ok()
+}
+
 /// Resolves when there is something in the offer that was not read.
 async fn news(mut offers: watch::Receiver<Offer>) {
     // The JobMaster has a sender itself, so the channel stays open.
     _ = offers.changed().await;
-}
-
-/// Writes a command until it is committed, and returns where; or why it never will be.
-///
-/// Ends only with the task it runs in while the metadata store cannot write: a leader that has lost its quorum keeps what
-/// it wants to record until it is deposed.
-pub(crate) async fn record(meta: &MetaStore, job: JobId, command: Command) -> Result<u64, String> {
-    let mut backoff = Backoff::new(RECORD_RETRY.0, RECORD_RETRY.1);
-    loop {
-        match meta.write(command.clone()).await {
-            Ok(written) => {
-                return match written.outcome {
-                    Outcome::Done | Outcome::Ignored => Ok(written.index),
-                    Outcome::UnknownJob(_) => Err("the job is not known any more".to_owned()),
-                    Outcome::AlreadyEnded(_, status) => Err(format!("the job has ended already: {status}")),
-                    outcome => Err(format!("{outcome:?}")),
-                };
-            }
-            Err(error @ WriteError::TooLarge { .. }) => return Err(error.to_string()),
-            Err(error) => {
-                warn!(job_id = %job, command = command.name(), %error, "not recorded yet, trying again");
-                tokio::time::sleep(backoff.next_wait()).await;
-            }
-        }
-    }
 }

@@ -13,6 +13,10 @@ pub(super) struct LocalInserts {
     stop: CancellationToken,
 }
 
+fn failure(ended: Result<Result<(), SqlError>, tokio::task::JoinError>) -> Option<SqlError> {
+    ended.unwrap_or_else(|panic| Err(SqlError::new(Span::default(), format!("an INSERT crashed: {panic}")))).err()
+}
+
 impl LocalInserts {
     pub(super) fn start(&mut self, job: Job, options: BTreeMap<String, String>) {
         let stop = self.stop.clone();
@@ -22,17 +26,15 @@ impl LocalInserts {
     /// Waits until one of them fails. Returns `None` if all have ended without an error. Cancel-safe.
     pub(super) async fn next_failure(&mut self) -> Option<SqlError> {
         loop {
-            match self.running.join_next().await? {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => return Some(error),
-                Err(panic) => return Some(SqlError::new(Span::default(), format!("an INSERT crashed: {panic}"))),
+            if let Some(error) = failure(self.running.join_next().await?) {
+                return Some(error);
             }
         }
     }
 
     /// The error of one that has failed, without waiting.
     pub(super) fn take_failure(&mut self) -> Option<SqlError> {
-        std::iter::from_fn(|| self.running.try_join_next()).find_map(|ended| ended.ok()?.err())
+        std::iter::from_fn(|| self.running.try_join_next()).find_map(failure)
     }
 
     /// Asks all to commit what they have written, and to end.

@@ -15,6 +15,16 @@ use crate::restart_strategy::FailureKind;
 /// Entries kept when nobody says how many: Flink's `web.exception-history-size`.
 const KEPT: usize = 16;
 
+/// Size of the texts in a history. The log stores it as one value, and one command or response has to carry all of it.
+const HISTORY_BYTES_MAX: usize = 2 << 20;
+
+/// Roughly what an entry takes in the log.
+fn bytes(entry: &ExceptionEntry) -> usize {
+    let name = |task: &FailedTask| task.name.len();
+    let bytes = |exception: &JobException| 128 + exception.text.len() + exception.task.as_ref().map_or(0, name);
+    entry.concurrent.iter().chain([&entry.root]).map(bytes).sum()
+}
+
 /// The newest failures of a job.
 #[derive(Debug)]
 pub(super) struct Exceptions {
@@ -48,7 +58,12 @@ impl Exceptions {
         self.next += 1;
         let entries = Arc::make_mut(&mut self.entries);
         entries.push(ExceptionEntry::new(number, root));
-        let surplus = entries.len().saturating_sub(self.kept.max(1));
+        let mut total = 0;
+        let fitting = entries.iter().rev().take(self.kept).take_while(|entry| {
+            total += bytes(entry);
+            total <= HISTORY_BYTES_MAX
+        });
+        let surplus = entries.len() - fitting.count().max(1);
         for old in entries.drain(..surplus) {
             self.changed.remove(&old.number);
         }
@@ -188,5 +203,27 @@ impl Job {
             Some(number) => self.add_exception(number, failure, at_ms),
             None => self.exceptions.ending = Some(self.open_exception(failure, &failure.cause, at_ms)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_of_long_texts_is_bounded_in_bytes_and_keeps_the_newest() {
+        let mut exceptions = Exceptions::recover(Vec::new(), 10_000);
+        for at_ms in 0..1000 {
+            exceptions.open(JobException {
+                at_ms,
+                kind: ExceptionKind::TaskFailed,
+                text: "x".repeat(4000),
+                task: None,
+            });
+        }
+        let texts: usize = exceptions.entries.iter().map(|entry| entry.root.text.len()).sum();
+        assert!((HISTORY_BYTES_MAX / 2..=HISTORY_BYTES_MAX).contains(&texts), "{texts}");
+        assert_eq!(exceptions.entries.last().unwrap().number, 999);
+        assert_eq!(exceptions.changed.len(), exceptions.entries.len());
     }
 }

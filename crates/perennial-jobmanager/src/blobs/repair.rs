@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, boxed};
+use perennial_base::{OnError, TaskGroup, boxed, next_output};
 use perennial_meta::{Member, MembershipWatch, ReadError};
 use perennial_rpc::blob::Blob;
 use perennial_rpc::dispatcher::query::{StoredAt, StoredFiles};
@@ -295,8 +295,7 @@ async fn make_copies(handle: &BlobHandle, roster: &Roster, short: Vec<Short>, li
             let (handle, members, needed) = (handle.clone(), roster.members.clone(), roster.needed());
             copying.spawn(boxed(async move { copy_one(&handle, &members, needed, short).await }));
         }
-        let Some(copied) = copying.join_next().await else { break };
-        let Ok((file, takers, failures)) = copied else { continue };
+        let Some((file, takers, failures)) = next_output(&mut copying).await else { break };
         for taker in takers {
             (made, bytes) = (made + 1, bytes + file.bytes);
             handle.repaired_count.fetch_add(1, Ordering::Relaxed);

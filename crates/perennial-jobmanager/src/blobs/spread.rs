@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use perennial_base::boxed;
+use perennial_base::{boxed, next_output};
 use perennial_meta::Member;
 use perennial_rpc::artifact::{ArtifactBytes, bytes_after};
 use perennial_rpc::blob::{Blob, PutBlobError};
@@ -104,7 +104,7 @@ impl BlobHandle {
                     // In this order: who has asked may have failed since.
                     biased;
                     Some(asked) = asked.recv() => Ok(asked),
-                    Some(put) = puts.join_next() => Err(put),
+                    Some(put) = next_output(&mut puts) => Err(put),
                 }
             };
             match timeout_at(deadline, answer).await {
@@ -113,13 +113,11 @@ impl BlobHandle {
                         offered.extract_if(.., |taker| taker.member.id == id).map(|taker| (taker, feed.clone())),
                     );
                 }
-                Ok(Err(Ok((member, put)))) => {
+                Ok(Err((member, put))) => {
                     offered.retain(|taker| taker.member.id != member.id);
                     ready.retain(|(taker, _)| taker.member.id != member.id);
                     note(member, put, &mut holders, &mut refused);
                 }
-                // It was given up.
-                Ok(Err(Err(_))) => {}
                 Err(_) => {
                     for late in offered.extract_if(.., |taker| taker.deadline <= deadline) {
                         late.task.abort();
@@ -154,12 +152,11 @@ impl BlobHandle {
         // Dropping the feeds ends the streams.
         let mut writing = Vec::from_iter(ready.into_iter().map(|(taker, _)| taker.member.id));
         while holders.len() < needed {
-            match timeout(replica_timeout(MEMBER_DEADLINE), puts.join_next()).await {
-                Ok(Some(Ok((member, put)))) => {
+            match timeout(replica_timeout(MEMBER_DEADLINE), next_output(&mut puts)).await {
+                Ok(Some((member, put))) => {
                     writing.retain(|id| *id != member.id);
                     note(member, put, &mut holders, &mut refused);
                 }
-                Ok(Some(Err(_))) => {}
                 Ok(None) => break,
                 // A disk may hang. Another member gets a replica too, and the first to finish counts.
                 Err(_) => {

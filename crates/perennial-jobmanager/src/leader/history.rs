@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::unix_ms;
 use perennial_base::{OnError, boxed};
+use perennial_base::{next_output, unix_ms};
 use perennial_meta::{Beginning, Command};
 use perennial_types::{JobId, JobStatus, TakeOver, TaskManagerId};
 use tokio::task::JoinSet;
@@ -106,10 +106,10 @@ impl Leader {
                 }));
             }
         }
-        while let Some(first) = waiting.join_next().await {
+        while let Some(first) = next_output(&mut waiting).await {
             // A job that has ended completes none.
-            if let Ok(Some(at)) = first {
-                return Some(at);
+            if first.is_some() {
+                return first;
             }
         }
         None

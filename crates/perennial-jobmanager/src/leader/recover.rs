@@ -203,8 +203,7 @@ impl Leader {
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed);
         let job = Job::recover(record.graph, self.settings.patience, strategy, checkpointing.when, known);
-        let exceptions_kept = self.settings.exceptions_kept;
-        let mut job = job.with_exceptions(exceptions.entries, exceptions_kept as usize);
+        let mut job = job.with_exceptions(exceptions.entries, self.settings.exceptions_kept as usize);
         if unverified.contains(&job_id) {
             job.delay_first_checkpoint();
         }
@@ -228,7 +227,6 @@ impl Leader {
             moves_from,
             has_directory: is_named,
             cluster_places: self.cluster_places.clone(),
-            exceptions_kept,
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,
             in_use: Arc::clone(&self.in_use),

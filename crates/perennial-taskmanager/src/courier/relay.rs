@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use perennial_base::boxed;
+use perennial_base::{boxed, next_output};
 use perennial_rpc::blob::GetBlobError;
 use perennial_rpc::blob_bytes;
 use perennial_rpc::executor::relay::{GIVEN, Question, REFUSED, decode};
@@ -50,7 +50,7 @@ impl Relay {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some(_) = answering.join_next() => {}
+                Some(_) = next_output(&mut answering) => {}
                 accepted = self.listener.accept(), if answering.len() < QUESTIONS_MAX => match accepted {
                     Ok((stream, _)) => _ = answering.spawn(boxed(answer(stream, courier.clone(), keepers.borrow().clone()))),
                     Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,

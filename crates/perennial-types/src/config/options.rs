@@ -353,7 +353,7 @@ options! {
     WEB_CHECKPOINTS_HISTORY: u32 = "web.checkpoints.history", "10",
         "Number of recent checkpoints in a job's checkpoint history.";
     WEB_EXCEPTION_HISTORY_SIZE: NonZeroU32 = "web.exception-history-size", "16",
-        "Number of recent failures in a job's exception history.";
+        "Number of recent failures in a job's exception history. It also keeps at most 2 MB of them.";
     REST_MAX_CONTENT_LENGTH: ByteSize = "rest.server.max-content-length", "256 mb",
         "Largest artifact that can be uploaded, the job's attached files included.";
     CLIENT_TIMEOUT: Duration = "client.timeout", "60 s",
