@@ -2,11 +2,13 @@ about: All processes of a release are killed, and today's start on their directo
 cluster: {released: true, slots: 4}
 load: {files: checkpoint}
 steps:
+  - sh perennial job get -o json $FILES_JOB >before
   - kill all
   - use today
   - start jm-1,jm-2,machines
   - wait 5 checkpoints
-  - sh perennial job get -o json $FILES_JOB >kept && ! grep cluster:/ kept
+  # Checkpoints must not move into the cluster while a member of a release without that store may return.
+  - sh perennial job get -o json $FILES_JOB >kept && { grep -q cluster:/ before || ! grep cluster:/ kept; }
   - use released
   - heal
   - until perennial raft transfer-leader jm-3
