@@ -10,19 +10,16 @@ use bytes::Bytes;
 use perennial_base::{Backoff, BoxFuture, Patience};
 use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, PutArtifactError};
 use perennial_rpc::blob::BlobClient;
-use perennial_rpc::dispatcher::query::{ClusterHealth, RetainedSnapshots};
+use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
 use perennial_rpc::dispatcher::{
-    Answer, ApplyDeployment, CancelJobError, ClusterStatus, DeploymentError, DispatcherClient, DispatcherGateway,
-    DisposeSavepointError, JobSummaries, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SubmitJob,
-    SubmitJobError, TakeSnapshot, Unavailable,
+    ClusterStatus, DispatcherClient, DispatcherGateway, JobSummaries, MaybeUnavailable, RequestError, Unavailable,
 };
 use perennial_rpc::group::{
     ChangedMember, GroupClient, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
     Place, SnapshotContent,
 };
 use perennial_rpc::transport::{self, AddressError, Channel, GetError, channel};
-use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
-use perennial_types::{JobId, Parallelism, RequestId};
+use perennial_types::{JobId, RequestId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
@@ -70,38 +67,6 @@ struct Endpoint {
     blobs: BlobClient,
 }
 
-/// Tells the refusals that another endpoint or another time may not give.
-trait Refusal: From<Unavailable> + std::fmt::Display + Send {
-    fn unavailable(&self) -> Option<&Unavailable>;
-}
-
-impl Refusal for Unavailable {
-    fn unavailable(&self) -> Option<&Unavailable> {
-        Some(self)
-    }
-}
-
-macro_rules! refusal {
-    ($($error:ident),*) => { $(
-        impl Refusal for $error {
-            fn unavailable(&self) -> Option<&Unavailable> {
-                if let $error::Unavailable(error) = self { Some(error) } else { None }
-            }
-        }
-    )* };
-}
-refusal!(
-    SubmitJobError,
-    CancelJobError,
-    RequestSnapshotError,
-    DisposeSavepointError,
-    RescaleJobError,
-    DeploymentError,
-    PutArtifactError,
-    GetError,
-    GroupError
-);
-
 impl Client {
     /// A client of the cluster behind these `host:port` addresses of REST ports. Connects when first used.
     ///
@@ -129,7 +94,7 @@ impl Client {
     /// Asks one endpoint after the other until one gives an answer that is not "unavailable".
     async fn at_any<T, E, F>(&self, what: &'static str, ask: impl Fn(Endpoint) -> F + Send + Sync) -> Result<T, E>
     where
-        E: Refusal,
+        E: MaybeUnavailable,
         T: Send,
         F: Future<Output = Result<T, E>> + Send,
     {
@@ -144,7 +109,7 @@ impl Client {
         ask: impl Fn(Endpoint) -> F + Send + Sync,
     ) -> Result<T, E>
     where
-        E: Refusal,
+        E: MaybeUnavailable,
         T: Send,
         F: Future<Output = Result<T, E>> + Send,
     {
@@ -170,7 +135,7 @@ impl Client {
                         continue;
                     }
                 };
-                match answer.as_ref().map_err(Refusal::unavailable) {
+                match answer.as_ref().map_err(E::unavailable) {
                     Err(Some(Unavailable::Unreachable { reason })) => _ = known.insert(index, reason.clone()),
                     // Another one may have a certificate that is still good.
                     Err(Some(Unavailable::Denied { reason })) => {
@@ -269,7 +234,19 @@ impl Client {
     pub(crate) async fn watch_once(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         self.at_any("watch", |endpoint| async move { endpoint.dispatcher.watch_job(job).await }).await
     }
+
+    async fn send(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        // A watch has to resume at another endpoint whenever its own is lost.
+        if let AnyRequest::Watch(request::Watch(job)) = request {
+            let first = self.watch_once(job).await?;
+            return Ok(AnyResponse::Watch(first.map(|first| follow::follow(self.clone(), job, first))));
+        }
+        let request = &request;
+        self.at_any(request.name(), |endpoint| async move { endpoint.dispatcher.dispatch(request.clone()).await }).await
+    }
 }
+
+perennial_rpc::dispatcher_gateway!(Client, send);
 
 #[async_trait]
 impl GroupGateway for Client {
@@ -313,110 +290,6 @@ impl GroupGateway for Client {
         self.at_any("instruct", |endpoint| {
             let (node, instruction) = (node.clone(), instruction.clone());
             async move { endpoint.group.instruct(node, instruction).await }
-        })
-        .await
-    }
-}
-
-#[async_trait]
-impl DispatcherGateway for Client {
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
-        self.at_any("submit", |endpoint| {
-            let job = job.clone();
-            async move { endpoint.dispatcher.submit_job(job).await }
-        })
-        .await
-    }
-
-    async fn cancel_job(&self, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
-        self.at_any("cancel", |endpoint| async move { endpoint.dispatcher.cancel_job(job, request).await }).await
-    }
-
-    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        self.at_any("snapshot", |endpoint| {
-            let take = take.clone();
-            async move { endpoint.dispatcher.request_snapshot(take).await }
-        })
-        .await
-    }
-
-    async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
-        self.at_any("rescale", |endpoint| {
-            let wanted = wanted.clone();
-            async move { endpoint.dispatcher.rescale_job(job, request, wanted).await }
-        })
-        .await
-    }
-
-    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        self.at_any("deploy", |endpoint| {
-            let apply = apply.clone();
-            async move { endpoint.dispatcher.apply_deployment(apply).await }
-        })
-        .await
-    }
-
-    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
-        self.at_any("delete", |endpoint| {
-            let name = name.clone();
-            async move { endpoint.dispatcher.delete_deployment(name).await }
-        })
-        .await
-    }
-
-    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        self.at_any("roll back", |endpoint| {
-            let roll_back = roll_back.clone();
-            async move { endpoint.dispatcher.roll_back_deployment(roll_back).await }
-        })
-        .await
-    }
-
-    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
-        self.at_any("abort", |endpoint| {
-            let name = name.clone();
-            async move { endpoint.dispatcher.abort_deployment(name, revision).await }
-        })
-        .await
-    }
-
-    async fn take_over_jobs(&self) -> Result<(), GroupError> {
-        self.at_any("take over", |endpoint| async move { endpoint.dispatcher.take_over_jobs().await }).await
-    }
-
-    async fn retained_snapshots(&self) -> Result<Option<RetainedSnapshots>, Unavailable> {
-        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.retained_snapshots().await }).await
-    }
-
-    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
-        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.deployments().await }).await
-    }
-
-    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
-        self.at_any("dispose", |endpoint| {
-            let path = path.clone();
-            async move { endpoint.dispatcher.dispose_savepoint(path).await }
-        })
-        .await
-    }
-
-    async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
-        let first = self.watch_once(job).await?;
-        Ok(first.map(|first| follow::follow(self.clone(), job, first)))
-    }
-
-    async fn autoscaling(&self, job: JobId) -> Result<Option<crate::query::Autoscaling>, Unavailable> {
-        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.autoscaling(job).await }).await
-    }
-
-    async fn health(&self) -> Result<Option<ClusterHealth>, Unavailable> {
-        self.at_any("ask", |endpoint| async move { endpoint.dispatcher.health().await }).await
-    }
-
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
-        self.at_any("ask", |endpoint| {
-            let query = query.clone();
-            async move { endpoint.dispatcher.answer(query).await }
         })
         .await
     }

@@ -23,10 +23,9 @@ use tracing::{info, warn};
 use crate::artifacts::ArtifactHandle;
 use crate::backup::Leases;
 use crate::blobs::{BlobHandle, Repair};
-use crate::dispatcher::{ATTEMPTS, CHANGE_WAIT, OfLeader};
 use crate::leader::to_the_end;
 use crate::maintenance::{self, Maintenance};
-use crate::role::{Role, RoleWatch, Route, lead_here, route};
+use crate::role::{Role, RoleWatch, Route, at_leader, lead_here, route};
 
 /// Time another member has to confirm a step of a lease.
 const LEASE_STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,12 +49,6 @@ pub struct GroupHandle {
 impl std::fmt::Debug for GroupHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GroupHandle").field("this", &self.meta.this()).finish_non_exhaustive()
-    }
-}
-
-impl OfLeader for GroupError {
-    fn unavailable(&self) -> Option<&Unavailable> {
-        if let Self::Unavailable(error) = self { Some(error) } else { None }
     }
 }
 
@@ -106,23 +99,15 @@ impl GroupHandle {
     where
         F: Future<Output = Result<T, GroupError>>,
     {
-        let attempts = if self.forwards { ATTEMPTS } else { 1 };
-        let mut attempt = 1;
-        loop {
-            let route = self.route().await?;
-            let result = match &route {
+        let ask = &ask;
+        // An attempt is not abandoned when the leader changes, because some of these requests change it.
+        let attempt = |route| async move {
+            match route {
                 Route::Here(_) => ask(None).await,
-                // Not given up when the leader changes: that is what some of these requests are for.
-                Route::There(address) => ask(Some(client(address)?)).await,
-            };
-            match result.map_err(OfLeader::seen_from_here) {
-                Err(error) if error.may_pass() && attempt < attempts => {
-                    attempt += 1;
-                    _ = tokio::time::timeout(CHANGE_WAIT, route.over(&self.role)).await;
-                }
-                result => return result,
+                Route::There(address) => ask(Some(client(&address)?)).await,
             }
-        }
+        };
+        at_leader(&self.role, self.forwards, attempt).await
     }
 
     /// Changes a member. This member leads.

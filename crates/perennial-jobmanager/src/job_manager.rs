@@ -1,6 +1,5 @@
 //! One member of the JobManager group, from start to end.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -31,7 +30,7 @@ use crate::backup::{Leases, Schedule, ScheduleStatus};
 use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, BlobHandle, BlobStore, Repair};
 use crate::conversation::Attachments;
-use crate::dispatcher::{DispatcherHandle, LeaderOnly, Local};
+use crate::dispatcher::{DispatcherHandle, Local};
 use crate::ended::EndedJobs;
 use crate::group::GroupHandle;
 use crate::health::Peers;
@@ -175,7 +174,8 @@ impl JobManager {
             let mut routes = RoutesBuilder::default();
             routes.add_service(meta.raft_service());
             TaskManagerServer::new(attachments).add_to(&mut routes);
-            DispatcherServer::new(LeaderOnly { local: local.clone(), role: watched.clone() }).add_to(&mut routes);
+            let dispatcher = DispatcherHandle::new(local.clone(), watched.clone());
+            DispatcherServer::new(dispatcher.without_forwarding()).add_to(&mut routes);
             ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut routes);
             BlobServer::new(blobs.clone()).add_to(&mut routes);
             GroupServer::new(group.without_forwarding()).add_to(&mut routes);
@@ -207,14 +207,13 @@ impl JobManager {
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {
                 meta: meta.clone(),
-                role: watched.clone(),
+                role: watched,
                 process,
                 blobs: blobs.clone(),
                 artifacts: store,
-                local: local.clone(),
+                local,
             };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
-            let dispatcher = DispatcherHandle::new(local, watched);
             ended.follow(&tasks, meta.clone(), dispatcher.clone());
             Ok(JobManagerHandle {
                 id: this,
@@ -251,7 +250,7 @@ async fn play_roles(
     settings: Arc<Settings>,
     ended: EndedJobs,
     tasks: TaskGroup,
-) -> Result<(), Infallible> {
+) -> Result<(), perennial_base::TaskFailure> {
     let mut leadership = meta.leadership();
     let mut leading: Option<Arc<Leader>> = None;
     let follow = async {
@@ -273,16 +272,18 @@ async fn play_roles(
                     }
                 }
             }
-            if leadership.changed().await.is_err() {
-                return;
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return Ok(()) },
+                // Another member can lead with all its tasks, and no task of a job restarts for that.
+                Some(failure) = async { Some(leading.as_ref()?.failed().await) } => return Err(failure),
             }
         }
     };
-    tasks.token().run_until_cancelled(follow).await;
+    let followed = tasks.token().run_until_cancelled(follow).await;
     if let Some(leader) = leading {
         leader.stop().await;
     }
-    Ok(())
+    followed.unwrap_or(Ok(()))
 }
 
 /// The role of a member that does not lead, or not yet.

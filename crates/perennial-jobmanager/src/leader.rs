@@ -185,6 +185,11 @@ impl Leader {
         self.tasks.shutdown(STOP_GRACE).await;
     }
 
+    /// Resolves when a task of this leadership has panicked.
+    pub(crate) async fn failed(&self) -> perennial_base::TaskFailure {
+        self.tasks.failed().await
+    }
+
     /// Cancelled when this leadership is over.
     pub(crate) fn token(&self) -> &CancellationToken {
         self.tasks.token()

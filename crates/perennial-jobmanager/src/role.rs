@@ -4,13 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_meta::LeadershipView;
-use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::dispatcher::{MaybeUnavailable, Unavailable};
 use tokio::sync::watch;
 
 use crate::leader::Leader;
 
 /// Time an election may take until a request is refused.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
+
+/// Attempts to find and reach the leader. The client should hear of a third leader within one request.
+const ATTEMPTS: usize = 3;
+
+/// After a leader was not reached, this member waits up to this long for another: longer than an election by timers takes.
+const CHANGE_WAIT: Duration = Duration::from_millis(600);
 
 /// What this member is.
 #[derive(Clone)]
@@ -44,6 +50,7 @@ impl Standby {
 pub(crate) type RoleWatch = watch::Receiver<Role>;
 
 /// Where a request goes.
+#[derive(Clone)]
 pub(crate) enum Route {
     /// This member leads.
     Here(Arc<Leader>),
@@ -101,5 +108,37 @@ pub(crate) async fn lead_here(role: &RoleWatch) -> Result<Arc<Leader>, Unavailab
     match route(role).await? {
         Route::Here(leader) => Ok(leader),
         Route::There(address) => Err(Unavailable::NoLeader { reason: format!("not here; {address} leads") }),
+    }
+}
+
+/// Makes an attempt at the leader, and another if the leader has changed or was not reached. Unless it `forwards`, there is one attempt,
+/// and only if this member leads.
+pub(crate) async fn at_leader<T, E: MaybeUnavailable, F: Future<Output = Result<T, E>>>(
+    role: &RoleWatch,
+    forwards: bool,
+    attempt: impl Fn(Route) -> F,
+) -> Result<T, E> {
+    if !forwards {
+        return attempt(Route::Here(lead_here(role).await?)).await;
+    }
+    let mut attempts = 0;
+    loop {
+        let route = route(role).await?;
+        attempts += 1;
+        let error = match attempt(route.clone()).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let reason = match error.unavailable() {
+            Some(Unavailable::NoLeader { reason }) => reason.clone(),
+            // The client has reached this member, so for the client it is the leader that is missing.
+            Some(Unavailable::Unreachable { reason }) => format!("the one before is not reached, {reason}"),
+            _ => return Err(error),
+        };
+        if attempts == ATTEMPTS {
+            return Err(Unavailable::NoLeader { reason }.into());
+        }
+        // Another attempt is due whether or not the leader changes.
+        _ = tokio::time::timeout(CHANGE_WAIT, route.over(role)).await;
     }
 }

@@ -4,8 +4,11 @@ mod access;
 mod client;
 mod convert;
 mod deployment;
+mod error;
 mod metrics;
 pub mod query;
+mod released;
+pub mod request;
 mod rescale;
 mod server;
 mod snapshot;
@@ -27,9 +30,12 @@ use perennial_types::{
 
 use crate::group::GroupError;
 use crate::taskmanager::Hardware;
+use released::{of_deployment, or_default};
+use request::{AnyRequest, AnyResponse, SendRequest};
 
 pub use client::DispatcherClient;
 pub use deployment::{ApplyDeployment, DeploymentError, RollBackDeployment};
+pub use error::{ErrorCode, MaybeUnavailable, RequestError, join_unavailable, split_unavailable};
 pub use metrics::cluster_metrics;
 pub use query::{Answer, Ask, Query};
 pub use server::DispatcherServer;
@@ -45,6 +51,12 @@ pub type JobSummaries = Pin<Box<dyn Stream<Item = Result<JobSummary, Unavailable
 /// Every call answers within the implementation's deadline. All of them are safe to repeat.
 #[async_trait]
 pub trait DispatcherGateway: Send + Sync + 'static {
+    /// Handles any request. Internal: [`request`] has the types, and the other methods are adapters.
+    #[doc(hidden)]
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        released::dispatch(self, request).await
+    }
+
     /// Records a job. Resolves once the entry is committed; the job runs later.
     async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError>;
 
@@ -64,40 +76,46 @@ pub trait DispatcherGateway: Send + Sync + 'static {
 
     /// Checks and stores the desired state of a deployment. Resolves once it is committed; the leader reaches it later, and
     /// [`deployments`](Self::deployments) has the outcome.
-    async fn apply_deployment(&self, _apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        Err(DeploymentError::unsupported_by("this gateway"))
+    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        of_deployment(match apply.from_savepoint {
+            Some(_) => self.request(request::ApplyFromSavepoint(Box::new(apply))).await,
+            None => self.request(request::Apply(Box::new(apply))).await,
+        })
     }
 
     /// Cancels a deployment's job and then removes the deployment. Resolves once the request is committed, with whether the
     /// deployment exists.
-    async fn delete_deployment(&self, _name: String) -> Result<bool, DeploymentError> {
-        Err(DeploymentError::unsupported_by("this gateway"))
+    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
+        of_deployment(self.request(request::Delete(name)).await)
     }
 
     /// Like [`apply_deployment`](Self::apply_deployment), with a version that the deployment has stored.
-    async fn roll_back_deployment(&self, _roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        Err(DeploymentError::unsupported_by("this gateway"))
+    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        of_deployment(self.request(request::RollBack(roll_back)).await)
     }
 
     /// Ends a revision that is in progress, and restarts the previous version if that was stopped. Resolves once the request is
     /// committed. Without effect if the revision has ended.
-    async fn abort_deployment(&self, _name: String, _revision: u64) -> Result<(), DeploymentError> {
-        Err(DeploymentError::unsupported_by("this gateway"))
+    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
+        of_deployment(self.request(request::Abort(name, revision)).await)
     }
 
     /// Declares the cluster that this one was restored from lost for good. Resolves once the inherited jobs may run.
     async fn take_over_jobs(&self) -> Result<(), GroupError> {
-        Err(GroupError::Refused("this gateway is of an older version".to_owned()))
+        self.request(request::TakeOver).await.map_err(|error| match error {
+            RequestError::Refused { message, .. } => GroupError::Refused(message),
+            RequestError::Unavailable(error) => error.into(),
+        })
     }
 
     /// All retained checkpoints and savepoints; `None` if the asked member or the leader is of a release that cannot list them.
     async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
-        Ok(None)
+        or_default(self.request(request::Retained).await.map(Some))
     }
 
     /// All deployments, ordered by name. A release without deployments has none.
     async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
-        Ok(Vec::new())
+        or_default(self.request(request::Deployments).await)
     }
 
     /// Answers a question; [`Ask::ask`] gives the answer its type.
@@ -105,13 +123,12 @@ pub trait DispatcherGateway: Send + Sync + 'static {
 
     /// The autoscaler's decisions for a job; `None` if there is no such job, or the cluster's release has no autoscaler.
     async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
-        let _ = job;
-        Ok(None)
+        or_default(self.request(request::Autoscaling(job)).await)
     }
 
     /// The health of the cluster; `None` if the asked member or the leader is of a release that does not know it.
     async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
-        Ok(None)
+        or_default(self.request(request::Health).await)
     }
 
     /// Follows one job; `None` when there is no such job.

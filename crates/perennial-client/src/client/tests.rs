@@ -11,11 +11,15 @@ use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactContent, ArtifactGateway, ArtifactServer, GetArtifactError, PutArtifact,
 };
 use perennial_rpc::dispatcher::query::KeptCheckpoint;
-use perennial_rpc::dispatcher::{Ask, DispatcherServer, JobDetails, JobSummary, Stale, StateAge, query};
+use perennial_rpc::dispatcher::request::SendRequest;
+use perennial_rpc::dispatcher::{
+    Answer, Ask, CancelJobError, DispatcherServer, DisposeSavepointError, ErrorCode, JobDetails, JobSummary, Query,
+    RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, query,
+};
 use perennial_rpc::transport::{self, Port};
 use perennial_types::{
     ArtifactDigest, CheckpointId, ExecutionState, JobGraph, JobManagerId, JobStatus, LeaderEpoch, MANIFEST_MAGIC,
-    PlanRequest,
+    Parallelism, PlanRequest,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -301,6 +305,18 @@ async fn new_questions_travel_as_json() {
     let job = JobId::from_bytes([3; 16]);
     let client = Client::new(&[address], LIMIT).unwrap();
     assert_eq!(client.ask(query::KeptCheckpoints(job)).await, Ok(Some(vec![kept(job)])));
+}
+
+/// The fake has only the required methods, like a JobManager of the first release.
+#[tokio::test]
+async fn a_request_that_the_cluster_does_not_know_is_refused_at_once() {
+    let (address, _stop) = Fake::default().serve().await;
+    let client = Client::new(&[address], LIMIT).unwrap();
+    let refused = client.request(request::CheckSavepoint("/savepoint".to_owned())).await;
+    assert!(matches!(refused, Err(RequestError::Refused { code: ErrorCode::Unsupported, .. })), "{refused:?}");
+    assert_eq!((client.health().await, client.deployments().await), (Ok(None), Ok(Vec::new())));
+    let deleted = client.delete_deployment("orders".to_owned()).await;
+    assert!(matches!(deleted, Err(crate::DeploymentError::Unsupported { .. })), "{deleted:?}");
 }
 
 #[tokio::test]

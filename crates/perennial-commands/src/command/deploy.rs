@@ -15,7 +15,6 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::deployment::{POLL, find};
-use super::kept;
 use super::run::{bring, connect_during, location, with_upload_progress};
 use super::signals::StopSignals;
 use crate::args::{Change, Deploy, Global, Rollback};
@@ -129,7 +128,7 @@ async fn apply(
                     allow_non_restored: false,
                     claim: ClaimMode::NoClaim,
                 });
-                let uploaded = bring(kept::places(config, client.clone()), restore, reason).await;
+                let uploaded = bring(client, config, restore, reason).await;
                 let uploaded = uploaded.map_err(|error| match error {
                     SubmitError::Submit(SubmitJobError::CannotRestore { reason }) => {
                         Failure::from(DeploymentError::CannotRestore { reason })

@@ -8,7 +8,9 @@ use perennial_base::BoxFuture;
 use perennial_client::{
     Artifact, Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable,
 };
-use perennial_state::{MetadataError, Places, read_metadata};
+use perennial_rpc::dispatcher::request::{CheckSavepoint, SendRequest};
+use perennial_rpc::dispatcher::{ErrorCode, RequestError};
+use perennial_state::read_metadata;
 use perennial_types::config::options;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
 use tempfile::TempDir;
@@ -49,7 +51,7 @@ pub(super) async fn submit_with_savepoint(
 ) -> Result<JobId, Failure> {
     match submit(client, prepared, restore.clone()).await {
         Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
-            let restore = bring(kept::places(config, client.clone()), restore, reason).await?;
+            let restore = bring(client, config, restore, reason).await?;
             Ok(submit(client, prepared, Some(restore)).await?)
         }
         submitted => Ok(submitted?),
@@ -83,15 +85,16 @@ async fn wait_for_start<F: Future<Output = Result<(), Unavailable>>>(
 
 /// Brings a savepoint to the cluster that is on this machine alone. Fails with what the cluster has said of any other.
 pub(super) async fn bring(
-    places: Places,
+    client: &Client,
+    config: &Configuration,
     restore: Option<RestoreSettings>,
     refused: String,
 ) -> Result<RestoreSettings, SubmitError> {
     let not_accepted = |reason| SubmitError::Submit(SubmitJobError::CannotRestore { reason });
     let Some(restore) = restore else { return Err(not_accepted(refused)) };
-    let is_missing =
-        MetadataError::Missing { location: restore.path.trim_end_matches('/').to_owned() }.to_string() == refused;
-    if !is_missing || Home::of(&restore.path) == Home::Cluster || read_metadata(&places, &restore.path).is_err() {
+    let places = kept::places(config, client.clone());
+    let is_local = Home::of(&restore.path) != Home::Cluster && read_metadata(&places, &restore.path).is_ok();
+    if !is_local || !is_missing_in_cluster(client, &restore.path, &refused).await? {
         return Err(not_accepted(refused));
     }
     let path = restore.path.clone();
@@ -99,6 +102,19 @@ pub(super) async fn bring(
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
     let path = brought.map_err(|error| not_accepted(format!("{refused}; and it is not taken there: {error}")))?;
     Ok(RestoreSettings { path, ..restore })
+}
+
+/// Whether the leader has refused a savepoint because it does not find it.
+async fn is_missing_in_cluster(client: &Client, path: &str, refused: &str) -> Result<bool, SubmitError> {
+    match client.request(CheckSavepoint(path.to_owned())).await {
+        Err(RequestError::Refused { code: ErrorCode::NotFound, .. }) => Ok(true),
+        // Up to release 0.1.3, only the text of the refusal says so.
+        Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => {
+            Ok(refused.starts_with("there is no checkpoint or savepoint at "))
+        }
+        Err(RequestError::Unavailable(error)) => Err(SubmitError::Submit(error.into())),
+        _ => Ok(false),
+    }
 }
 
 /// How often it is shown how far an upload is.

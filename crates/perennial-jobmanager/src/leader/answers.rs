@@ -54,8 +54,6 @@ impl Leader {
                 Answer::History(known.map(|known| CheckpointHistory::new(&known, chosen)))
             }
             Query::Overview(query::Overview(job, vertex)) => Answer::Overview(self.overview(job, vertex).await?),
-            // Else the member that leads has answered itself.
-            Query::Stored(_) => Answer::Stored(None),
             query => return Err(Unavailable::Store { reason: format!("this is no question to a leader: {query:?}") }),
         })
     }

@@ -10,6 +10,7 @@ use perennial_rpc::dispatcher::{
     DisposeSavepointError, RequestSnapshotError, SnapshotOperation, SnapshotProgress, SnapshotStatus, TakeSnapshot,
     Unavailable,
 };
+use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, read_metadata};
 use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, SnapshotRequest, local_path};
 
@@ -160,6 +161,17 @@ impl Leader {
             Err(error) => return Err(refused(error.to_string())),
         };
         deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
+    }
+
+    /// Checks that this member can read the checkpoint or savepoint at a location.
+    pub(crate) async fn check_savepoint(&self, location: String) -> Result<(), RequestError> {
+        let places = self.settings.places.clone();
+        let read = perennial_base::spawn_blocking(move || read_metadata(&places, location.trim_end_matches('/')));
+        match read.await.map_err(|panic| RequestError::refused(ErrorCode::Other, panic))? {
+            Ok(_) => Ok(()),
+            Err(error @ MetadataError::Missing { .. }) => Err(RequestError::refused(ErrorCode::NotFound, error)),
+            Err(error) => Err(RequestError::refused(ErrorCode::Other, error)),
+        }
     }
 
     /// Whether a checkpoint's job has ended, and its directory is this cluster's or that of a cluster whose jobs it has taken over. Blocks.

@@ -1,4 +1,4 @@
-//! The role that each query needs. Queries share one gRPC method, so the check of the path at the REST port cannot tell them apart.
+//! Checks the role of each request. JSON requests share their gRPC methods, so the check of the path at the REST port cannot tell them apart.
 
 use perennial_security::Role;
 use perennial_types::config::shown;
@@ -6,13 +6,14 @@ use perennial_types::{JobGraph, PlanRequest};
 use tonic::Status;
 
 use super::Query;
+use super::request::AnyRequest;
 
-/// Rejects a query that the caller's role does not allow. There is no role on the RPC port, or if the cluster has no tokens.
-pub(super) fn authorize(role: Option<Role>, name: &str, query: &Query) -> Result<(), Status> {
-    let needed = needed(query);
+/// Rejects a request that the caller's role does not allow. There is no role on the RPC port, or if the cluster has no tokens.
+pub(super) fn authorize(role: Option<Role>, request: &AnyRequest) -> Result<(), Status> {
+    let (name, needed) = (request.name(), request.role());
     match role.filter(|role| *role < needed) {
         Some(role) => Err(Status::permission_denied(format!(
-            "this token has the role {role}; the query {name} needs the role {needed}"
+            "this token has the role {role}; the request {name} needs the role {needed}"
         ))),
         None => Ok(()),
     }
@@ -28,7 +29,7 @@ pub(super) fn redact(role: Option<Role>, plan: &mut PlanRequest, graph: &mut Job
 }
 
 /// Has no default, so that a new query does not compile without a role.
-fn needed(query: &Query) -> Role {
+pub(super) fn needed(query: &Query) -> Role {
     match query {
         // Small state files are stored inline in the metadata.
         Query::Metadata(_) => Role::Submitter,
@@ -56,9 +57,13 @@ fn needed(query: &Query) -> Role {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use perennial_types::ArtifactDigest;
+    use perennial_types::deployment::DeploymentSpec;
 
-    /// Every query that `GetAnswer` carries, with sample arguments. The others have gRPC methods, whose roles `perennial-web` tests.
+    use super::*;
+    use crate::dispatcher::{ApplyDeployment, RollBackDeployment};
+
+    /// Every JSON request by its name on the wire, with sample arguments. The others have gRPC methods, whose roles `perennial-web` tests.
     const ROLES: &[(&str, &str, Role)] = &[
         ("KeptCheckpoints", "JOB", Role::Viewer),
         ("Metadata", "\"cluster:/savepoint\"", Role::Submitter),
@@ -69,6 +74,17 @@ mod tests {
         ("History", "[JOB, null]", Role::Viewer),
         ("Stored", "null", Role::Viewer),
         ("Leaders", "JOB", Role::Viewer),
+        ("Apply", "APPLY", Role::Submitter),
+        ("ApplyFromSavepoint", "APPLY", Role::Submitter),
+        ("Delete", "\"orders\"", Role::Submitter),
+        ("RollBack", "ROLL_BACK", Role::Submitter),
+        ("Abort", "[\"orders\", 2]", Role::Submitter),
+        ("Deployments", "null", Role::Viewer),
+        ("TakeOver", "null", Role::Operator),
+        ("RetainedSnapshots", "null", Role::Viewer),
+        ("Autoscaling", "JOB", Role::Viewer),
+        ("Health", "null", Role::Viewer),
+        ("CheckSavepoint", "\"/savepoint\"", Role::Submitter),
     ];
 
     #[test]
@@ -76,22 +92,27 @@ mod tests {
         let (_, source) = include_str!("query.rs").split_once("\n    json {\n").unwrap();
         let lines = source.lines().take_while(|line| *line != "    }").map(str::trim);
         let declared = lines.filter(|line| !line.starts_with("//") && line.contains("->"));
-        let mut declared: Vec<&str> = declared.filter_map(|line| line.split(['(', ' ']).next()).collect();
-        let mut listed: Vec<&str> = ROLES.iter().map(|(name, ..)| *name).collect();
-        declared.sort_unstable();
-        listed.sort_unstable();
+        let declared: Vec<&str> = declared.filter_map(|line| line.split(['(', ' ']).next()).collect();
+        let listed: Vec<&str> = ROLES.iter().map(|(name, ..)| *name).take(declared.len()).collect();
         assert_eq!(declared, listed, "add the query to ROLES");
     }
 
     #[test]
-    fn a_query_is_allowed_from_its_role_upwards() {
+    fn a_request_is_allowed_from_its_role_upwards() {
+        let (vertices, edges, config) = Default::default();
+        let graph = JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config };
+        let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([1; 32]), PlanRequest::default(), graph);
+        let apply = serde_json::to_string(&ApplyDeployment::new("orders", spec)).unwrap();
+        let roll_back = serde_json::to_string(&RollBackDeployment::new("orders")).unwrap();
         for (name, arguments, needed) in ROLES {
             let arguments = arguments.replace("JOB", &format!("\"{}\"", "7".repeat(32)));
-            let query = Query::from_json(name, arguments.as_bytes()).unwrap();
+            let arguments = arguments.replace("APPLY", &apply).replace("ROLL_BACK", &roll_back);
+            let request = AnyRequest::from_json(name, arguments.as_bytes()).unwrap().unwrap();
+            assert_eq!(request.name(), *name);
             for role in [Role::Viewer, Role::Submitter, Role::Operator] {
-                assert_eq!(authorize(Some(role), name, &query).is_ok(), role >= *needed, "{name} as {role}");
+                assert_eq!(authorize(Some(role), &request).is_ok(), role >= *needed, "{name} as {role}");
             }
-            assert!(authorize(None, name, &query).is_ok(), "{name} without tokens");
+            assert!(authorize(None, &request).is_ok(), "{name} without tokens");
         }
     }
 }

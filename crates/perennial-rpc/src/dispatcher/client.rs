@@ -2,23 +2,17 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
-use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, Parallelism, RequestId};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, RequestId};
 use tokio_stream::StreamExt;
 use tonic::{Code, Response, Status};
 
 use super::convert::{exceptions_from_json, statistics_from_json};
-use super::deployment::{self, ApplyDeployment, DeploymentError};
+use super::request::{self, AnyRequest, AnyResponse};
 use super::{
-    Answer, CancelJobError, ClusterStatus, DispatcherGateway, DisposeSavepointError, JobDetails, JobSummaries,
-    JobSummary, LeadershipSummary, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotOperation,
-    Stale, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable, query,
+    Answer, ClusterStatus, ErrorCode, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MaybeUnavailable, Query,
+    RequestError, SnapshotOperation, Stale, TaskManagerSummary, Unavailable, query, split_unavailable,
 };
 use crate::WireError;
-use crate::group::GroupError;
 use crate::group::Node;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::client::Caller;
@@ -161,65 +155,40 @@ impl DispatcherClient {
         }
     }
 
-    async fn ask_by_json(&self, query: &Query) -> Result<Answer, Unavailable> {
-        let (question, asked) = query.to_json().map_err(|error| self.unreachable(error))?;
-        let json = self.get_answer(question, asked, matches!(query, Query::Stored(_))).await?;
-        Answer::from_json(question, &json).map_err(|error| self.unreachable(error))
-    }
-
-    /// The answer as JSON. If the question `is_optional`, a release that does not know it gives `null`.
-    async fn get_answer(&self, question: &str, asked: Vec<u8>, is_optional: bool) -> Result<Vec<u8>, Unavailable> {
-        use pb::get_answer_response::Result as Response;
-        let request = pb::GetAnswerRequest { question: question.to_owned(), asked: asked.into() };
+    async fn send_json(&self, request: &AnyRequest) -> Result<AnyResponse, RequestError> {
+        use pb::get_answer_response::Result as Answer;
+        let (name, json) = (request.name(), request.to_json().map_err(|error| self.unreachable(error))?);
+        let message = pb::GetAnswerRequest { question: name.to_owned(), asked: json.into() };
         let call = async {
-            match self.client.get_answer(request).await {
-                // An older release does not know the query. As an error, it would be retried until the caller's timeout.
-                Err(status) if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) && is_optional => {
-                    Ok(tonic::Response::new(None))
+            // The status with which an older release answers an unknown name on that method, besides `Unimplemented`.
+            let (response, unknown) = match request {
+                // Release 0.1.3 accepts these two only there.
+                AnyRequest::Apply(_) | AnyRequest::Delete(_) => (self.client.change_deployment(message).await, None),
+                _ => (self.client.get_answer(message).await, Some(Code::InvalidArgument)),
+            };
+            match response {
+                // As `Unavailable`, it would be retried until the caller's timeout.
+                Err(status) if status.code() == Code::Unimplemented || Some(status.code()) == unknown => {
+                    Ok(Response::new(None))
                 }
                 response => response.map(|response| response.map(Some)),
             }
         };
         let Some(response) = self.answer(call).await? else {
-            return Ok(b"null".to_vec());
+            let message = format!("{} or its leader is of an older version", self.endpoint);
+            return Err(RequestError::refused(ErrorCode::Unsupported, message));
         };
-        match response.result {
-            Some(Response::Answer(json)) => Ok(json.into()),
-            Some(Response::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("get_answer.result"))),
-        }
-    }
-
-    async fn change_deployment<T: DeserializeOwned>(
-        &self,
-        change: &str,
-        arguments: impl Serialize,
-    ) -> Result<T, DeploymentError> {
-        let asked = serde_json::to_vec(&arguments).map_err(|error| self.unreachable(error))?;
-        let request = pb::GetAnswerRequest { question: change.to_owned(), asked: asked.into() };
-        let result = self.json_if_supported(self.client.change_deployment(request)).await?;
-        result.unwrap_or_else(|| Err(DeploymentError::unsupported_by(&self.endpoint)))
-    }
-
-    /// The JSON response to a call; `None` if the member's release does not know the call.
-    async fn json_if_supported<T: DeserializeOwned>(
-        &self,
-        call: impl Future<Output = Result<Response<pb::GetAnswerResponse>, Status>> + Send,
-    ) -> Result<Option<T>, Unavailable> {
-        use pb::get_answer_response::Result as Answer;
-        let call = async {
-            match call.await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                response => response.map(|response| response.map(Some)),
-            }
-        };
-        let Some(response) = self.answer(call).await? else { return Ok(None) };
         match response.result {
             Some(Answer::Answer(json)) => {
-                serde_json::from_slice(&json).map(Some).map_err(|error| self.unreachable(error))
+                Ok(AnyResponse::from_json(name, &json).map_err(|error| self.unreachable(error))?)
             }
-            Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("get_answer.result"))),
+            Some(Answer::Refusal(refusal)) => {
+                Err(RequestError::refused(ErrorCode::from_name(&refusal.code), refusal.message))
+            }
+            Some(Answer::Unavailable(error)) => {
+                Err(Unavailable::try_from(error).unwrap_or_else(self.not_understood()).into())
+            }
+            None => Err(self.unreachable(WireError::missing("get_answer.result")).into()),
         }
     }
 
@@ -228,73 +197,48 @@ impl DispatcherClient {
         let age = age.ok_or_else(|| self.unreachable(WireError::missing("age")))?;
         Ok(Stale { value, age: age.into() })
     }
-}
 
-#[async_trait]
-impl DispatcherGateway for DispatcherClient {
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
-        let response = self.answer(self.client.submit_job(pb::SubmitJobRequest::from(job))).await?;
-        Result::try_from(response).map_err(self.not_understood())?
+    /// Makes a call whose response has a released error type.
+    async fn change<M, T, E: MaybeUnavailable>(
+        &self,
+        call: impl Future<Output = Result<Response<M>, Status>> + Send,
+    ) -> Result<Result<T, E>, Unavailable>
+    where
+        Result<T, E>: TryFrom<M, Error = WireError>,
+    {
+        split_unavailable(Result::try_from(self.answer(call).await?).map_err(self.not_understood())?)
     }
 
-    async fn cancel_job(&self, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
-        let (job, request) = (job.as_bytes().to_vec().into(), request.as_bytes().to_vec().into());
-        let response = self.answer(self.client.cancel_job(pb::CancelJobRequest { job, request })).await?;
-        Result::try_from(response).map_err(self.not_understood())?
+    async fn send(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        let bytes = |id: &[u8; 16]| id.to_vec().into();
+        Ok(match request {
+            AnyRequest::Submit(request::Submit(job)) => {
+                AnyResponse::Submit(self.change(self.client.submit_job(pb::SubmitJobRequest::from(*job))).await?)
+            }
+            AnyRequest::Cancel(request::Cancel(job, id)) => {
+                let message = pb::CancelJobRequest { job: bytes(job.as_bytes()), request: bytes(id.as_bytes()) };
+                AnyResponse::Cancel(self.change(self.client.cancel_job(message)).await?)
+            }
+            AnyRequest::Snapshot(request::Snapshot(take)) => {
+                let message = pb::RequestSnapshotRequest::from(take);
+                AnyResponse::Snapshot(self.change(self.client.request_snapshot(message)).await?)
+            }
+            AnyRequest::Dispose(request::Dispose(path)) => {
+                let message = pb::DisposeSavepointRequest { path };
+                AnyResponse::Dispose(self.change(self.client.dispose_savepoint(message)).await?)
+            }
+            AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
+                let (job, request) = (bytes(job.as_bytes()), bytes(id.as_bytes()));
+                let message = pb::RescaleJobRequest { job, request, wanted: Some(wanted.into()) };
+                AnyResponse::Rescale(self.change(self.client.rescale_job(message)).await?)
+            }
+            AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job).await?),
+            AnyRequest::Query(query) => return self.query(query).await,
+            request => return self.send_json(&request).await,
+        })
     }
 
-    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        let response = self.answer(self.client.request_snapshot(pb::RequestSnapshotRequest::from(take))).await?;
-        Result::try_from(response).map_err(self.not_understood())?
-    }
-
-    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
-        let response = self.answer(self.client.dispose_savepoint(pb::DisposeSavepointRequest { path })).await?;
-        Result::try_from(response).map_err(self.not_understood())?
-    }
-
-    async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
-        let (job, request) = (job.as_bytes().to_vec().into(), request.as_bytes().to_vec().into());
-        let wanted = Some(wanted.into());
-        let response = self.answer(self.client.rescale_job(pb::RescaleJobRequest { job, request, wanted })).await?;
-        Result::try_from(response).map_err(self.not_understood())?
-    }
-
-    async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        let change = if apply.from_savepoint.is_some() { deployment::APPLY_FROM_SAVEPOINT } else { deployment::APPLY };
-        self.change_deployment(change, apply).await
-    }
-
-    async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        self.change_deployment(deployment::ROLL_BACK, roll_back).await
-    }
-
-    async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
-        self.change_deployment(deployment::ABORT, (name, revision)).await
-    }
-
-    async fn take_over_jobs(&self) -> Result<(), GroupError> {
-        let call = self.client.take_over_jobs(pb::GetAnswerRequest::default());
-        let refusal = self.json_if_supported(call).await?;
-        let outdated = || Some(format!("{} is of an older version", self.endpoint));
-        refusal.unwrap_or_else(outdated).map_or(Ok(()), |reason| Err(GroupError::Refused(reason)))
-    }
-
-    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
-        let json = self.get_answer(query::RETAINED_SNAPSHOTS, b"null".to_vec(), true).await?;
-        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
-    }
-
-    async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
-        self.change_deployment(deployment::DELETE, name).await
-    }
-
-    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
-        let json = self.get_answer(deployment::LIST, b"null".to_vec(), true).await?;
-        serde_json::from_slice(&json).map(Option::unwrap_or_default).map_err(|error| self.unreachable(error))
-    }
-
-    async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
+    async fn watch(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         let request = pb::GetJobRequest { job: job.as_bytes().to_vec().into(), stale: false };
         let mut responses = self.answer(self.client.watch_job(request)).await?;
         let this = self.clone();
@@ -320,19 +264,8 @@ impl DispatcherGateway for DispatcherClient {
         )))
     }
 
-    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
-        let asked = serde_json::to_vec(&job).map_err(|error| self.unreachable(error))?;
-        let json = self.get_answer(query::AUTOSCALING, asked, true).await?;
-        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
-    }
-
-    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
-        let json = self.get_answer(query::HEALTH, b"null".to_vec(), true).await?;
-        serde_json::from_slice(&json).map_err(|error| self.unreachable(error))
-    }
-
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
-        Ok(match query {
+    async fn query(&self, query: Query) -> Result<AnyResponse, RequestError> {
+        let answer = match query {
             Query::Jobs(query::Jobs) => Answer::Jobs(self.list(false).await?.0),
             Query::Job(query::Job(job)) => Answer::Job(self.get(job, false).await?.0),
             Query::Exceptions(query::Exceptions(job)) => Answer::Exceptions(self.exceptions(job).await?),
@@ -344,7 +277,14 @@ impl DispatcherGateway for DispatcherClient {
             Query::AppliedJob(query::AppliedJob(job)) => Answer::AppliedJob(self.applied(self.get(job, true).await?)?),
             Query::Cluster(query::Cluster) => Answer::Cluster(self.cluster_status().await?),
             Query::Leaderships(query::Leaderships) => Answer::Leaderships(self.leaderships().await?),
-            query => self.ask_by_json(&query).await?,
-        })
+            query @ Query::Stored(_) => match self.send_json(&query.into()).await {
+                Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => Answer::Stored(None),
+                response => return response,
+            },
+            query => return self.send_json(&query.into()).await,
+        };
+        Ok(AnyResponse::Query(Box::new(answer)))
     }
 }
+
+crate::dispatcher_gateway!(DispatcherClient, send);

@@ -1,21 +1,10 @@
-//! Requests that change deployments, and their wire format.
+//! The arguments and errors of requests that change deployments.
 
 use perennial_types::deployment::DeploymentSpec;
 use perennial_types::{ArtifactDigest, RequestId};
 use serde::{Deserialize, Serialize};
 
 use super::Unavailable;
-use crate::wire::pb;
-
-/// Name of the query that lists deployments.
-pub(super) const LIST: &str = "Deployments";
-/// Names of the changes.
-pub(super) const APPLY: &str = "Apply";
-pub(super) const DELETE: &str = "Delete";
-pub(super) const ROLL_BACK: &str = "RollBack";
-pub(super) const ABORT: &str = "Abort";
-/// [`APPLY`] with a savepoint, which an older release would ignore.
-pub(super) const APPLY_FROM_SAVEPOINT: &str = "ApplyFromSavepoint";
 
 /// A desired state to apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,27 +103,4 @@ pub enum DeploymentError {
     #[error(transparent)]
     #[serde(skip)]
     Unavailable(#[from] Unavailable),
-}
-
-impl DeploymentError {
-    pub(super) fn unsupported_by(who: &str) -> Self {
-        Self::Unsupported { reason: format!("{who} is of an older version") }
-    }
-}
-
-/// The response to a change. [`Unavailable`] has its own field, as in other calls.
-pub(super) fn response<T: Serialize>(result: Result<T, DeploymentError>) -> serde_json::Result<pb::GetAnswerResponse> {
-    answer(match result {
-        Err(DeploymentError::Unavailable(error)) => Err(error),
-        result => Ok(result),
-    })
-}
-
-pub(super) fn answer<T: Serialize>(result: Result<T, Unavailable>) -> serde_json::Result<pb::GetAnswerResponse> {
-    use pb::get_answer_response::Result as Answer;
-    let answer = match result {
-        Ok(value) => Answer::Answer(serde_json::to_vec(&value)?.into()),
-        Err(error) => Answer::Unavailable(error.into()),
-    };
-    Ok(pb::GetAnswerResponse { result: Some(answer) })
 }

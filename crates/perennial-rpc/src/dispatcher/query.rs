@@ -1,7 +1,7 @@
 //! What can be asked of a cluster.
 //!
 //! A question is a value with the type of its answer. A member passes a question on without knowing which one it is. [`Query`] and
-//! [`Answer`] are released and exhaustive, so a new question is a provided method instead, like [`DispatcherGateway::health`].
+//! [`Answer`] are released and exhaustive, so a new question is declared in [`request`](super::request) instead.
 
 mod activity;
 mod autoscaling;
@@ -38,15 +38,6 @@ pub use load::{Load, StateSize};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
 pub use retained::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 pub use stored::{StoredAt, StoredFiles};
-
-/// The name of [`DispatcherGateway::retained_snapshots`] on the wire.
-pub(super) const RETAINED_SNAPSHOTS: &str = "RetainedSnapshots";
-
-/// The name of [`DispatcherGateway::autoscaling`] on the wire.
-pub(super) const AUTOSCALING: &str = "Autoscaling";
-
-/// The name under which [`DispatcherGateway::health`] travels among the questions.
-pub(super) const HEALTH: &str = "Health";
 
 /// A checkpoint or savepoint whose files are there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,19 +103,25 @@ macro_rules! questions {
         }
 
         impl Query {
-            /// Name and JSON of a question that has no message of its own.
-            pub(super) fn to_json(&self) -> Result<(&'static str, Vec<u8>), serde_json::Error> {
+            pub(super) fn name(&self) -> &'static str {
                 match self {
-                    $(Self::$name(_) => Err(serde::ser::Error::custom("it has a message of its own")),)*
-                    $(Self::$json_name(asked) => Ok((stringify!($json_name), serde_json::to_vec(asked)?)),)*
+                    $(Self::$name(_) => stringify!($name),)*
+                    $(Self::$json_name(_) => stringify!($json_name),)*
                 }
             }
 
-            /// The question of this name.
-            pub(super) fn from_json(name: &str, asked: &[u8]) -> Result<Self, serde_json::Error> {
+            pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
+                match self {
+                    $(Self::$name(_) => Err(serde::ser::Error::custom("it has a message of its own")),)*
+                    $(Self::$json_name(asked) => serde_json::to_vec(asked),)*
+                }
+            }
+
+            /// `None` if no question of this name travels as JSON.
+            pub(super) fn from_json(name: &str, asked: &[u8]) -> Option<Result<Self, serde_json::Error>> {
                 match name {
-                    $(stringify!($json_name) => serde_json::from_slice(asked).map(Self::$json_name),)*
-                    _ => Err(serde::de::Error::custom(format!("this version does not know the question {name}"))),
+                    $(stringify!($json_name) => Some(serde_json::from_slice(asked).map(Self::$json_name)),)*
+                    _ => None,
                 }
             }
         }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use perennial_security::Role;
 use tokio_stream::StreamExt;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
 use super::access::{authorize, redact};
 use super::convert::{exceptions_to_json, statistics_to_json};
+use super::request::{self, AnyRequest, AnyResponse};
 use super::rescale::parallelism;
-use super::{Ask, DispatcherGateway, Query, SubmitJob, TakeSnapshot, deployment, query};
+use super::{Ask, DispatcherGateway, ErrorCode, RequestError, SubmitJob, TakeSnapshot, join_unavailable, query};
 use crate::WireError;
-use crate::group::GroupError;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::server::Answers;
 use crate::transport::{HeldBack, malformed};
@@ -33,6 +34,56 @@ impl DispatcherServer {
     pub fn add_to(self, routes: &mut RoutesBuilder) {
         routes.add_service(pb::dispatcher_server::serve(self).message_bytes_max(MESSAGE_BYTES_MAX));
     }
+
+    async fn serve(
+        &self,
+        role: Option<Role>,
+        request: AnyRequest,
+    ) -> Result<Result<AnyResponse, RequestError>, Status> {
+        authorize(role, &request)?;
+        Ok(self.gateway.dispatch(request).await)
+    }
+
+    /// Serves a change that has a gRPC method of its own.
+    async fn serve_typed<R: request::Request>(
+        &self,
+        role: Option<Role>,
+        request: R,
+    ) -> Result<Result<R::Response, RequestError>, Status> {
+        Ok(self.serve(role, request.into()).await?.and_then(request::typed::<R>))
+    }
+
+    async fn serve_json(&self, call: Request<pb::GetAnswerRequest>) -> Result<Response<pb::GetAnswerResponse>, Status> {
+        use pb::get_answer_response::Result as Answer;
+        let role = role_of(&call);
+        let pb::GetAnswerRequest { question, asked } = call.into_inner();
+        let request = AnyRequest::from_json(&question, &asked)
+            .ok_or_else(|| Status::unimplemented(format!("this version does not know the request {question}")))?
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let answer = match self.serve(role, request).await? {
+            Ok(mut response) => {
+                if let AnyResponse::Query(answer) = &mut response
+                    && let query::Answer::Overview(Some(job)) = &mut **answer
+                {
+                    redact(role, &mut job.plan, &mut job.graph);
+                }
+                Answer::Answer(response.to_json().map_err(|error| Status::internal(error.to_string()))?.into())
+            }
+            Err(RequestError::Unavailable(error)) => Answer::Unavailable(error.into()),
+            // Released clients know only this form, which an older leader would have sent them itself.
+            Err(RequestError::Refused { code: ErrorCode::Unsupported, message }) => {
+                return Err(Status::unimplemented(message));
+            }
+            Err(RequestError::Refused { code, message }) => {
+                Answer::Refusal(pb::RequestRefusal { code: code.as_str().to_owned(), message })
+            }
+        };
+        Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }))
+    }
+}
+
+fn role_of<T>(call: &Request<T>) -> Option<Role> {
+    call.extensions().get().copied()
 }
 
 #[tonic::async_trait]
@@ -41,26 +92,28 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         &self,
         request: Request<pb::SubmitJobRequest>,
     ) -> Result<Response<pb::SubmitJobResponse>, Status> {
+        let role = role_of(&request);
         let job = SubmitJob::try_from(request.into_inner()).map_err(malformed)?;
-        Ok(Response::new(self.gateway.submit_job(job).await.into()))
+        Ok(Response::new(join_unavailable(self.serve_typed(role, request::Submit(Box::new(job))).await?).into()))
     }
 
     async fn cancel_job(
         &self,
         request: Request<pb::CancelJobRequest>,
     ) -> Result<Response<pb::CancelJobResponse>, Status> {
-        let request = request.into_inner();
+        let (role, request) = (role_of(&request), request.into_inner());
         let job = id(&request.job, "cancel_job.job").map_err(malformed)?;
         let request = id(&request.request, "cancel_job.request").map_err(malformed)?;
-        Ok(Response::new(self.gateway.cancel_job(job, request).await.into()))
+        Ok(Response::new(join_unavailable(self.serve_typed(role, request::Cancel(job, request)).await?).into()))
     }
 
     async fn request_snapshot(
         &self,
         request: Request<pb::RequestSnapshotRequest>,
     ) -> Result<Response<pb::RequestSnapshotResponse>, Status> {
+        let role = role_of(&request);
         let take = TakeSnapshot::try_from(request.into_inner()).map_err(malformed)?;
-        Ok(Response::new(self.gateway.request_snapshot(take).await.into()))
+        Ok(Response::new(join_unavailable(self.serve_typed(role, request::Snapshot(take)).await?).into()))
     }
 
     async fn get_snapshot(
@@ -77,58 +130,26 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         &self,
         request: Request<pb::DisposeSavepointRequest>,
     ) -> Result<Response<pb::DisposeSavepointResponse>, Status> {
-        Ok(Response::new(self.gateway.dispose_savepoint(request.into_inner().path).await.into()))
+        let (role, path) = (role_of(&request), request.into_inner().path);
+        Ok(Response::new(join_unavailable(self.serve_typed(role, request::Dispose(path)).await?).into()))
     }
 
     async fn rescale_job(
         &self,
         request: Request<pb::RescaleJobRequest>,
     ) -> Result<Response<pb::RescaleJobResponse>, Status> {
-        let request = request.into_inner();
+        let (role, request) = (role_of(&request), request.into_inner());
         let job = id(&request.job, "rescale_job.job").map_err(malformed)?;
         let name = id(&request.request, "rescale_job.request").map_err(malformed)?;
         let wanted = parallelism(request.wanted).map_err(malformed)?;
-        Ok(Response::new(self.gateway.rescale_job(job, name, wanted).await.into()))
+        Ok(Response::new(join_unavailable(self.serve_typed(role, request::Rescale(job, name, wanted)).await?).into()))
     }
 
     async fn change_deployment(
         &self,
         request: Request<pb::GetAnswerRequest>,
     ) -> Result<Response<pb::GetAnswerResponse>, Status> {
-        let pb::GetAnswerRequest { question, asked } = request.into_inner();
-        let invalid = |error: serde_json::Error| Status::invalid_argument(error.to_string());
-        let response = match question.as_str() {
-            deployment::APPLY | deployment::APPLY_FROM_SAVEPOINT => {
-                let apply = serde_json::from_slice(&asked).map_err(invalid)?;
-                deployment::response(self.gateway.apply_deployment(apply).await)
-            }
-            deployment::DELETE => {
-                let name = serde_json::from_slice(&asked).map_err(invalid)?;
-                deployment::response(self.gateway.delete_deployment(name).await)
-            }
-            deployment::ROLL_BACK => {
-                let roll_back = serde_json::from_slice(&asked).map_err(invalid)?;
-                deployment::response(self.gateway.roll_back_deployment(roll_back).await)
-            }
-            deployment::ABORT => {
-                let (name, revision) = serde_json::from_slice(&asked).map_err(invalid)?;
-                deployment::response(self.gateway.abort_deployment(name, revision).await)
-            }
-            _ => return Err(Status::unimplemented("unknown change of a deployment")),
-        };
-        response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
-    }
-
-    async fn take_over_jobs(
-        &self,
-        _: Request<pb::GetAnswerRequest>,
-    ) -> Result<Response<pb::GetAnswerResponse>, Status> {
-        let refusal = match self.gateway.take_over_jobs().await {
-            Ok(()) => Ok(None),
-            Err(GroupError::Unavailable(error)) => Err(error),
-            Err(refusal) => Ok(Some(refusal.to_string())),
-        };
-        deployment::answer(refusal).map(Response::new).map_err(|error| Status::internal(error.to_string()))
+        self.serve_json(request).await
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsResponse>, Status> {
@@ -148,7 +169,7 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
 
     async fn get_job(&self, request: Request<pb::GetJobRequest>) -> Result<Response<pb::GetJobResponse>, Status> {
         use pb::get_job_response::Result as Answer;
-        let role = request.extensions().get().copied();
+        let role = role_of(&request);
         let pb::GetJobRequest { job, stale } = request.into_inner();
         let job = id(&job, "get_job.job").map_err(malformed)?;
         let answer = match stale {
@@ -274,49 +295,6 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         &self,
         request: Request<pb::GetAnswerRequest>,
     ) -> Result<Response<pb::GetAnswerResponse>, Status> {
-        use pb::get_answer_response::Result as Answer;
-        let role = request.extensions().get().copied();
-        let pb::GetAnswerRequest { question, asked } = request.into_inner();
-        if question == deployment::LIST {
-            let response = deployment::answer(self.gateway.deployments().await);
-            return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
-        }
-        if question == query::RETAINED_SNAPSHOTS {
-            let response = deployment::answer(self.gateway.retained_snapshots().await);
-            return response.map(Response::new).map_err(|error| Status::internal(error.to_string()));
-        }
-        if question == query::AUTOSCALING {
-            let job = serde_json::from_slice(&asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let answer = match self.gateway.autoscaling(job).await {
-                Ok(report) => Answer::Answer(
-                    serde_json::to_vec(&report).map_err(|error| Status::internal(error.to_string()))?.into(),
-                ),
-                Err(error) => Answer::Unavailable(error.into()),
-            };
-            return Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }));
-        }
-        // Every role that may call this method may read it.
-        if question == query::HEALTH {
-            let answer = match self.gateway.health().await {
-                Ok(health) => Answer::Answer(
-                    serde_json::to_vec(&health).map_err(|error| Status::internal(error.to_string()))?.into(),
-                ),
-                Err(error) => Answer::Unavailable(error.into()),
-            };
-            return Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }));
-        }
-        let query = Query::from_json(&question, &asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        authorize(role, &question, &query)?;
-        let answer = match self.gateway.answer(query).await {
-            Ok(mut answer) => {
-                if let query::Answer::Overview(Some(job)) = &mut answer {
-                    redact(role, &mut job.plan, &mut job.graph);
-                }
-                let json = answer.to_json().map_err(|error| Status::internal(error.to_string()))?;
-                Answer::Answer(json.into())
-            }
-            Err(error) => Answer::Unavailable(error.into()),
-        };
-        Ok(Response::new(pb::GetAnswerResponse { result: Some(answer) }))
+        self.serve_json(request).await
     }
 }

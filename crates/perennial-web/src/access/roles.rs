@@ -58,12 +58,11 @@ pub(super) const UI: &[(&str, &str, Role)] = &[
 
 /// Methods of the gRPC services at the REST port.
 pub(super) const GRPC: &[(&str, Role, &[&str])] = &[
-    // The service checks the role of each query behind `GetAnswer` itself.
+    // The service checks the role of each request behind `GetAnswer` itself.
     ("Dispatcher", Viewer, &["GetAnswer", "GetCheckpoints", "GetClusterStatus", "GetExceptions", "GetJob"]),
     ("Dispatcher", Viewer, &["GetSnapshot", "Inspect", "ListJobs", "ListLeaderships", "ListTaskManagers", "WatchJob"]),
     ("Dispatcher", Submitter, &["CancelJob", "DisposeSavepoint", "RequestSnapshot", "RescaleJob", "SubmitJob"]),
     ("Dispatcher", Submitter, &["ChangeDeployment"]),
-    ("Dispatcher", Operator, &["TakeOverJobs"]),
     // Artifacts and job state may contain secrets, so viewers cannot read them.
     ("Artifacts", Submitter, &["GetArtifact", "HasArtifact", "PutArtifact", "PutPiece"]),
     ("Blobs", Submitter, &["ClaimBlobs", "GetBlob", "ListBlobs", "PutBlob"]),

@@ -64,7 +64,7 @@ pub struct GetAnswerRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAnswerResponse {
-    #[prost(oneof = "get_answer_response::Result", tags = "1, 2")]
+    #[prost(oneof = "get_answer_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<get_answer_response::Result>,
 }
 /// Nested message and enum types in `GetAnswerResponse`.
@@ -75,7 +75,16 @@ pub mod get_answer_response {
         Answer(::prost::bytes::Bytes),
         #[prost(message, tag = "2")]
         Unavailable(super::Unavailable),
+        #[prost(message, tag = "3")]
+        Refusal(super::RequestRefusal),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestRefusal {
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubmitJobRequest {
@@ -976,12 +985,6 @@ pub mod dispatcher_client {
         ) -> Result<Response<GetAnswerResponse>, Status> {
             self.0.unary("/perennial.v1.Dispatcher/ChangeDeployment", question).await
         }
-        pub(crate) async fn take_over_jobs(
-            &self,
-            question: GetAnswerRequest,
-        ) -> Result<Response<GetAnswerResponse>, Status> {
-            self.0.unary("/perennial.v1.Dispatcher/TakeOverJobs", question).await
-        }
     }
 }
 pub mod dispatcher_server {
@@ -1057,10 +1060,6 @@ pub mod dispatcher_server {
             request: Request<GetAnswerRequest>,
         ) -> Result<Response<GetAnswerResponse>, Status>;
         async fn change_deployment(
-            &self,
-            request: Request<GetAnswerRequest>,
-        ) -> Result<Response<GetAnswerResponse>, Status>;
-        async fn take_over_jobs(
             &self,
             request: Request<GetAnswerRequest>,
         ) -> Result<Response<GetAnswerResponse>, Status>;
@@ -1206,14 +1205,6 @@ pub mod dispatcher_server {
                             call,
                             move |it| Box::pin(async move {
                                 service.change_deployment(it).await
-                            }),
-                        )
-                    }
-                    "TakeOverJobs" => {
-                        server::unary(
-                            call,
-                            move |it| Box::pin(async move {
-                                service.take_over_jobs(it).await
                             }),
                         )
                     }

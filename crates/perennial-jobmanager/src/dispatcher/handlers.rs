@@ -1,0 +1,84 @@
+//! The handler of each request.
+
+use std::sync::Arc;
+
+use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
+use perennial_rpc::dispatcher::{
+    Answer, ApplyDeployment, DeploymentError, ErrorCode, Query, RequestError, Unavailable, split_unavailable,
+};
+use perennial_rpc::group::GroupError;
+use perennial_types::deployment::DeploymentPlan;
+
+use super::Local;
+use crate::health;
+use crate::leader::Leader;
+
+/// Handles a request on this member. `leader` is there if the request's responder is the leader.
+pub(super) async fn handle(
+    local: &Local,
+    leader: Option<&Arc<Leader>>,
+    request: AnyRequest,
+) -> Result<AnyResponse, RequestError> {
+    let leader = || leader.ok_or_else(|| Unavailable::NoLeader { reason: "this member does not lead".to_owned() });
+    Ok(match request {
+        AnyRequest::Query(query) => AnyResponse::Query(Box::new(match (leader(), query) {
+            (Ok(_), Query::Stored(_)) => Answer::Stored(local.repair.copies()),
+            (Ok(leader), query) => leader.answer(query).await?,
+            (Err(_), query) => local.answer(query).await?,
+        })),
+        AnyRequest::Submit(request::Submit(job)) => {
+            local.room.check()?;
+            AnyResponse::Submit(split_unavailable(leader()?.submit(*job).await)?)
+        }
+        AnyRequest::Cancel(request::Cancel(job, id)) => {
+            AnyResponse::Cancel(split_unavailable(leader()?.cancel(job, id).await)?)
+        }
+        AnyRequest::Snapshot(request::Snapshot(take)) => {
+            AnyResponse::Snapshot(split_unavailable(leader()?.request_snapshot(take).await)?)
+        }
+        AnyRequest::Dispose(request::Dispose(path)) => {
+            AnyResponse::Dispose(split_unavailable(leader()?.dispose_savepoint(path).await)?)
+        }
+        AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
+            AnyResponse::Rescale(split_unavailable(leader()?.rescale(job, id, wanted).await)?)
+        }
+        AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(leader()?.watch(job).await?),
+        AnyRequest::Apply(request::Apply(apply)) => AnyResponse::Apply(deploy(local, leader()?, *apply).await?),
+        AnyRequest::ApplyFromSavepoint(request::ApplyFromSavepoint(apply)) => {
+            AnyResponse::ApplyFromSavepoint(deploy(local, leader()?, *apply).await?)
+        }
+        AnyRequest::Delete(request::Delete(name)) => {
+            AnyResponse::Delete(split_unavailable(leader()?.delete_deployment(name).await)?)
+        }
+        AnyRequest::RollBack(request::RollBack(roll_back)) => {
+            AnyResponse::RollBack(split_unavailable(leader()?.roll_back_deployment(roll_back).await)?)
+        }
+        AnyRequest::Abort(request::Abort(name, revision)) => {
+            AnyResponse::Abort(split_unavailable(leader()?.abort_deployment(name, revision).await)?)
+        }
+        AnyRequest::Deployments(_) => AnyResponse::Deployments(leader()?.deployments().await?),
+        AnyRequest::TakeOver(_) => {
+            let refused = |refusal: GroupError| RequestError::refused(ErrorCode::Other, refusal);
+            split_unavailable(leader()?.take_over_jobs().await)?.map(AnyResponse::TakeOver).map_err(refused)?
+        }
+        AnyRequest::Retained(_) => AnyResponse::Retained(leader()?.retained_snapshots().await?),
+        AnyRequest::Autoscaling(request::Autoscaling(job)) => {
+            AnyResponse::Autoscaling(leader()?.autoscaling(job).await?)
+        }
+        AnyRequest::Health(_) => {
+            AnyResponse::Health(Some(health::assess(local, leader()?, local.peers.current().await).await?))
+        }
+        AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
+            leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
+        }
+    })
+}
+
+async fn deploy(
+    local: &Local,
+    leader: &Arc<Leader>,
+    apply: ApplyDeployment,
+) -> Result<Result<DeploymentPlan, DeploymentError>, Unavailable> {
+    local.room.check()?;
+    split_unavailable(leader.apply_deployment(apply).await)
+}
