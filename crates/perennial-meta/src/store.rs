@@ -625,6 +625,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         peers: peers.clone(),
         marker: marker.clone(),
         gate: gate_sender,
+        stop: stop.clone(),
         fatal: fatal_sender.clone(),
     };
     let position = {
@@ -760,6 +761,7 @@ struct Joining {
     marker: Arc<MarkerFile>,
     gate: watch::Sender<Gate>,
     fatal: watch::Sender<Option<String>>,
+    stop: CancellationToken,
 }
 
 impl Joining {
@@ -767,7 +769,10 @@ impl Joining {
         match decision {
             Decision::Admit if *self.gate.borrow() == Gate::Open => {}
             Decision::Admit => {
-                if let Err(reason) = self.join().await {
+                // A shutdown right after the start interrupts the join, which is no failure.
+                if let Err(reason) = self.join().await
+                    && !self.stop.is_cancelled()
+                {
                     self.fatal.send_replace(Some(reason));
                 }
             }

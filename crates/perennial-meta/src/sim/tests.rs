@@ -85,6 +85,12 @@ fn one_seed() {
     }
 }
 
+#[test]
+fn a_member_that_is_stopped_while_it_joins_ends_without_a_failure() {
+    let report = run(4294, None);
+    assert!(report.violations.is_empty(), "{}", explain(4294, &report));
+}
+
 /// Timers would have elected later: there are none that end here. It failed before, with the first election.
 #[test]
 fn elections_that_come_to_nothing_are_followed_by_others_without_timers() {
