@@ -225,7 +225,6 @@ impl Leader {
     async fn bury(&self, job: JobId, reason: &str) {
         error!(job_id = %job, reason, "JobMaster failed");
         self.end_unstarted(job, &format!("its JobMaster failed: {reason}")).await;
-        self.resources.release(job).await;
         for taskmanager in self.sessions.names() {
             self.stop_orphan(&taskmanager, job);
         }

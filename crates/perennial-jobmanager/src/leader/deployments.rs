@@ -205,6 +205,8 @@ impl Leader {
             _ if takeover.is_drill() => takeover.obstacle(),
             Some(_) if deployment.is_deleting => None,
             Some(rollout) if rollout.cluster != self.cluster => takeover.obstacle(),
+            // Only a takeover leaves state without a job, so the backup was taken after an earlier restore.
+            Some(_) if deployment.has_run && deployment.pinned_jobs().next().is_none() => takeover.obstacle(),
             Some(_) => deployment.pinned_jobs().find_map(|job| takeover.obstacle_for(job)),
             None => None,
         }

@@ -326,7 +326,7 @@ impl Leader {
         }
     }
 
-    /// Records the end of a job that has no JobMaster.
+    /// Records the end of a job that has no JobMaster, and frees its slots.
     pub(super) async fn end_unstarted(&self, job: JobId, failure: &str) {
         let (status, at_ms) = (JobStatus::Failed, unix_ms());
         // Without its exception history it ends all the same.
@@ -342,6 +342,7 @@ impl Leader {
         if let Some(Err(reason)) = self.token().run_until_cancelled(write).await {
             warn!(job_id = %job, reason, "the job's end was not recorded");
         }
+        self.resources.release(job).await;
         self.job_ended.notify_one();
     }
 }

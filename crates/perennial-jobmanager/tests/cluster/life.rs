@@ -107,3 +107,25 @@ async fn an_artifact_survives_the_replacement_of_each_member() {
     let steps = actions.map(|action| Step { action, pause: Some(Duration::ZERO) }).collect();
     Box::pin(play(&Life { members: 3, has_external_checkpoints: true, steps })).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_deployment_that_has_state_but_no_job_in_the_backup_waits_for_the_takeover() {
+    let upgrade = Action::Deploy(Change::Program(UpgradeMode::LastState));
+    let restore = |declares_it_lost| [Action::StartCopy, upgrade, Action::Restore { declares_it_lost }];
+    let actions = restore(true).into_iter().chain(restore(false)).chain([upgrade]);
+    let steps = actions.map(|action| Step { action, pause: None }).collect();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+}
+
+/// The outage keeps the new job from completing a checkpoint before the backup.
+#[tokio::test]
+async fn a_job_that_cannot_be_recovered_frees_its_slots() {
+    let step = |action, pause_ms: Option<u64>| Step { action, pause: pause_ms.map(Duration::from_millis) };
+    let steps = vec![
+        step(Action::Rescale(4), None),
+        step(Action::Outage(true), Some(0)),
+        step(Action::Deploy(Change::Program(UpgradeMode::Stateless)), Some(150)),
+        step(Action::Restore { declares_it_lost: true }, Some(0)),
+    ];
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: false, steps })).await.unwrap();
+}
