@@ -322,9 +322,6 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
 #[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_forgotten_transaction_is_there_only_if_it_was_committed() {
     let (topic, broker) = ("forgotten", Broker::start());
-    broker.crash_and_restart_after(
-        r#"printf '%s\n' transactional.id.expiration.ms=1000 transaction.remove.expired.transaction.cleanup.interval.ms=200 >>"$1/server.properties""#,
-    );
     let mut first = open(&broker, topic, &context(1, 1, 0, false), None).unwrap();
     write(&mut first, 0..10);
     let done = take(&mut first, 1);
@@ -332,6 +329,10 @@ fn a_forgotten_transaction_is_there_only_if_it_was_committed() {
     write(&mut first, 10..17);
     let lost = take(&mut first, 2);
     std::mem::forget(first);
+    // Only now: on a busy machine, the names would otherwise expire before the first write.
+    broker.crash_and_restart_after(
+        r#"printf '%s\n' transactional.id.expiration.ms=1000 transaction.remove.expired.transaction.cleanup.interval.ms=200 >>"$1/server.properties""#,
+    );
     let (plan, _) = KafkaSink::new(&broker.address, topic, Text).plan();
     let mut cluster = cluster(&plan.unwrap().settings);
     for taken in [&done, &lost] {
