@@ -129,3 +129,16 @@ async fn a_job_that_cannot_be_recovered_frees_its_slots() {
     ];
     Box::pin(play(&Life { members: 1, has_external_checkpoints: false, steps })).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_restore_finds_the_savepoint_of_a_version_that_was_stopped_before_its_first_checkpoint() {
+    let step = |action, pause| Step { action, pause };
+    let steps = vec![
+        step(Action::Deploy(Change::Suspend), None),
+        step(Action::BackUp, None),
+        step(Action::Deploy(Change::Program(UpgradeMode::LastState)), Some(Duration::from_millis(20))),
+        step(Action::Stop, None),
+        step(Action::Restore { declares_it_lost: true }, None),
+    ];
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+}

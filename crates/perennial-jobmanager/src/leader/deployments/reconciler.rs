@@ -258,6 +258,9 @@ impl Reconciler {
         let unpinned: Vec<JobId> =
             before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)).collect();
         let retain = self.retains_checkpoints(&unpinned)?;
+        if !unpinned.is_empty() {
+            self.leader.record_stop(before, &next).await?;
+        }
         if !self.leader.store_deployment(next.clone(), submit, retain).await? {
             return Ok(());
         }

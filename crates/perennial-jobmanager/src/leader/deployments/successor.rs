@@ -116,6 +116,18 @@ impl Leader {
         .await;
     }
 
+    /// Names the savepoint if the newest job was stopped. That job may have no checkpoint, and the state that it has started from is
+    /// about to be deleted.
+    pub(super) async fn record_stop(&self, before: &Deployment, next: &Deployment) -> Result<(), ReadError> {
+        let stopped = observe::job(&self.meta.state(), next)?.filter(|job| job.is_stopped);
+        if let (Some(job), Some(version), None) = (stopped, &next.current, &next.rollout) {
+            let mut with_savepoint = next.clone();
+            with_savepoint.restore = deployment::latest_state(next, Some(&job));
+            self.record_successor(before, &with_savepoint, version).await;
+        }
+        Ok(())
+    }
+
     pub(super) async fn delete_successor_records(&self, deployment: &Deployment) {
         self.update_records(deployment, |storage, name| storage.delete_all(name)).await;
     }
