@@ -52,10 +52,10 @@ async fn a_state_that_is_gone_or_garbled_is_rebuilt_from_snapshot_and_log() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_away_catches_up_by_snapshot() {
+/// A group of three, and a member that has missed 600 writes.
+async fn group_with_member_away(log_entries_kept: u64) -> (Group, usize) {
     let mut group = Group::new(3).await;
-    (group.snapshot_entries, group.log_entries_kept) = (100, 10);
+    (group.snapshot_entries, group.log_entries_kept) = (100, log_entries_kept);
     group.start_all().await;
     group.leader().await;
     group.write(0).await;
@@ -65,6 +65,12 @@ async fn a_member_that_was_away_catches_up_by_snapshot() {
     for start in (1..601).step_by(50) {
         group.write_many(start..start + 50).await;
     }
+    (group, away)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_away_catches_up_by_snapshot() {
+    let (mut group, away) = group_with_member_away(10).await;
     let leader = group.leader().await;
     eventually("the leader has a snapshot", async || (!snapshots(&group, leader).is_empty()).then_some(())).await;
     group.start(away).await;
@@ -105,17 +111,8 @@ async fn a_log_of_large_entries_stays_short() {
 }
 
 /// A group of three whose logs are purged, and a member that needs a snapshot to catch up.
-async fn group_with_member_away() -> (Group, usize) {
-    let mut group = Group::new(3).await;
-    (group.snapshot_entries, group.log_entries_kept) = (100, 0);
-    group.start_all().await;
-    group.write(0).await;
-    let away = group.follower().await;
-    group.await_artifact(away, 0).await;
-    group.stop(away).await;
-    for start in (1..601).step_by(50) {
-        group.write_many(start..start + 50).await;
-    }
+async fn purged_group_with_member_away() -> (Group, usize) {
+    let (group, away) = group_with_member_away(0).await;
     for member in (0..3).filter(|member| *member != away) {
         group.await_artifact(member, 600).await;
         let is_settled = async || Some(group.store(member).standing()).filter(|it| it.snapshot + 100 > it.last_log);
@@ -134,7 +131,7 @@ fn flip_a_bit(path: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_writes_a_damaged_or_missing_snapshot_again_for_a_member_that_needs_it() {
     for damage in [flip_a_bit, |path: &Path| std::fs::remove_file(path).unwrap()] {
-        let (mut group, away) = group_with_member_away().await;
+        let (mut group, away) = purged_group_with_member_away().await;
         // Either of the two may lead when the member returns.
         for member in (0..3).filter(|member| *member != away) {
             damage(&snapshots(&group, member).pop().unwrap());
@@ -151,7 +148,7 @@ async fn a_leader_writes_a_damaged_or_missing_snapshot_again_for_a_member_that_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_is_damaged_at_the_start_is_written_again() {
-    let (mut group, away) = group_with_member_away().await;
+    let (mut group, away) = purged_group_with_member_away().await;
     let member = (away + 1) % 3;
     group.stop(member).await;
     flip_a_bit(&snapshots(&group, member).pop().unwrap());
