@@ -61,6 +61,10 @@ impl Play<'_> {
 
 /// A degraded group or another job's trouble is no reason for this job to stand still.
 fn stops_job(reason: &Reason, job: Option<JobId>) -> bool {
+    // Every stall makes a checkpoint slow, so accepting this reason would also excuse a lost barrier or a deadlock.
+    if reason.kind == ReasonKind::Checkpoints && reason.problem == "has a slow checkpoint" {
+        return false;
+    }
     reason.verdict == Verdict::Unavailable
         || reason.kind == ReasonKind::FilesLost
         || (reason.verdict == Verdict::Degraded && reason.job.is_some() && reason.job == job)

@@ -4,6 +4,7 @@
 //! verdict and alerts fire on it.
 
 mod automation;
+mod barrier;
 mod jobs;
 mod members;
 #[cfg(test)]

@@ -4,8 +4,9 @@ use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
 use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
 
+use super::barrier::Holder;
 use crate::tasks::{self, Vertex};
-use crate::{CHECKPOINTS_FAILED, RECENT_MS, Symptoms, first_line, short_id, span};
+use crate::{CHECKPOINTS_FAILED, RECENT_MS, SLOW_CHECKPOINT_MS, Symptoms, first_line, short_id, span};
 
 /// How long tasks may wait for slots, a restart or their checkpoint directory.
 const WAIT_MAX_MS: u64 = 10_000;
@@ -140,6 +141,8 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
     let usual_ms = job.checkpoints.latest_completed.as_ref().filter(|one| one.end_ms.is_some()).map_or(0, duration_ms);
     let storing_ms =
         attempts.iter().filter_map(|one| acknowledged_ms(one)).min().map_or(0, |at| job.now_ms.saturating_sub(at));
+    // The oldest: concurrent checkpoints wait behind it.
+    let pending = attempts.iter().copied().rfind(|one| one.progress == CheckpointProgress::InProgress);
     let detail = match failed.first() {
         _ if !job.takes_checkpoints => return None,
         Some(newest) if failed.len() >= CHECKPOINTS_FAILED as usize => {
@@ -149,10 +152,38 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         _ if storing_ms >= WAIT_MAX_MS.max(usual_ms.saturating_mul(3)) => {
             format!("the leader has waited {} for the checkpoint storage or its own disk", span(storing_ms))
         }
-        _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => format!("it has tried for {}", span(spent_ms)),
-        _ => return None,
+        _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
+            let holder = pending.and_then(|pending| Holder::of(job, pending));
+            let holder = holder.map(|holder| format!("; {}", holder.describe())).unwrap_or_default();
+            format!("it has tried for {}{holder}", span(spent_ms))
+        }
+        _ => return slow_checkpoint(job, pending?),
     };
     Some(reason(ReasonKind::Checkpoints, job.summary, "completes no checkpoints", "job explain").detail(detail))
+}
+
+/// A checkpoint that waits for a subtask much longer than the job's checkpoints usually take.
+fn slow_checkpoint(job: &Symptoms<'_>, pending: &CheckpointStats) -> Option<Reason> {
+    let (age_ms, median_ms) = (job.now_ms.saturating_sub(pending.trigger_ms), median_duration_ms(job));
+    if age_ms < SLOW_CHECKPOINT_MS.max(median_ms.unwrap_or(0).saturating_mul(3)) {
+        return None;
+    }
+    // Without an earlier checkpoint to compare with, a subtask that is not busy may just be uploading large state.
+    let holder = Holder::of(job, pending).filter(|holder| median_ms.is_some() || holder.is_busy())?;
+    let detail = format!("checkpoint {} has run for {}; {}", pending.checkpoint, span(age_ms), holder.describe());
+    let mut reason = Reason::new(ReasonKind::Checkpoints, &job.summary.name, "has a slow checkpoint");
+    reason.job = Some(job.summary.job);
+    Some(reason.detail(detail).next_step(holder.advice(&short_id(job.summary.job))))
+}
+
+/// The median over the history, so that one slow checkpoint does not hide the next.
+fn median_duration_ms(job: &Symptoms<'_>) -> Option<u64> {
+    let duration_ms = |one: &CheckpointStats| Some(one.end_ms?.saturating_sub(one.trigger_ms));
+    let history = job.checkpoints.history.iter();
+    let completed = history.filter(|one| one.progress == CheckpointProgress::Completed && !one.savepoint);
+    let mut durations: Vec<u64> = completed.filter_map(duration_ms).collect();
+    durations.sort_unstable();
+    durations.get(durations.len() / 2).copied().or_else(|| duration_ms(job.checkpoints.latest_completed.as_ref()?))
 }
 
 /// When the last subtask acknowledged a checkpoint that the leader has yet to store.

@@ -6,7 +6,7 @@ use perennial_types::layout::{StateLayout, kept};
 use perennial_types::metrics::CURRENT_CALL_TIME;
 use perennial_types::{
     CertificateEnd, CheckpointId, CheckpointProgress, CheckpointStats, ExceptionEntry, ExceptionKind, ExecutionState,
-    JobException, JobStatus, LeaderEpoch, TaskManagerId,
+    JobException, JobStatus, LeaderEpoch, SubtaskCheckpoint, TaskManagerId, VertexCheckpoint,
 };
 
 use super::*;
@@ -141,6 +141,32 @@ impl Cluster {
     /// The history of checkpoints, oldest first.
     fn checkpoints(&mut self, all: &[(CheckpointProgress, u64, u64)]) {
         all.iter().for_each(|(progress, ago, took)| _ = self.checkpoint(*progress, *ago, *took));
+    }
+
+    /// Adds a checkpoint that started so many seconds ago. `missing` has the indexes of the executions that have not acknowledged it.
+    fn pending(&mut self, ago: u64, missing: &[usize]) -> &mut CheckpointStats {
+        let ack = SubtaskCheckpoint {
+            ack_ms: NOW_MS,
+            state_bytes: 1,
+            written_bytes: 1,
+            sync_ms: 0,
+            async_ms: 0,
+            align_ms: 0,
+        };
+        let ack_of = |index: usize| (!missing.contains(&index)).then_some(ack);
+        let vertices = self.job.graph.vertices.iter().enumerate().map(|(index, vertex)| VertexCheckpoint {
+            vertex: vertex.id,
+            subtasks: vec![(0, ack_of(2 * index)), (1, ack_of(2 * index + 1))],
+        });
+        let vertices: Vec<VertexCheckpoint> = vertices.collect();
+        let checkpoint = self.checkpoint(CheckpointProgress::InProgress, ago, 0);
+        checkpoint.vertices = vertices;
+        checkpoint
+    }
+
+    /// The execution with this index works 98 % of the time.
+    fn busy(&mut self, index: usize) {
+        self.job.executions[index].metrics.recent.busy_ms = 4_900;
     }
 }
 
@@ -316,6 +342,75 @@ fn checkpoints_that_fail_or_are_stuck_degrade_the_cluster() {
         (|it| it.checkpoints(&[(Failed, 601, 600), (InProgress, 1, 0)]), STUCK),
         (|it| (0..2).for_each(|_| it.checkpoint(Failed, 5, 1).savepoint = true), "healthy"),
     ]);
+}
+
+#[test]
+fn a_checkpoint_that_takes_much_longer_than_usual_degrades_the_cluster() {
+    const SLOW: &str = "degraded; job orders has a slow checkpoint";
+    /// Earlier checkpoints took so many seconds each, and some are still in progress.
+    fn after(cluster: &mut Cluster, durations: &[u64], ages: &[u64]) {
+        durations.iter().for_each(|took| _ = cluster.checkpoint(CheckpointProgress::Completed, 900, *took));
+        ages.iter().for_each(|ago| _ = cluster.pending(*ago, &[3]));
+    }
+    check(&[
+        (|it| after(it, &[1], &[9]), "healthy"),
+        (|it| after(it, &[1], &[10]), SLOW),
+        (|it| after(it, &[1], &[60]), "degraded; job orders completes no checkpoints"),
+        (|it| after(it, &[15, 15, 15], &[44]), "healthy"),
+        (|it| after(it, &[15, 15, 15], &[45]), SLOW),
+        (|it| after(it, &[1, 1, 30], &[10]), SLOW),
+        (|it| after(it, &[1], &[9, 8, 7]), "healthy"),
+        (|it| after(it, &[1], &[10, 1]), SLOW),
+        (|it| after(it, &[], &[30]), "healthy"),
+        (
+            |it| {
+                after(it, &[], &[10]);
+                it.busy(3);
+            },
+            SLOW,
+        ),
+        (
+            |it| {
+                after(it, &[1], &[]);
+                it.pending(30, &[3]).savepoint = true;
+            },
+            "healthy",
+        ),
+        (
+            |it| {
+                after(it, &[1], &[]);
+                it.pending(30, &[]);
+            },
+            "healthy",
+        ),
+    ]);
+}
+
+#[test]
+fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
+    const BUSY: &str = "subtask 1 of `Count` holds the barrier and is busy 98 % of the time";
+    let rows: &[Row] = &[
+        (|_| {}, "subtask 1 of `Source: orders` has not acknowledged"),
+        // This one has acknowledged.
+        (|it| it.busy(0), "subtask 1 of `Source: orders` has not acknowledged"),
+        (|it| it.busy(3), BUSY),
+        (
+            |it| {
+                it.job.executions[1].metrics.recent.busy_ms = 3_000;
+                it.busy(3);
+            },
+            BUSY,
+        ),
+    ];
+    for (row, (change, holder)) in rows.iter().enumerate() {
+        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "it has tried for 70 s")] {
+            let mut cluster = Cluster::new();
+            cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
+            cluster.pending(ago, &[1, 2, 3]);
+            change(&mut cluster);
+            assert_eq!(cluster.health().reasons[0].detail, format!("{start}; {holder}"), "row {row}");
+        }
+    }
 }
 
 #[test]
