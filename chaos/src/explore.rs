@@ -10,6 +10,7 @@
 mod case;
 mod faults;
 mod generate;
+mod pause;
 mod shrink;
 
 use std::collections::BTreeMap;

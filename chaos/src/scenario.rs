@@ -142,6 +142,8 @@ pub(crate) struct Expect {
     pub(crate) processing_pause: Option<Span>,
     pub(crate) median_processing_pause: Option<Span>,
     pub(crate) output_pause: Option<Span>,
+    /// The longest time without a commit, with or without results, while no fault lasts.
+    pub(crate) commit_pause: Option<Span>,
     pub(crate) late: Option<Span>,
     pub(crate) tries: Option<u32>,
     pub(crate) flat_memory: bool,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Finding, Outcome, Timeline};
+use super::{Effect, Finding, Outcome, Timeline, at};
 use crate::evidence::{Evidence, What};
 use crate::scenario::{Expect, Size};
 
@@ -54,6 +54,17 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
             }
         };
         findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen, outcome });
+    }
+    if let Some(most) = expect.commit_pause.map(|bound| bound.most_ms) {
+        let (seen, outcome) = match timeline.longest_commit_pause().map(|(us, start_us)| (us / 1000, start_us)) {
+            None => ("none".to_owned(), Outcome::Untested),
+            Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
+            Some((ms, start_us)) => {
+                let witness = format!("from {} nothing is committed for {ms} ms, not {most}", at(start_us));
+                (format!("{ms} ms"), missed(witness))
+            }
+        };
+        findings.push(Finding { rule: format!("outside faults, commits pause for at most {most} ms"), seen, outcome });
     }
     if let Some(most) = expect.tries {
         let requests = evidence

@@ -169,6 +169,19 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
 }
 
 #[test]
+fn a_pause_of_commits_counts_only_while_no_fault_lasts() {
+    // The fault begins at 1000 ms, and the next commit is at 1500 ms.
+    for (mended_ms, reason) in [(1600, ""), (1200, ""), (1100, "from 1.100 s nothing is committed for 400 ms, not 300")]
+    {
+        let mut evidence = passing();
+        evidence.scenario.file.expect.commit_pause = "300ms".parse().ok();
+        remove(&mut evidence, 1600);
+        add(&mut evidence, mended_ms, What::Mended(0));
+        assert_eq!(judged(&evidence).reason, reason);
+    }
+}
+
+#[test]
 fn a_leader_under_whom_nothing_is_committed_for_long_is_found() {
     let mut evidence = passing();
     add(&mut evidence, 1700, view("jm-3", 3, "jm-3"));

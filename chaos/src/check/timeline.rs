@@ -178,6 +178,22 @@ impl<'a> Timeline<'a> {
         transactions.filter_map(|transaction| Some((transaction.committed_us?, transaction)))
     }
 
+    /// The longest stretch of the fault phase with neither a commit nor a lasting fault: its length and its start.
+    pub(super) fn longest_commit_pause(&self) -> Option<(u64, u64)> {
+        let commits = self.committed().map(|(us, _)| (us, us));
+        let faults = self.faults.iter().map(|fault| (fault.from_us, fault.until_us));
+        let mut interruptions = Vec::from_iter(commits.chain(faults));
+        interruptions.retain(|(from_us, _)| (self.from_us..self.until_us).contains(from_us));
+        interruptions.sort_unstable();
+        let mut start_us = self.from_us;
+        let mut longest: Option<(u64, u64)> = None;
+        for (from_us, until_us) in interruptions {
+            longest = longest.max(Some((from_us.saturating_sub(start_us), start_us)));
+            start_us = start_us.max(until_us);
+        }
+        longest
+    }
+
     /// All committed lines, in order.
     pub(crate) fn output(&self) -> String {
         self.committed().map(|(_, transaction)| transaction.lines).collect()

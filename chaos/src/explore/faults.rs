@@ -15,6 +15,9 @@ const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -
 const RESTORE: &str = "do # restore the backup\nfor data in jm-*/jobmanager-*; do\n  rm -r \"$data\"\n  \
                        perennial backup restore restored --data-dir \"$DIR/$data\" --name \"${data%%/*}\" --peers \"$PEERS\"\ndone";
 
+/// A drain is refused if the other TaskManagers have too few slots.
+const DRAIN: [&str; 3] = ["background perennial tm drain $machine", "sleep 2s", "stop $machine"];
+
 const CONTROL_LINKS: [[&str; 2]; 4] =
     [["$leader", "$machine"], ["$leader", "machines"], ["$machine", "jobmanagers"], ["$machine", "all"]];
 const GROUP_LINKS: [[&str; 2]; 5] = [
@@ -30,11 +33,22 @@ const DATA_LINKS: [[&str; 2]; 2] = [["tm-1", "tm-2"], ["$machine", "machines"]];
 pub(super) struct Cluster {
     pub(super) jobmanagers: u64,
     pub(super) taskmanagers: u64,
+    /// Of each TaskManager.
+    pub(super) slots: u64,
     /// The job fits the slots up to this parallelism.
     pub(super) max_parallelism: u64,
     pub(super) has_external_storage: bool,
     pub(super) has_neighbour: bool,
     pub(super) autoscales: bool,
+    /// Whether `heartbeat.suspicion-timeout` is set.
+    pub(super) suspects: bool,
+}
+
+impl Cluster {
+    /// For the job at its highest parallelism, and its neighbour.
+    pub(super) fn slots_needed(&self) -> u64 {
+        self.max_parallelism + u64::from(self.has_neighbour)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +65,8 @@ enum Kind {
     Procedure,
     /// A changed job file. The faults of its episode hit the rollout.
     Deploy,
+    /// An episode in which the cluster loses slots, for a while or permanently.
+    Capacity,
 }
 
 struct Generator<'a> {
@@ -59,6 +75,8 @@ struct Generator<'a> {
     cluster: &'a Cluster,
     /// JobManagers that may still lose data. Damage can go unnoticed until the next scrub, so this is a budget for the whole run.
     losses_left: u64,
+    /// TaskManagers that are not lost permanently.
+    taskmanagers_left: u64,
     /// A savepoint or backup that finds damage is right to fail, and so is a command that meets a rescale of the autoscaler.
     commands_may_fail: bool,
     /// Output stays exact only with external checkpoints, and a restore forgets the jobs that clients have submitted since the backup.
@@ -75,6 +93,7 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
         (Kind::Clock, usize::from(space.has_clocks)),
         (Kind::Command, 2),
         (Kind::Procedure, 2),
+        (Kind::Capacity, 3),
         (Kind::Deploy, 2 * usize::from(!cluster.autoscales)),
     ];
     let all = Vec::from_iter(weights.into_iter().flat_map(|(kind, weight)| std::iter::repeat_n(kind, weight)));
@@ -85,12 +104,19 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
         space,
         cluster,
         losses_left: cluster.jobmanagers / 2,
+        taskmanagers_left: cluster.taskmanagers,
         commands_may_fail: cluster.autoscales,
         may_restore: cluster.has_external_storage && !has_clients,
     };
     let mut parts = Vec::new();
     for number in 0..count {
         parts.extend(generator.episode(&enabled).into_iter().map(|steps| Part::Steps(number, steps)));
+    }
+    if cluster.suspects {
+        for _ in 0..generator.random.within(1..4) {
+            let hang = generator.short_hang();
+            parts.push(Part::Steps(count, vec![hang, "sleep 500ms..2s".to_owned()]));
+        }
     }
     parts
 }
@@ -101,6 +127,8 @@ impl Generator<'_> {
         let kinds = Vec::from_iter((0..self.random.within(1..4)).filter_map(|_| self.random.pick(enabled).copied()));
         if kinds.first() == Some(&Kind::Procedure) {
             return vec![self.procedure()];
+        } else if kinds.first() == Some(&Kind::Capacity) {
+            return vec![self.capacity()];
         }
         let mut groups = Vec::<Vec<String>>::new();
         // It comes first, because only a leader with a quorum accepts it.
@@ -130,8 +158,11 @@ impl Generator<'_> {
     }
 
     fn fault(&mut self, kind: Kind) -> String {
+        if kind == Kind::Hang && self.cluster.suspects && self.random.percent(40) {
+            return self.short_hang();
+        }
         let fault = match kind {
-            Kind::Crash | Kind::Deploy => {
+            Kind::Crash | Kind::Deploy | Kind::Capacity => {
                 format!("{} {}", self.random.one_of(&["kill", "kill", "stop"]), self.process())
             }
             Kind::Hang => format!("{} {}", self.random.one_of(&["pause", "pause", "throttle"]), self.process()),
@@ -146,6 +177,26 @@ impl Generator<'_> {
             return format!("try {fault}");
         }
         format!("try {fault} for {}", self.random.one_of(&["200ms", "2s", "3s", "5s"]))
+    }
+
+    /// Ends around the suspicion timeout, so the TaskManager returns before, while or after its tasks move.
+    fn short_hang(&mut self) -> String {
+        format!("try pause {} for 300ms..800ms", self.random.one_of(&["machine", "machine", "taskmanager"]))
+    }
+
+    fn capacity(&mut self) -> Vec<String> {
+        let taskmanagers_needed = self.cluster.slots_needed().div_ceil(self.cluster.slots);
+        if self.taskmanagers_left > taskmanagers_needed && self.random.percent(60) {
+            self.taskmanagers_left -= 1;
+            let leader = (self.is_group() && self.random.percent(30)).then_some("kill $leader for 2s");
+            return leader.into_iter().chain(["kill $machine", "forget $machine"]).map(str::to_owned).collect();
+        }
+        if self.random.percent(40) {
+            return DRAIN.map(str::to_owned).into();
+        }
+        // One TaskManager fewer than the jobs need is left, until the episode ends.
+        let kills = (taskmanagers_needed..=self.taskmanagers_left).map(|_| "try kill machine");
+        kills.chain([self.random.one_of(&["sleep 3s", "wait progress"])]).map(str::to_owned).collect()
     }
 
     fn is_group(&self) -> bool {
@@ -171,7 +222,7 @@ impl Generator<'_> {
         // Each protocol gets the same share: control, Raft and data.
         let mut protocols: Vec<&[[&str; 2]]> = vec![&CONTROL_LINKS];
         protocols.extend(self.is_group().then_some(GROUP_LINKS.as_slice()));
-        protocols.extend((self.cluster.taskmanagers > 1).then_some(DATA_LINKS.as_slice()));
+        protocols.extend((self.taskmanagers_left > 1).then_some(DATA_LINKS.as_slice()));
         let links = self.random.one_of(&protocols);
         let [one, other] = self.random.one_of(links);
         match self.random.within(0..7) {
@@ -255,8 +306,7 @@ impl Generator<'_> {
                 let point = self.random.one_of(&Vec::from_iter(CHECKPOINT_POINTS.split(' ')));
                 vec![format!("arm {point}"), "crash".to_owned(), "try kill executor".to_owned()]
             }
-            // A drain is refused if the other TaskManagers have too few slots.
-            4 => ["background perennial tm drain $machine", "sleep 2s", "stop $machine"].map(str::to_owned).into(),
+            4 => DRAIN.map(str::to_owned).into(),
             _ if self.commands_may_fail => vec![format!("background {}", self.command())],
             _ => vec![format!("do {}", self.command())],
         }

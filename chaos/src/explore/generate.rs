@@ -7,6 +7,7 @@ use perennial_types::ByteSize;
 
 use super::case::{Case, Part, Section};
 use super::faults::{self, Cluster};
+use super::pause;
 use crate::Random;
 
 /// None of them gives up, or waits for longer than a step does.
@@ -49,20 +50,23 @@ pub(super) struct Space {
 
 pub(super) fn case(seed: u64, space: &Space) -> Case {
     let random = &mut Random::new(seed);
-    let cluster = Cluster {
+    let mut cluster = Cluster {
         jobmanagers: random.one_of(&[1, 3, 3, 3, 3, 3, 3, 5]),
         taskmanagers: random.one_of(&[1, 2, 2, 2, 3, 3]),
+        slots: 0,
         max_parallelism: random.one_of(&[2, 3, 4]),
         has_external_storage: random.percent(20),
         has_neighbour: random.percent(40),
         autoscales: random.percent(10),
+        suspects: random.percent(50),
     };
-    let slots = (cluster.max_parallelism + u64::from(cluster.has_neighbour)).div_ceil(cluster.taskmanagers);
+    cluster.slots = cluster.slots_needed().div_ceil(cluster.taskmanagers) + random.one_of(&[0, 1, 2, 2]);
+    let has_large_state = random.percent(25) && !cluster.has_external_storage && !space.has_user_job;
     let (strategy, settings) = random.one_of(&RESTART_STRATEGIES);
     let mut fixed = vec![
         setting(Section::Cluster, "jobmanagers", cluster.jobmanagers),
         setting(Section::Cluster, "taskmanagers", cluster.taskmanagers),
-        setting(Section::Cluster, "slots", slots + random.one_of(&[0, 1, 2, 2])),
+        setting(Section::Cluster, "slots", cluster.slots),
         setting(Section::Load, "rate", random.one_of(&[1000, 2000, 4000])),
         setting(Section::Load, "keys", random.one_of(&[100, 10_000, 1_000_000, 1_000_000])),
         setting(Section::Load, "parallelism", cluster.max_parallelism - random.one_of(&[0, 0, 1])),
@@ -73,7 +77,7 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
     let has_clients = random.percent(10);
     fixed.push(setting(Section::Load, "clients", has_clients));
     fixed.extend(settings.map(|it| Part::Setting(Section::LoadOptions, format!("restart-strategy.{strategy}.{it}"))));
-    let mut parts = options(random, space, &cluster);
+    let mut parts = options(random, space, &cluster, has_large_state);
     if cluster.autoscales {
         let option = |key: &str, value: &str| setting(Section::LoadOptions, &format!("job.autoscaler.{key}"), value);
         fixed.extend(AUTOSCALER.map(|(key, value)| option(key, value)));
@@ -81,12 +85,16 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         parts.push(option("enabled", "true"));
     }
     if !space.has_user_job {
-        parts.extend(graph(random).into_iter().map(Part::Graph));
+        parts.extend(graph(random, has_large_state).into_iter().map(Part::Graph));
     }
     if cluster.has_neighbour {
         parts.push(Part::Steps(0, vec![neighbour(random)]));
     }
     parts.extend(faults::episodes(random, space, &cluster, has_clients));
+    // A user's job may set its own checkpoint interval, and have any amount of state.
+    if !space.has_user_job {
+        fixed.push(setting(Section::Expect, "commit-pause", format!("{}s", pause::limit_s(&parts))));
+    }
     Case { seed, has_graph: !space.has_user_job, fixed, parts }
 }
 
@@ -94,7 +102,7 @@ fn setting(section: Section, key: &str, value: impl Display) -> Part {
     Part::Setting(section, format!("{key}: {value}"))
 }
 
-fn options(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
+fn options(random: &mut Random, space: &Space, cluster: &Cluster, has_large_state: bool) -> Vec<Part> {
     use Section::{ClusterOptions, LoadOptions};
     let mut parts = Vec::new();
     let mut maybe = |percent: u64, section: Section, key: &str, values: &[&str]| {
@@ -108,7 +116,8 @@ fn options(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
     maybe(20, ClusterOptions, "jobmanager.raft.snapshot-entries", &["20", "100"]);
     maybe(20, ClusterOptions, "jobmanager.raft.log-entries-kept", &["10"]);
     maybe(60, LoadOptions, "execution.checkpointing.interval", &["100ms", "500ms", "1s", "1s"]);
-    maybe(30, LoadOptions, "execution.checkpointing.incremental", &["false"]);
+    // Several full checkpoints of large state per second would only overload the machine.
+    maybe(if has_large_state { 0 } else { 30 }, LoadOptions, "execution.checkpointing.incremental", &["false"]);
     maybe(20, LoadOptions, "execution.checkpointing.max-concurrent-checkpoints", &["3"]);
     maybe(20, LoadOptions, "execution.checkpointing.num-retained", &["3"]);
     maybe(20, LoadOptions, "execution.checkpointing.tolerable-failed-checkpoints", &["3"]);
@@ -117,10 +126,13 @@ fn options(random: &mut Random, space: &Space, cluster: &Cluster) -> Vec<Part> {
     if cluster.has_external_storage {
         parts.push(setting(ClusterOptions, "execution.checkpointing.dir", "$DIR/external"));
     }
+    if cluster.suspects {
+        parts.push(setting(ClusterOptions, "heartbeat.suspicion-timeout", "400ms"));
+    }
     parts
 }
 
-fn graph(random: &mut Random) -> Vec<String> {
+fn graph(random: &mut Random, has_large_state: bool) -> Vec<String> {
     let inputs = [
         "idle-input".to_owned(),
         "rebalance".to_owned(),
@@ -129,6 +141,11 @@ fn graph(random: &mut Random) -> Vec<String> {
         format!("hot-key {}", random.one_of(&[50, 90])),
     ];
     let mut words = Vec::from_iter(inputs.into_iter().filter(|_| random.percent(45)));
+    if has_large_state {
+        // A hot key would leave the other subtasks with little state.
+        words.retain(|word| !word.starts_with("hot-key"));
+        words.push("large-state".to_owned());
+    }
     words.extend(Graph::operators().filter(|_| random.percent(25)).map(str::to_owned));
     words
 }
@@ -184,6 +201,28 @@ mod tests {
             |it: &Fault| matches!(it, Fault::Disk(..) | Fault::PowerOff(_) | Fault::Skew(..) | Fault::Network { .. });
         let has_one = |space| (0..200).any(|seed| parsed(&case(seed, &space)).faults().any(needs_tool));
         assert!(has_one(space(true)) && !has_one(space(false)));
+    }
+
+    #[test]
+    fn the_job_still_fits_after_permanent_losses() {
+        let mut all = 0;
+        for seed in 0..1000 {
+            let scenario = parsed(&case(seed, &space(true)));
+            let (cluster, lost) = (&scenario.file.cluster, scenario.text.matches("forget $machine").count() as u32);
+            let slots = (u32::from(cluster.taskmanagers) - lost) * cluster.slots;
+            let has_neighbour = scenario.text.contains("cp bin/perennial neighbour");
+            assert!(slots >= scenario.file.load.parallelism + u32::from(has_neighbour), "{}", scenario.text);
+            all += lost;
+        }
+        assert!(all > 0);
+    }
+
+    #[test]
+    fn cases_include_suspicion_drains_and_large_state() {
+        let texts = Vec::from_iter((0..200).map(|seed| case(seed, &space(false)).to_string()));
+        for part in ["suspicion-timeout: 400ms", "for 300ms..800ms", "tm drain", "large-state", "commit-pause: "] {
+            assert!(texts.iter().any(|text| text.contains(part)), "{part}");
+        }
     }
 
     #[test]

@@ -36,6 +36,7 @@ impl Scenario {
             ("processing-pause", expect.processing_pause),
             ("median-processing-pause", expect.median_processing_pause),
             ("output-pause", expect.output_pause),
+            ("commit-pause", expect.commit_pause),
             ("late", expect.late),
         ];
         let keys = times.into_iter().filter_map(|(key, time)| time?.lacks_unit.then_some(key));

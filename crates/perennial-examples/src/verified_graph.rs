@@ -53,6 +53,8 @@ enum Operator {
     Join,
     /// Stands for the history of a job that has run for long. Nothing reads it before the end of the input.
     ColdState,
+    /// The same with enough state for lazy restore and compaction in every subtask.
+    LargeState,
 }
 
 impl Operator {
@@ -71,6 +73,7 @@ impl Operator {
             Self::Session => "session",
             Self::Join => "join",
             Self::ColdState => "cold-state",
+            Self::LargeState => "large-state",
         }
     }
 
@@ -117,12 +120,12 @@ impl Graph {
             graph.add(word).ok_or_else(|| JobError::Argument {
                 name: "graph".to_owned(),
                 problem: format!(
-                    "has `{word}`: expected idle-input, rebalance, slow MS, hot-key PERCENT, or once each of cold-state, {}",
+                    "has `{word}`: expected idle-input, rebalance, slow MS, hot-key PERCENT, or once each of cold-state, large-state, {}",
                     Vec::from_iter(Self::operators()).join(", ")
                 ),
             })?;
         }
-        if graph.operators.iter().all(|it| *it == Operator::ColdState) {
+        if graph.operators.iter().all(|it| !Operator::ACTIVE.contains(it)) {
             graph.operators.push(Operator::Value);
         }
         Ok(graph)
@@ -136,7 +139,7 @@ impl Graph {
             ("slow", ms) => self.slow_ms = Some(up_to(ms, SLOW_MS)?),
             ("hot-key", percent) => self.keys.hot_percent = up_to(percent, 100)?,
             _ => {
-                let mut all = Operator::ACTIVE.into_iter().chain([Operator::ColdState]);
+                let mut all = Operator::ACTIVE.into_iter().chain([Operator::ColdState, Operator::LargeState]);
                 let operator = all.find(|it| it.name() == word && !self.operators.contains(it))?;
                 self.operators.push(operator);
             }

@@ -18,6 +18,9 @@ const MAP_ENTRIES: u64 = 20_000;
 /// List entries for each record of the cold state: 2 MB in all.
 const COLD_ENTRIES: u64 = 256;
 
+/// The same for the large state: 24 MB in all.
+const LARGE_ENTRIES: u64 = 3000;
+
 pub(super) fn apply(operator: Operator, numbers: &DataStream<u64>, keys: Keys) -> DataStream<Line> {
     let keyed = |numbers: &DataStream<u64>| numbers.key_by(move |number| keys.of(*number));
     let ms = Duration::from_millis;
@@ -37,10 +40,12 @@ pub(super) fn apply(operator: Operator, numbers: &DataStream<u64>, keys: Keys) -
             add: |map, number| add(map.get_or_insert_with(number % MAP_ENTRIES, || 0), number),
             sum: |map| map.values().copied().fold(0, u64::wrapping_add),
         }),
-        Operator::ColdState => {
+        Operator::ColdState | Operator::LargeState => {
+            let append: fn(&mut ListState<u64>, u64) =
+                if operator == Operator::LargeState { add_shares::<LARGE_ENTRIES> } else { add_shares::<COLD_ENTRIES> };
             keyed(&numbers.filter(|number| *number < COLD_RECORDS)).process_with(Accumulate::<ListState<u64>> {
                 operator,
-                add: add_shares,
+                add: append,
                 sum: |list| list.get().iter().copied().fold(0, u64::wrapping_add),
             })
         }
@@ -68,9 +73,9 @@ fn add(sum: &mut u64, number: u64) {
 }
 
 /// Appends entries that cannot be compressed, and that add up to the record's part of the checksum.
-fn add_shares(list: &mut ListState<u64>, number: u64) {
+fn add_shares<const ENTRIES: u64>(list: &mut ListState<u64>, number: u64) {
     let mut rest = number_of(number);
-    for share in (1..COLD_ENTRIES).map(|index| number_of(number * COLD_ENTRIES + index)) {
+    for share in (1..ENTRIES).map(|index| number_of(number * ENTRIES + index)) {
         rest = rest.wrapping_sub(share);
         list.add(share);
     }

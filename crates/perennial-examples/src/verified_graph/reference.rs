@@ -26,7 +26,7 @@ fn of_key(operator: Operator, numbers: &[u64]) -> Vec<(i64, u64)> {
             let counts = (1..=count).filter(|count| count % COUNT_EVERY as i64 == 0).map(|count| (count, 0));
             counts.chain([(count, checksum(numbers))]).collect()
         }
-        Operator::ColdState => {
+        Operator::ColdState | Operator::LargeState => {
             let first = Vec::from_iter(numbers.iter().copied().filter(|number| *number < COLD_RECORDS));
             if first.is_empty() { Vec::new() } else { of_key(Operator::List, &first) }
         }
