@@ -36,6 +36,7 @@ mod programs;
 mod prometheus;
 mod provisioning;
 mod proxies;
+mod recovery;
 mod released;
 mod requests;
 mod rescale;

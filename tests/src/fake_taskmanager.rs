@@ -293,6 +293,7 @@ impl FakeTaskManager {
                 ToTaskManager::Heartbeat
                 | ToTaskManager::Drain { .. }
                 | ToTaskManager::LogLevel(_)
+                | ToTaskManager::Programs(_)
                 | ToTaskManager::GroupWatermark(_)
                 | ToTaskManager::Inquiry { .. } => {}
                 ToTaskManager::Command(command) => {

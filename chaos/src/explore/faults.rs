@@ -40,7 +40,7 @@ pub(super) struct Cluster {
     pub(super) has_external_storage: bool,
     pub(super) has_neighbour: bool,
     pub(super) autoscales: bool,
-    /// Whether `heartbeat.suspicion-timeout` is set.
+    /// Whether `resourcemanager.suspicion-timeout` is set.
     pub(super) suspects: bool,
 }
 

@@ -127,7 +127,7 @@ fn options(random: &mut Random, space: &Space, cluster: &Cluster, has_large_stat
         parts.push(setting(ClusterOptions, "execution.checkpointing.dir", "$DIR/external"));
     }
     if cluster.suspects {
-        parts.push(setting(ClusterOptions, "heartbeat.suspicion-timeout", "400ms"));
+        parts.push(setting(ClusterOptions, "resourcemanager.suspicion-timeout", "400ms"));
     }
     parts
 }

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -35,6 +36,19 @@ const CONFIGURING: [&str; 5] = [
     "PERENNIAL_DEFAULTS",
     "PERENNIAL_CONF_DIR",
 ];
+
+/// Off unless a cluster sets it. All processes share one machine here, so a false suspicion would move tasks that no fault has hit.
+const SUSPICION_TIMEOUT: &str = options::SUSPICION_TIMEOUT.key;
+
+/// Whether a binary accepts an option. A released one refuses those that came later.
+fn knows_option(binary: &Path, key: &'static str) -> bool {
+    static KNOWN: Mutex<BTreeMap<(PathBuf, &str), bool>> = Mutex::new(BTreeMap::new());
+    *KNOWN.lock().unwrap_or_else(PoisonError::into_inner).entry((binary.to_owned(), key)).or_insert_with(|| {
+        let mut show = Command::new(binary);
+        show.args(["config", "show", "-D", &format!("{key}=0")]).env("PERENNIAL_CONFIG", "/dev/null");
+        show.output().is_ok_and(|output| output.status.success())
+    })
+}
 
 /// The `perennial` binary a program measures: the one named, else the one beside the program.
 pub fn binary_under_test(named: Option<PathBuf>) -> Result<PathBuf> {
@@ -331,6 +345,9 @@ impl Cluster {
         ];
         for key in ["jobmanager.bind-host", "taskmanager.bind-host", "rest.bind-address", "jobmanager.rpc.address"] {
             options.push((key.to_owned(), "127.0.0.1".to_owned()));
+        }
+        if knows_option(&self.binary, SUSPICION_TIMEOUT) {
+            options.push((SUSPICION_TIMEOUT.to_owned(), "0".to_owned()));
         }
         options.extend(self.config.clone());
         for (key, value) in options {

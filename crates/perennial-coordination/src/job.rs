@@ -36,6 +36,7 @@
 mod checkpoints;
 mod deploy;
 mod directory;
+mod drain;
 mod end;
 mod exceptions;
 mod host;
@@ -70,6 +71,7 @@ use crate::slot::{Fault, SharedSlot, sharing};
 
 use directory::Access;
 pub use directory::Directory;
+use drain::Drain;
 use exceptions::Exceptions;
 use host::{Host, Stage};
 pub use message::{
@@ -183,6 +185,7 @@ pub struct Job {
     slots: Vec<SharedSlot>,
     held: Vec<Option<Assignment>>,
     relocation: Relocation,
+    drain: Drain,
     /// Slots asked for and not granted.
     wanted: u32,
     /// Number of the wait for slots, and whether it goes on.
@@ -242,6 +245,7 @@ impl Job {
             held: vec![None; slots.len()],
             slots,
             relocation: Relocation::default(),
+            drain: Drain::default(),
             wanted: 0,
             slot_wait: 0,
             waits_for_slots: false,
@@ -316,6 +320,7 @@ impl Job {
     pub fn apply(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         let out = &mut effects;
+        self.end_drain_before(&event, now_ms, out);
         match event {
             Event::Start => {
                 // First of all: before anything is placed, it is decided what an earlier leader has left.
@@ -327,6 +332,7 @@ impl Job {
             Event::Directory(directory) => self.on_directory(directory, now_ms, out),
             Event::SlotsGranted(slots) => self.take_slots(slots, out),
             Event::SlotsMissing(reason) => self.note_shortage(reason),
+            Event::SlotsReclaimed => self.release_idle_slots(out),
             Event::SlotsRelocated(moves) => self.on_relocated(moves, out),
             Event::Recorded { kind, index } => self.on_recorded(kind, index, now_ms, out),
             Event::NotRecorded { kind, reason } => self.on_not_recorded(kind, reason, now_ms, out),
@@ -347,6 +353,10 @@ impl Job {
                 self.on_executor_lost(&taskmanager, &cause, own_doing, now_ms, out);
             }
             Event::TaskManagerDetached { taskmanager } => self.on_detached(&taskmanager, now_ms, out),
+            Event::TaskManagerAbsent { taskmanager, data_address } => self.on_absent(taskmanager, data_address, out),
+            Event::TaskManagerSuspected { taskmanager, silence } => {
+                self.on_suspected(&taskmanager, silence, now_ms, out)
+            }
             Event::Probed { taskmanager, data_address, liveness } => {
                 self.on_probed(&taskmanager, &data_address, liveness, now_ms, out);
             }
@@ -362,10 +372,7 @@ impl Job {
                 }
             }
             Event::TaskManagerWithdrawn { taskmanager } => self.note_fault(Fault::TaskManager(taskmanager), now_ms),
-            Event::TaskManagerDrained { taskmanager } => {
-                let cause = format!("TaskManager {taskmanager} is drained: what ran there goes on elsewhere");
-                self.lose_taskmanager(&taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
-            }
+            Event::TaskManagerDrained { taskmanager } => self.on_drained(taskmanager, now_ms, out),
             Event::TaskManagerHere { taskmanager, executor } => {
                 let has_executor = executor.is_some();
                 // Before it is heard what has become of its tasks: one that gave a checkpoint up without a leader may have finished.
@@ -386,6 +393,7 @@ impl Job {
             Event::TimerFired(Timer::Reconciliation) => self.on_reconciliation_over(now_ms, out),
             Event::TimerFired(Timer::Restart(wait)) => self.on_restart_due(wait),
             Event::TimerFired(Timer::Rescale(wait)) => self.on_rescale_timeout(wait, now_ms, out),
+            Event::TimerFired(Timer::Drain(wait)) => self.on_drain_timeout(wait, now_ms, out),
             Event::TimerFired(Timer::Checkpoint(timer)) => self.coordinate(checkpoint::Event::TimerFired(timer), out),
         }
         self.settle(now_ms, out);
@@ -465,6 +473,7 @@ impl Job {
     /// Moves regions and the job on as far as their tasks allow. The one place where steps are taken.
     fn settle(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         self.fail_if_exhausted(now_ms, out);
+        self.end_drain_if_due(now_ms, out);
         while self.phase == Phase::Active && !self.touched.is_empty() {
             let touched = std::mem::take(&mut self.touched);
             self.reconcile(&touched, now_ms, out);

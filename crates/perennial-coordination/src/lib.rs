@@ -7,7 +7,7 @@
 //! Start with [`job::Job`] (the core of a JobMaster), then [`execution_graph`] (what it knows of its tasks), [`region`] and
 //! [`restart_strategy`] (what restarts together, and when), [`checkpoint`] (from what) and [`slot`] (how tasks share slots
 //! and jobs share TaskManagers). Beside them stands [`attendance`]: who should lead when the leader does not hear every
-//! TaskManager. [`provisioning`] decides how many TaskManagers should run.
+//! TaskManager, and [`suspicion`]: when tasks leave a silent one. [`provisioning`] decides how many TaskManagers should run.
 
 pub mod attendance;
 pub mod checkpoint;
@@ -18,6 +18,7 @@ pub mod provisioning;
 pub mod region;
 pub mod restart_strategy;
 pub mod slot;
+pub mod suspicion;
 mod validate;
 
 pub use validate::{GraphError, TASKS_MAX, validate};

@@ -11,15 +11,16 @@
 //! **Packing.** Where the leader provisions TaskManagers, the fullest are filled first instead, so that the others become idle and
 //! can be released.
 //!
-//! **Who waits.** A job gets all the slots it needs or none. Jobs are served in the order they asked, but one that cannot
-//! be served does not hold up a smaller one behind it: on a cluster that lacks slots for one job the others go on.
+//! **Who waits.** A job gets all the slots it needs or none. The oldest job is served first, but one that cannot
+//! be served does not hold up a smaller one behind it: on a cluster that lacks slots for one job the others go on. A job that has lost
+//! some of its slots keeps the rest while it waits, unless another such job could run with them.
 
 mod ledger;
 mod relocation;
 
 use perennial_types::JobGraph;
 
-pub use ledger::{Grant, Ledger, Shortage};
+pub use ledger::{Grant, Ledger, Priority, Shortage};
 pub use relocation::Fault;
 
 /// One slot a job needs, with the subtasks that share it.

@@ -13,12 +13,14 @@ use perennial_coordination::attendance::{Effect, Silences, Watch};
 use perennial_meta::{COMMANDS_READ, MetaStore};
 use perennial_rpc::attendance::{AttendanceClient, AttendanceGateway, Attendant, Attending};
 use perennial_rpc::dispatcher::Unavailable;
+use perennial_rpc::taskmanager::Pulse;
 use perennial_rpc::transport;
 use perennial_types::{JobManagerId, TaskManagerId};
 use tokio::task::JoinSet;
 use tracing::{debug, info};
 
 use crate::leader::unreadable;
+use crate::pulses::Pulses;
 use crate::role::{Role, RoleWatch};
 
 /// Longest time between two looks, however long TaskManagers may be silent.
@@ -28,6 +30,7 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub(crate) struct Attendance {
     streams: Arc<Mutex<Streams>>,
+    pub(crate) pulses: Pulses,
 }
 
 #[derive(Default)]
@@ -73,8 +76,12 @@ pub(crate) struct Answering {
 #[async_trait]
 impl AttendanceGateway for Answering {
     async fn attending(&self) -> Result<Attending, Unavailable> {
-        let all = self.attendance.silences().into_iter();
-        let attendants = all.map(|(taskmanager, silence)| Attendant { taskmanager, silence }).collect();
+        let pulses = self.attendance.pulses.silences();
+        let attendants = self.attendance.silences().into_iter().map(|(taskmanager, silence)| {
+            let pulse_silence = pulses.get(&taskmanager).copied().unwrap_or_default();
+            Attendant { taskmanager, silence, pulse_silence }
+        });
+        let attendants = attendants.collect();
         let cluster = self.meta.state().cluster_id().map_err(unreadable)?;
         Ok(Attending { attendants, cluster, commands_read: COMMANDS_READ })
     }
@@ -90,6 +97,10 @@ impl Seat {
         self.taken_by = Some(taskmanager);
     }
 
+    pub(crate) fn pulse(&self, pulse: Pulse) {
+        self.attendance.pulses.heard(self.number, pulse);
+    }
+
     fn leave(&mut self) {
         if let Some(taskmanager) = self.taken_by.take() {
             self.attendance.change(|streams| {
@@ -103,6 +114,7 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
+        self.attendance.pulses.closed(self.number);
         self.leave();
     }
 }
@@ -161,14 +173,19 @@ pub(crate) async fn ask(address: &str, deadline: Duration) -> Result<Attending, 
     AttendanceClient::new(channel, address, deadline).attending().await.map_err(|error| error.to_string())
 }
 
-/// What the other voters answer within `deadline`.
-async fn ask_others(meta: &MetaStore, deadline: Duration) -> BTreeMap<JobManagerId, Silences> {
+/// Asks each of the other voters.
+pub(crate) fn ask_voters(meta: &MetaStore, deadline: Duration) -> JoinSet<(JobManagerId, Result<Attending, String>)> {
     let this = meta.this();
     let mut asked = JoinSet::new();
     for member in meta.members().into_iter().filter(|member| member.voter && member.id != this) {
         asked.spawn(boxed(async move { (member.id, ask(&member.address, deadline).await) }));
     }
-    let mut answers = BTreeMap::new();
+    asked
+}
+
+/// What the other voters answer within `deadline`.
+async fn ask_others(meta: &MetaStore, deadline: Duration) -> BTreeMap<JobManagerId, Silences> {
+    let (mut asked, mut answers) = (ask_voters(meta, deadline), BTreeMap::new());
     while let Some(answered) = next_output(&mut asked).await {
         match answered {
             (id, Ok(Attending { attendants, .. })) => {

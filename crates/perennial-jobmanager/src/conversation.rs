@@ -192,6 +192,10 @@ impl Conversation {
         }
         match (message, &self.listening) {
             (FromTaskManager::Register(registration), _) => self.register(registration).await,
+            (FromTaskManager::Pulse(pulse), _) => {
+                self.seat.pulse(pulse);
+                true
+            }
             (message, Some(listening)) => {
                 listening.leader.hear(&listening.session, message).await;
                 true

@@ -191,6 +191,8 @@ impl JobManager {
             blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone(), leases);
             blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
+            let pulses = attendance.pulses.clone();
+            crate::suspicion::spawn(&tasks, pulses, settings.suspicion_timeout, watched.clone(), meta.clone());
             attendance::spawn_watch(&tasks, attendance, settings.heartbeat_timeout, watched.clone(), meta.clone());
             let ended = EndedJobs::default();
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());

@@ -19,6 +19,7 @@ use perennial_base::{boxed, next_output, unix_ms};
 use perennial_coordination::checkpoint::{Snapshot, StateAssigner};
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Job, Timer};
+use perennial_coordination::slot::Priority;
 use perennial_meta::{ArtifactRecord, MetaStore};
 use perennial_rpc::taskmanager::Action;
 use perennial_state::Places;
@@ -284,7 +285,9 @@ impl JobMaster {
             match mail {
                 // Said by the ResourceManager, which waits for nobody: the TaskManager may have come since.
                 Mail::Event(
-                    Event::TaskManagerDetached { taskmanager } | Event::TaskManagerLost { taskmanager, .. },
+                    Event::TaskManagerDetached { taskmanager }
+                    | Event::TaskManagerSuspected { taskmanager, .. }
+                    | Event::TaskManagerLost { taskmanager, .. },
                 ) if self.sessions.get(&taskmanager).is_some() => {}
                 Mail::Event(event) => events.push(event),
                 Mail::Here { session, event, checkpoint } => {
@@ -314,12 +317,12 @@ impl JobMaster {
             return Vec::new();
         }
         self.offers.mark_unchanged();
-        let (mut slots, mut relocated, mut missing) = (Vec::new(), None, None);
+        let mut taken = Offer::default();
         self.offered.send_if_modified(|offer| {
-            (slots, relocated, missing) =
-                (std::mem::take(&mut offer.granted), offer.relocated.take(), offer.missing.clone());
+            taken = std::mem::replace(offer, Offer { missing: offer.missing.clone(), ..Offer::default() });
             false
         });
+        let Offer { granted: slots, relocated, missing, reclaims } = taken;
         let mut events = Vec::new();
         if !slots.is_empty() {
             events.push(Event::SlotsGranted(slots.into_iter().map(|slot| self.accept_slot(slot)).collect()));
@@ -333,6 +336,7 @@ impl JobMaster {
             debug!(reason = text, "job waits for slots");
             events.push(Event::SlotsMissing(text));
         }
+        events.extend(reclaims.then_some(Event::SlotsReclaimed));
         events
     }
 
@@ -343,7 +347,11 @@ impl JobMaster {
                 self.log.push(intent);
                 self.record_next();
             }
-            Effect::RequestSlots(count) => self.resources.request(job, count, self.offered.clone()).await,
+            Effect::RequestSlots(count) => {
+                let since_ms = if self.job.lacks_slots() { self.about.submitted_ms } else { unix_ms() };
+                let priority = Priority { since_ms, idle_slots: self.job.idle_slots() };
+                self.resources.request(job, count, priority, self.offered.clone()).await;
+            }
             Effect::RelocateSlots { slots, faults } => {
                 self.resources.relocate(job, slots, faults, self.offered.clone()).await
             }

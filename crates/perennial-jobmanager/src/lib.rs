@@ -39,12 +39,14 @@ mod maintenance;
 mod masters;
 mod metrics;
 mod provisioning;
+mod pulses;
 mod resource_manager;
 mod retention;
 mod role;
 mod room;
 mod session;
 mod settings;
+mod suspicion;
 mod takeover;
 
 pub use artifacts::ArtifactHandle;

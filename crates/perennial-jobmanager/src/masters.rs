@@ -1,13 +1,14 @@
 //! The JobMasters of one leadership by job.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use perennial_coordination::checkpoint::Progress;
 use perennial_coordination::job::Event;
 use perennial_diagnosis::Symptoms;
 use perennial_rpc::dispatcher::{ExecutionSummary, JobDetails, JobSummary};
+use perennial_rpc::taskmanager::Program;
 use perennial_types::{
     CheckpointId, CheckpointStatistics, ExceptionEntry, ExecutionAttemptId, JobGraph, JobId, RequestId, TaskMetrics,
 };
@@ -15,6 +16,12 @@ use tokio::sync::{mpsc, watch};
 
 use crate::job_master::About;
 use crate::session::Session;
+
+/// Programs that spare TaskManagers are told of.
+const PROGRAMS_MAX: usize = 64;
+
+/// Every heartbeat is answered with the programs, so their list is made no more often than this.
+const PROGRAMS_REFRESH: Duration = Duration::from_millis(500);
 
 /// What a JobMaster is told.
 pub(crate) enum Mail {
@@ -86,6 +93,8 @@ impl JobMasterHandle {
 #[derive(Default)]
 pub(crate) struct Masters {
     live: RwLock<HashMap<JobId, JobMasterHandle>>,
+    /// The last result of [`programs`](Self::programs), and when it was made.
+    programs: Mutex<Option<(Instant, Vec<Program>)>>,
 }
 
 impl Masters {
@@ -109,6 +118,27 @@ impl Masters {
     /// Every JobMaster.
     pub(crate) fn all(&self) -> Vec<JobMasterHandle> {
         self.live.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+
+    /// The programs of the jobs that complete checkpoints, that of the oldest job first.
+    pub(crate) fn programs(&self) -> Vec<Program> {
+        let mut cached = self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.take_if(|(made, _)| made.elapsed() >= PROGRAMS_REFRESH);
+        cached.get_or_insert_with(|| (Instant::now(), self.list_programs())).1.clone()
+    }
+
+    fn list_programs(&self) -> Vec<Program> {
+        let mut jobs = self.all();
+        jobs.retain(|job| job.view.borrow().first_checkpoint.is_some());
+        jobs.sort_by_key(|job| (job.about.submitted_ms, job.about.job));
+        let mut programs = Vec::new();
+        for job in jobs {
+            let program = Program { artifact: job.about.artifact.digest, size: job.about.artifact.size };
+            if programs.len() < PROGRAMS_MAX && !programs.contains(&program) {
+                programs.push(program);
+            }
+        }
+        programs
     }
 
     /// A JobMaster is done. Gives the last that was seen of its job.

@@ -11,7 +11,7 @@ use perennial_coordination::attendance::Silences;
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::Event;
 use perennial_coordination::provisioning::{Provisioner, Target};
-use perennial_coordination::slot::{Fault, Ledger};
+use perennial_coordination::slot::{Fault, Ledger, Priority};
 use perennial_rpc::dispatcher::TaskManagerSummary;
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{AllocationId, ClusterId, Incarnation, JobId, LeaderEpoch, TaskManagerId};
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::masters::Masters;
+use crate::masters::{Mail, Masters};
 use crate::provisioning::Status;
 use crate::session::{Session, Sessions};
 use crate::settings::Settings;
@@ -39,6 +39,8 @@ pub(crate) struct Offer {
     pub(crate) relocated: Option<Vec<(Assignment, GrantedSlot)>>,
     /// What is missing, for people, while it has to wait. The newest word holds.
     pub(crate) missing: Option<String>,
+    /// Whether it is to release the slots that it cannot use while it waits.
+    pub(crate) reclaims: bool,
 }
 
 /// A slot and its TaskManager.
@@ -52,7 +54,8 @@ pub(crate) struct GrantedSlot {
 enum Request {
     Register { session: Arc<Session>, done: oneshot::Sender<()> },
     Detached { taskmanager: TaskManagerId, number: u64 },
-    Slots { job: JobId, count: u32, offers: watch::Sender<Offer> },
+    Suspect { taskmanager: TaskManagerId, silence: Duration },
+    Slots { job: JobId, count: u32, priority: Priority, offers: watch::Sender<Offer> },
     Relocate { job: JobId, slots: Vec<Assignment>, faults: Vec<Fault>, offers: watch::Sender<Offer> },
     ReleaseSlot { job: JobId, slot: Assignment },
     Transfer { job: JobId, successor: JobId },
@@ -85,9 +88,14 @@ impl ResourceManagerHandle {
         _ = self.inbox.send(Request::Detached { taskmanager, number }).await;
     }
 
+    /// Most JobManagers have not heard a TaskManager for so long.
+    pub(crate) async fn suspect(&self, taskmanager: TaskManagerId, silence: Duration) {
+        _ = self.inbox.send(Request::Suspect { taskmanager, silence }).await;
+    }
+
     /// Asks for so many slots instead of those asked for before. What comes of it is told through `offers`.
-    pub(crate) async fn request(&self, job: JobId, count: u32, offers: watch::Sender<Offer>) {
-        _ = self.inbox.send(Request::Slots { job, count, offers }).await;
+    pub(crate) async fn request(&self, job: JobId, count: u32, priority: Priority, offers: watch::Sender<Offer>) {
+        _ = self.inbox.send(Request::Slots { job, count, priority, offers }).await;
     }
 
     /// Asks for replacements of held slots, so that none of `faults` affects them. The answer is told through `offers`.
@@ -270,9 +278,11 @@ impl ResourceManager {
                     self.grant();
                 }
             }
-            Request::Slots { job, count, offers } => {
+            Request::Suspect { taskmanager, silence } => self.suspect(&taskmanager, silence),
+            Request::Slots { job, count, priority, offers } => {
                 self.offers.insert(job, offers);
                 self.ledger.request(job, count);
+                self.ledger.prioritize(job, priority);
                 self.grant();
             }
             Request::Relocate { job, slots, faults, offers } => {
@@ -316,6 +326,31 @@ impl ResourceManager {
             }
             Request::ProviderStatus { answer } => _ = answer.send(self.provider_status.clone()),
             Request::Requested { answer } => _ = answer.send(self.requested_taskmanagers),
+        }
+    }
+
+    /// Moves the jobs with checkpoints for which slots are free, oldest first. The others wait for the TaskManager, as for any that has
+    /// disconnected. Its stream is closed, so it registers again if it returns, and what has moved is stopped there.
+    fn suspect(&mut self, taskmanager: &TaskManagerId, silence: Duration) {
+        if let Some(Known { session, .. }) = self.known.get(taskmanager) {
+            if session.is_superseded() || self.ledger.is_cordoned(taskmanager) {
+                return;
+            }
+            session.broken.cancel();
+            self.sessions.remove(taskmanager, session.number);
+        }
+        self.ledger.lose(taskmanager);
+        let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
+        let with_checkpoints = held.filter(|master| master.about.checkpointing.when.interval.is_some());
+        let by_age: BTreeSet<(u64, JobId)> =
+            with_checkpoints.map(|master| (master.about.submitted_ms, master.about.job)).collect();
+        let moving = self.ledger.movable(taskmanager, by_age.into_iter().map(|(_, job)| job).collect());
+        let silent_ms = silence.as_millis() as u64;
+        warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager suspected");
+        for job in moving {
+            // A job whose inbox is full waits for heartbeat.timeout instead.
+            self.masters
+                .mention(job, Mail::Event(Event::TaskManagerSuspected { taskmanager: taskmanager.clone(), silence }));
         }
     }
 
@@ -379,6 +414,10 @@ impl ResourceManager {
                     offer.missing = None;
                 });
             }
+        }
+        for job in self.ledger.reclaim() {
+            info!(job_id = %job, "a waiting job releases its idle slots, so that another can run");
+            self.offers.get(&job).inspect(|offers| offers.send_modify(|offer| offer.reclaims = true));
         }
         let unfit = self.known.iter().filter_map(|(id, known)| Some((id, known.session.unfit.as_ref()?)));
         let unfit: String = unfit.map(|(id, problem)| format!("; {id} cannot start executors: {problem}")).collect();

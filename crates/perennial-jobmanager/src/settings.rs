@@ -9,6 +9,7 @@ use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
 use perennial_diagnosis::AutoscalerSettings;
 use perennial_meta::StateReader;
+use perennial_rpc::taskmanager::PULSE_INTERVAL;
 use perennial_rpc::transport::peer_timeout;
 use perennial_state::Places;
 use perennial_types::config::{
@@ -37,6 +38,8 @@ const PROCESS_OPTIONS: [&str; 5] =
 pub(crate) struct Settings {
     pub(crate) patience: Patience,
     pub(crate) heartbeat_timeout: Duration,
+    /// `None` if silent TaskManagers are not suspected.
+    pub(crate) suspicion_timeout: Option<Duration>,
     /// `None` for a standalone cluster.
     pub(crate) provisioning: Option<Provisioning>,
     /// `jobmanager.backup.drill`.
@@ -82,6 +85,7 @@ impl Settings {
                 reconciliation: heartbeat_timeout,
             },
             heartbeat_timeout,
+            suspicion_timeout: suspicion_timeout(config),
             provisioning: provisioning.filter(|_| !is_drill),
             is_drill,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
@@ -95,6 +99,15 @@ impl Settings {
             places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
             blobs,
         }
+    }
+}
+
+/// Whoever raises `heartbeat.timeout` expects long silences, so the default follows it. Less than two pulses would suspect everybody.
+fn suspicion_timeout(config: &Configuration) -> Option<Duration> {
+    match config.get(&options::SUSPICION_TIMEOUT) {
+        Some(Duration::ZERO) => None,
+        Some(timeout) => Some(timeout.max(2 * PULSE_INTERVAL)),
+        None => Some((config.get(&options::HEARTBEAT_TIMEOUT) / 25 * 2).max(4 * PULSE_INTERVAL)),
     }
 }
 

@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The longest delays of late. The longest one is left out: a process that was stopped once, as when its machine is moved, is not late afterwards.
 #[derive(Debug)]
-pub(crate) struct Lateness {
+pub struct Lateness {
     longest: Duration,
     second: Duration,
     /// The second longest of the time before.
@@ -28,12 +28,13 @@ pub(crate) struct Lateness {
 }
 
 impl Lateness {
-    pub(crate) fn new(now: Instant) -> Self {
+    /// Without any delay so far.
+    pub fn new(now: Instant) -> Self {
         Self { longest: Duration::ZERO, second: Duration::ZERO, before: Duration::ZERO, since: now }
     }
 
     /// What was due at a time happens now.
-    pub(crate) fn note(&mut self, due: Instant, now: Instant) {
+    pub fn note(&mut self, due: Instant, now: Instant) {
         if now - self.since >= COUNTS {
             *self = Self { before: self.second, ..Self::new(now) };
         }
@@ -43,7 +44,7 @@ impl Lateness {
     }
 
     /// How long others may be silent before that means anything.
-    pub(crate) fn wait(&self) -> Duration {
+    pub fn wait(&self) -> Duration {
         (self.second.max(self.before) * TIMES).min(WAIT_MAX)
     }
 }

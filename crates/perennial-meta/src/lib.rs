@@ -78,6 +78,7 @@ pub use command::{
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};
 pub use inventory::{Inventory, JobInventory};
+pub use lateness::Lateness;
 pub use leadership::{Beginning, Leader, LeadershipView};
 pub use meters::{Counts, Durations};
 pub use offline::{

@@ -26,6 +26,8 @@ pub struct Attendant {
     pub taskmanager: TaskManagerId,
     /// Since its last heartbeat.
     pub silence: Duration,
+    /// Since its last [pulse](crate::taskmanager::Pulse). Zero if it sends none, or if the JobManager cannot tell.
+    pub pulse_silence: Duration,
 }
 
 /// What a JobManager says of itself and of those it hears.
@@ -118,8 +120,9 @@ impl AttendanceGateway for AttendanceClient {
 
 impl From<Attendant> for pb::Attendant {
     fn from(attendant: Attendant) -> Self {
-        let silence_ms = u64::try_from(attendant.silence.as_millis()).unwrap_or(u64::MAX);
-        Self { taskmanager: attendant.taskmanager.0, silence_ms }
+        let [silence_ms, pulse_silence_ms] = [attendant.silence, attendant.pulse_silence]
+            .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        Self { taskmanager: attendant.taskmanager.0, silence_ms, pulse_silence_ms }
     }
 }
 
@@ -127,11 +130,12 @@ impl TryFrom<pb::Attendant> for Attendant {
     type Error = WireError;
 
     fn try_from(attendant: pb::Attendant) -> Result<Self, WireError> {
-        let pb::Attendant { taskmanager, silence_ms } = attendant;
+        let pb::Attendant { taskmanager, silence_ms, pulse_silence_ms } = attendant;
         if taskmanager.is_empty() {
             return Err(WireError::missing("attendant.taskmanager"));
         }
-        Ok(Self { taskmanager: TaskManagerId(taskmanager), silence: Duration::from_millis(silence_ms) })
+        let [silence, pulse_silence] = [silence_ms, pulse_silence_ms].map(Duration::from_millis);
+        Ok(Self { taskmanager: TaskManagerId(taskmanager), silence, pulse_silence })
     }
 }
 
@@ -141,7 +145,8 @@ mod tests {
 
     #[test]
     fn attendants_come_back_as_they_were_and_need_a_name() {
-        let one = Attendant { taskmanager: TaskManagerId("tm-1".to_owned()), silence: Duration::from_millis(7) };
+        let [silence, pulse_silence] = [7, 5].map(Duration::from_millis);
+        let one = Attendant { taskmanager: TaskManagerId("tm-1".to_owned()), silence, pulse_silence };
         assert_eq!(Attendant::try_from(pb::Attendant::from(one.clone())), Ok(one));
         assert_eq!(Attendant::try_from(pb::Attendant::default()).unwrap_err().field, "attendant.taskmanager");
     }

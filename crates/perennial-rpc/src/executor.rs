@@ -68,6 +68,8 @@ pub struct Hello {
     pub beats: bool,
     /// Whether it reads runs through the [`relay`]. Any other executor needs all files on its machine before a task begins.
     pub uses_relay: bool,
+    /// Whether its tasks share the download of a run that several of them start from.
+    pub shares_downloads: bool,
     /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
     pub reads_compact_deploy: bool,
 }
@@ -153,6 +155,9 @@ pub struct ExecutorSpec {
     /// The socket of the TaskManager's [`relay`]. A released TaskManager has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<std::path::PathBuf>,
+    /// Whether the relay takes [uploads](relay::Upload), and snapshots may name runs by their digests. A released TaskManager does not say it.
+    #[serde(default)]
+    pub uploads_runs: bool,
     /// What the state of its slots may take. A released TaskManager does not say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,

@@ -13,6 +13,7 @@ mod gateway;
 mod inquiry;
 #[cfg(feature = "grpc")]
 mod look;
+mod recovery;
 mod registrar;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use gateway::{AttachError, Attached, Incoming, STREAM_CAPACITY, TaskManagerG
 pub use inquiry::{Finding, Inquiry, LOG_CHUNK_BYTES_MAX, LogFile, LogName, ThreadState};
 #[cfg(feature = "grpc")]
 pub use look::look;
+pub use recovery::{PULSE_INTERVAL, Program, Pulse};
 pub use registrar::{Decision, Registrar, StreamId};
 
 use std::time::Duration;
@@ -51,6 +53,8 @@ pub enum FromTaskManager {
         /// The newest leadership it has followed; 0 before the first, and from one of an older version.
         epoch: LeaderEpoch,
     },
+    /// Sent every [`PULSE_INTERVAL`] to every JobManager.
+    Pulse(Pulse),
     /// Answer to a command.
     Answer(CommandAnswer),
     /// An execution changed its state.
@@ -191,6 +195,8 @@ pub enum ToTaskManager {
     },
     /// Answers a heartbeat.
     Heartbeat,
+    /// Answers a heartbeat with the programs of running jobs, which a TaskManager with free slots downloads in advance.
+    Programs(Vec<Program>),
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),
     /// Something to do.

@@ -148,6 +148,10 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
     let mut places =
         Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(spec.carried.clone());
     if let Some(socket) = spec.relay.clone() {
+        if spec.uploads_runs {
+            let interval = config.checkpointing_interval().unwrap_or_default();
+            places = places.with_uploader(relayed::uploader(socket.clone(), interval));
+        }
         places = places.with_cluster(Relayed { socket });
     }
     let data = bind_data_port(spec)?;
@@ -326,6 +330,7 @@ impl Executor<'_> {
             names: JobNames::from(&*self.tasks.about.job.graph),
             beats: true,
             uses_relay: self.spec.relay.is_some(),
+            shares_downloads: true,
             reads_compact_deploy: true,
         }));
     }

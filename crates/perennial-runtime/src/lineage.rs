@@ -5,14 +5,15 @@
 //! there, and checkpoints name all files they need. Where a snapshot was never written, or somebody has removed a file, nothing can be
 //! built on it: what is on its way is declined, and the next one is a base.
 //!
-//! An attempt begins with a base of its own and builds on nobody else's files.
+//! In the cluster's store, a [`Compactor`] turns the files of a large state into runs, which takes the place of a new base. An attempt
+//! begins with a base of its own. If it was restored from runs, that base has only what lay on top of them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use perennial_state::Freeze;
-use perennial_types::{Declined, SnapshotKind, StateFile};
+use perennial_state::{Compactor, Freeze, Storage, Uploader};
+use perennial_types::{Declined, SnapshotKind, StateFile, error_chain};
 
 /// Files that a checkpoint of one subtask may have: with a small base, and with the largest. Each file costs a restore a request, and the metadata
 /// an entry.
@@ -21,9 +22,26 @@ const FILES: RangeInclusive<u64> = 10..=64;
 /// A base has a file on top for so many of its bytes. A large base costs more to write again than many files cost to restore.
 const BYTES_FOR_A_FILE: u64 = 16 << 20;
 
+/// A smaller state is written again faster than it is compacted.
+const COMPACTED_BYTES_MIN: u64 = 1 << 20;
+
+/// If one delta has this part of the state, a new base costs little more than the deltas do, and less than their compaction.
+const HOT_PART: u64 = 8;
+
+/// Files become a run when there are so many, or when they have so many bytes. A restore decodes them before its task starts.
+const FLUSHED_FILES: usize = 8;
+const FLUSHED_BYTES: u64 = 4 << 20;
+
+/// Files that may pile up while a large base becomes a run.
+const COMPACTED_FILES_MAX: u64 = 1024;
+
 /// Files of one attempt, known to its task and to the upload thread.
 #[derive(Default)]
-pub(crate) struct Lineage(Mutex<Files>);
+pub(crate) struct Lineage {
+    files: Mutex<Files>,
+    /// Only the upload thread locks it.
+    compactor: Mutex<Compactor>,
+}
 
 #[derive(Default)]
 struct Files {
@@ -37,15 +55,37 @@ struct Files {
     taken: u64,
     /// One of them will have no file.
     is_broken: bool,
+    /// Whether the last snapshot went to a storage in which files can be compacted.
+    can_compact: bool,
+}
+
+fn bytes_of<'a>(files: impl IntoIterator<Item = &'a StateFile>) -> u64 {
+    files.into_iter().map(|file| file.bytes).sum()
 }
 
 impl Files {
     /// Whether it is time to begin anew.
     fn wants_base(&self) -> bool {
         let Some((base, changes)) = self.written.split_first() else { return self.taken == 0 || self.is_broken };
-        let bytes: u64 = changes.iter().map(|file| file.bytes).sum();
-        let files_max = (base.bytes / BYTES_FOR_A_FILE).clamp(*FILES.start(), *FILES.end());
-        self.is_broken || self.written.len() as u64 >= files_max || bytes > base.bytes / 2
+        let (files_max, below) = match self.is_large() {
+            true => (COMPACTED_FILES_MAX, base.bytes + bytes_of(self.runs.values())),
+            false => ((base.bytes / BYTES_FOR_A_FILE).clamp(*FILES.start(), *FILES.end()), base.bytes),
+        };
+        let has_many_changes = bytes_of(changes) > below / 2 && !self.is_worth_compacting();
+        self.is_broken || self.written.len() as u64 >= files_max || has_many_changes
+    }
+
+    fn bytes(&self) -> u64 {
+        bytes_of(self.runs.values().chain(&self.written))
+    }
+
+    fn is_large(&self) -> bool {
+        self.can_compact && self.bytes() >= COMPACTED_BYTES_MIN
+    }
+
+    fn is_worth_compacting(&self) -> bool {
+        let [_, .., newest] = self.written.as_slice() else { return false };
+        self.is_large() && newest.bytes * HOT_PART < self.bytes()
     }
 }
 
@@ -63,7 +103,7 @@ impl Lineage {
         if kind.is_savepoint() {
             return (Freeze::Whole, None);
         }
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         let wants_base = kind == SnapshotKind::FullCheckpoint || files.wants_base();
         let freeze = if wants_base { Freeze::Base } else { Freeze::Delta };
         if freeze == Freeze::Base {
@@ -72,12 +112,49 @@ impl Lineage {
         files.taken += 1;
         (freeze, Some(Link { lineage: Arc::clone(self), number: files.taken, is_written: false }))
     }
+
+    pub(crate) fn compactor(&self) -> MutexGuard<'_, Compactor> {
+        self.compactor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// After a snapshot was written: starts to turn its files into runs if that is due. `destination` is none if they cannot be compacted.
+    pub(crate) fn compact(&self, destination: Option<(&Arc<dyn Storage>, &Uploader)>) {
+        let mut compactor = self.compactor();
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.can_compact = destination.is_some();
+        let is_due = files.written.len() > FLUSHED_FILES || bytes_of(&files.written) >= FLUSHED_BYTES;
+        if let Some((storage, uploader)) = destination.filter(|_| is_due && files.is_worth_compacting()) {
+            compactor.flush(storage, &files.written, uploader);
+        }
+        if let Some(error) = compactor.take_failure() {
+            tracing::warn!(
+                "checkpoint files were not compacted, so the next checkpoint has all state: {}",
+                error_chain(&error)
+            );
+            files.is_broken = true;
+        }
+    }
 }
 
 impl Link {
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.lineage.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn lineage(&self) -> Arc<Lineage> {
+        Arc::clone(&self.lineage)
+    }
+
+    /// So many of the oldest files have become runs, and this empty base replaces them.
+    pub(crate) fn replace_oldest(&self, count: usize, base: StateFile) {
+        let mut files = self.files();
+        let count = count.min(files.written.len());
+        files.written.splice(..count, [base]);
+    }
+
     /// Whether what it builds on has been written; asked before anything is written for it.
     pub(crate) fn check(&self, is_base: bool) -> Result<(), Declined> {
-        let files = self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files();
         if is_base || files.last + 1 == self.number {
             return Ok(());
         }
@@ -87,24 +164,24 @@ impl Link {
 
     /// Names of the files that it builds on.
     pub(crate) fn below(&self) -> Vec<String> {
-        let files = self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files();
         files.written.iter().map(|file| file.name.clone()).collect()
     }
 
     /// The runs that the last snapshot has named, by their numbers.
     pub(crate) fn runs(&self) -> BTreeMap<u64, StateFile> {
-        self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner).runs.clone()
+        self.files().runs.clone()
     }
 
     /// This snapshot names these runs.
     pub(crate) fn names(&self, runs: BTreeMap<u64, StateFile>) {
-        self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner).runs = runs;
+        self.files().runs = runs;
     }
 
     /// The snapshot's file is there. Returns all files that make up the state now, in order.
     pub(crate) fn written(mut self, is_base: bool, file: StateFile) -> Vec<StateFile> {
         self.is_written = true;
-        let mut files = self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files();
         if is_base {
             files.written.clear();
         }
@@ -117,7 +194,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         if !self.is_written {
-            self.lineage.0.lock().unwrap_or_else(PoisonError::into_inner).is_broken = true;
+            self.files().is_broken = true;
         }
     }
 }

@@ -158,7 +158,10 @@ impl ChainEvent<'_> {
     ) -> Result<(), TaskError> {
         match self {
             Self::Snapshot(writer) => writer.keyed(of, name, store),
-            Self::Sweep(sweeping) => sweeping.more |= store.sweep(sweeping.until),
+            Self::Sweep(sweeping) => {
+                sweeping.more |= store.sweep(sweeping.until);
+                sweeping.load(&mut || store.continue_loading())?;
+            }
             Self::Completed(_) => store.tidy()?,
             Self::Maintenance => store.collect_garbage()?,
             Self::End => store.retire(),
@@ -203,6 +206,15 @@ pub struct Sweeping {
 }
 
 impl Sweeping {
+    /// Does a step of a lazy restore. Its time is not taken from the snapshots of the stores that follow.
+    fn load(&mut self, step: &mut dyn FnMut() -> Result<bool, StateFileError>) -> Result<(), StateFileError> {
+        let begun = Instant::now();
+        if step()? {
+            (self.more, self.until) = (true, self.until + begun.elapsed());
+        }
+        Ok(())
+    }
+
     /// A pause that ends then. Each table does a little even if that time has come.
     pub(crate) fn new(until: Instant) -> Self {
         Self { until, more: false }

@@ -28,6 +28,7 @@ use crate::{
 
 mod arriving;
 mod blocking_sink;
+mod compaction;
 mod incremental;
 mod splits;
 mod stop;

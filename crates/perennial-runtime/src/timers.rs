@@ -56,7 +56,9 @@ pub struct Timers<K> {
 impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
-        let pending: KeyedStore<K, Times> = of.take_store(STATE)?;
+        let mut pending: KeyedStore<K, Times> = of.take_store(STATE)?;
+        // Checkpoints would wait for the queues in any case, and those are built faster from memory.
+        pending.finish_loading()?;
         let event_time = TimeQueue::of(&pending, |(times, _), due| times.iter().copied().for_each(due))?;
         let processing_time = TimeQueue::of(&pending, |(_, times), due| times.iter().copied().for_each(due))?;
         Ok(Self { pending, event_time, processing_time })

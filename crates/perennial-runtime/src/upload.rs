@@ -1,18 +1,20 @@
 //! Makes the snapshots of an executor's tasks durable, on a thread of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod keyed;
+
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_state::{EntryOrder, KeyedState, Places, Run, StateFileHeader, write_state_file};
+use perennial_state::{KeyedState, Places};
 use perennial_types::{
-    CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorSnapshot,
-    SnapshotKind, StateFile, TaskSnapshot,
+    CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, MaxParallelism, OperatorSnapshot, TaskSnapshot,
 };
 
+use self::keyed::KeyedWriter;
 use crate::TaskContext;
 use crate::lineage::Link;
 use crate::snapshot::{SnapshotPart, SnapshotWriter};
@@ -23,12 +25,6 @@ const WAITING_MAX: usize = 1024;
 
 /// A checkpoint that comes before the timers of a restore are read is declined after this time, because the next one follows at once.
 const UNREAD_PAUSE: Duration = Duration::from_secs(1);
-
-/// For so long a checkpoint waits for the runs of a restore. Then it is declined, before it can expire and so fail the job.
-const ARRIVAL_PATIENCE: Duration = Duration::from_secs(5);
-
-/// Time between two looks at such a run.
-const ARRIVAL_LOOK: Duration = Duration::from_millis(10);
 
 /// Whose snapshot it is.
 #[derive(Debug, Clone, Copy)]
@@ -232,17 +228,12 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     let started = Instant::now();
     let Taken { of, writer, link, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
-    let order = match writer.kind() {
-        SnapshotKind::Checkpoint => EntryOrder::AsSwept,
-        // They are kept, and may be gone on from at any parallelism.
-        SnapshotKind::FullCheckpoint | SnapshotKind::Savepoint | SnapshotKind::Suspend { .. } => EntryOrder::ByKeyGroup,
-    };
+    let kind = writer.kind();
     writer.durable.into_iter().try_for_each(|work| work())?;
     if writer.overtakes_watermark {
         std::thread::sleep(UNREAD_PAUSE);
         return Err(Declined::BaseGone("the timers of the restore are still being read".to_owned()));
     }
-    let key_groups = KeyGroupRange::of_subtask(of.attempt.subtask, of.max_parallelism, of.parallelism);
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {
         let SnapshotPart { of, keyed: states, list, union_list, broadcast } = part;
@@ -257,71 +248,9 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     let mut bytes: u64 = elements.map(|element| element.len() as u64).sum();
     let mut files = Vec::new();
     if !keyed.is_empty() {
-        let ExecutionAttemptId { vertex, subtask, attempt } = of.attempt;
-        let is_base = keyed.iter().all(|state| state.frozen.is_base());
-        link.as_ref().map_or(Ok(()), |link| link.check(is_base))?;
-        let owner = format!("{vertex}-{subtask}-{attempt}");
-        let name = format!("{owner}-{checkpoint}.state");
-        let header = StateFileHeader {
-            job: of.job,
-            checkpoint,
-            vertex,
-            subtask,
-            max_parallelism: of.max_parallelism,
-            key_groups,
-            states: Vec::new(),
-        };
-        let (shared, key_groups) = (link.is_some(), Some(key_groups));
-        let mut file =
-            StateFile { name, shared, bytes: 0, crc: 0, key_groups, digest: None, inline: None, packed: None };
-        let location = file.location(directory);
-        let (place, name) = location.rsplit_once('/').unwrap_or((directory, &file.name));
-        let storage = places.open(place)?;
-        let below = if is_base { Vec::new() } else { link.as_ref().map(Link::below).unwrap_or_default() };
-        for file in below {
-            // Somebody may have removed it. Then the checkpoint would be complete without being whole; the next one is a base.
-            storage.get(&file, Some(0..1)).map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => Declined::BaseGone(format!(
-                    "somebody has removed {place}/{file}; the next checkpoint has all state"
-                )),
-                _ => error.into(),
-            })?;
-        }
-        let stored = link.as_ref().filter(|_| order == EntryOrder::AsSwept).map(Link::runs).unwrap_or_default();
-        let mut runs = BTreeMap::new();
-        let mut new_runs = Vec::new();
-        let mut store = |run: &Arc<Run>| {
-            while order == EntryOrder::AsSwept && run.is_under_way() {
-                if started.elapsed() > ARRIVAL_PATIENCE {
-                    return Err(Declined::BaseGone("the state of the restore is still being copied here".to_owned()));
-                }
-                std::thread::sleep(ARRIVAL_LOOK);
-            }
-            let file = match stored.get(&run.number()).filter(|file| storage.get(&file.name, Some(0..1)).is_ok()) {
-                Some(file) => file.clone(),
-                None => {
-                    let file = run.as_file(&owner, checkpoint, shared);
-                    new_runs.push((Arc::clone(run), file.clone()));
-                    bytes += file.bytes;
-                    file
-                }
-            };
-            Ok(runs.entry(run.number()).or_insert(file).name.clone())
-        };
-        keyed.iter_mut().try_for_each(|state| state.frozen.store_runs(&mut store))?;
-        Run::store_all(&new_runs, &*storage)?;
-        drop(new_runs);
-        let written = write_state_file(&*storage, name, header, keyed, order)?;
-        (file.bytes, file.crc) = (written.bytes, written.crc);
-        bytes += written.bytes;
-        files = runs.values().cloned().collect();
-        files.extend(match link {
-            Some(link) => {
-                link.names(runs);
-                link.written(is_base, file)
-            }
-            None => vec![file],
-        });
+        let mut writer = KeyedWriter::open(places, of, (checkpoint, kind), link, directory, started)?;
+        files = writer.write(keyed)?;
+        bytes += writer.written_bytes;
     }
     let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast, is_keyed)| {
         let keyed = if is_keyed { files.clone() } else { Vec::new() };

@@ -84,6 +84,12 @@ impl<T: Send + 'static> Background<T> {
         self.work.peek(patience)?.downcast_ref()
     }
 
+    /// Whether [`take`](Self::take) would not wait.
+    pub(crate) fn is_finished(&mut self) -> bool {
+        self.work.peek(Patience::NONE);
+        self.work.come.is_some()
+    }
+
     /// The result, once. A panic of the work goes on in the caller, because it comes from the job's own types.
     pub(crate) fn take(&mut self, patience: Patience) -> Option<T> {
         Some(*self.work.take(patience)?.downcast().ok()?)

@@ -209,6 +209,10 @@ struct BrokenOff;
 struct Mispacked;
 
 impl Entries {
+    pub(crate) fn empty(layout: EntryLayout) -> Self {
+        Self { layout, there: Vec::new(), coming: Vec::new() }
+    }
+
     /// Adds others of the same types.
     pub(crate) fn append(&mut self, mut more: Self) {
         debug_assert_eq!(more.layout.value_type, self.layout.value_type);

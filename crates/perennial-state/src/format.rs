@@ -124,6 +124,9 @@ pub struct StateHeader {
     /// The runs below it, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<RunHeader>,
+    /// The memory that the state took, if it had not spilled although it has runs. A restore then loads them into memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
 }
 
 /// What a state file says about a run of one of its states.

@@ -6,6 +6,7 @@
 
 mod background;
 mod budget;
+mod compaction;
 mod copy;
 mod entries;
 mod format;
@@ -25,6 +26,7 @@ mod table_view;
 mod time_queue;
 
 pub use budget::{Budget, StateHome, StateMeter};
+pub use compaction::{Compactor, Flushed};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
 pub use entries::{Entries, EntryBuffer};
 pub use format::{
@@ -42,7 +44,9 @@ pub use selector::{ByOwned, ByRef, KeySelector};
 pub use spill_directory::SpillDirectory;
 #[cfg(feature = "s3")]
 pub use storage::s3;
-pub use storage::{AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, marked_directory};
+pub use storage::{
+    AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, Uploader, marked_directory,
+};
 pub use store::{KeyedStore, ScanCursor, Visitor};
 pub use sweep::{Freeze, Frozen};
 pub use table::KeyedTable;

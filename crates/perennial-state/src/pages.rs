@@ -50,7 +50,7 @@ impl Pages {
     pub fn follow<K: Key, S: Record>(&mut self, values: &mut KeyedStore<K, S>) {
         match &mut self.calls {
             _ if S::STATE_PARTS == 0 => {}
-            None if values.unspilled().is_some() => {}
+            None if !values.has_spilled() => {}
             None => self.calls = Some(Calls::new(KeyedStore::for_pages(&self.home))),
             Some(calls) if calls.has_new_list => {
                 calls.has_new_list = false;

@@ -26,8 +26,9 @@ mod write;
 
 use std::io;
 use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
-use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
+use perennial_types::{FileDigest, KeyGroup, KeyGroupRange, StateFile};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StateFileError;
@@ -35,7 +36,7 @@ use crate::memory::{MappedVec, Memory};
 use arrival::Arrival;
 pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
-use file::RunFile;
+pub(crate) use file::RunFile;
 use filter::Filter;
 pub(crate) use sample::{LiveEntry, SAMPLED_BYTES, sample_live};
 pub(crate) use search::{Each, Search};
@@ -80,7 +81,11 @@ pub(crate) struct Entry<'a> {
 /// A run on the local disk, with its index and filter in memory. The file goes with it.
 #[derive(Debug)]
 pub struct Run {
-    file: RunFile,
+    /// After a rescale, the tasks of an executor share the file of a restored run.
+    file: Arc<RunFile>,
+    number: u64,
+    /// Set once the cluster's store is known to have the file.
+    digest: OnceLock<FileDigest>,
     /// Entries of other key groups are out of date: another subtask has had these keys since.
     groups: KeyGroupRange,
     ranks: MappedVec<Rank>,
@@ -95,7 +100,22 @@ pub struct Run {
 impl Run {
     /// No other run of the process has this number.
     pub fn number(&self) -> u64 {
-        self.file.place.number
+        self.number
+    }
+
+    /// Its name in the cluster's store, if it was restored from there or uploaded ahead of a checkpoint.
+    pub fn digest(&self) -> Option<FileDigest> {
+        self.digest.get().copied()
+    }
+
+    /// About so many of its entries are of the key groups that count.
+    pub(crate) fn own_entries(&self) -> u64 {
+        self.entries / self.ranks.len().max(1) as u64 * self.own_blocks().len() as u64
+    }
+
+    /// Frees the filter of a run that is only merged, and never searched.
+    pub(crate) fn without_filter(self) -> Self {
+        Self { filter: Filter::new(0), ..self }
     }
 
     pub(crate) fn entries(&self) -> u64 {
@@ -116,7 +136,7 @@ impl Run {
     }
 
     /// Opens a run of a checkpoint that is here, or on its way. Only the entries of these key groups count.
-    fn open(file: RunFile, named: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
+    fn open(file: Arc<RunFile>, named: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
         let read = |range: Range<u64>| {
             let mut bytes = Vec::new();
             file.read(range, &mut bytes).map(|()| bytes)
@@ -130,7 +150,8 @@ impl Run {
             Tail::read(&named.name, named.bytes, &read)
         });
         let Tail { ranks, offsets, filter, entries } = tail?;
-        Ok(Self { file, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
+        let (number, digest) = (file.place.directory.next_number(), OnceLock::new());
+        Ok(Self { file, number, digest, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
     }
 
     /// Whether its file is still being brought here.

@@ -2,6 +2,7 @@
 //!
 //! Its process holds a lock on it, which the kernel releases however the process ends. An unlocked directory is garbage.
 
+use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -9,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use perennial_types::RequestId;
+use perennial_types::{FileDigest, RequestId};
 
+use crate::StateFileError;
+use crate::run::RunFile;
 use crate::spool::Spool;
 use crate::storage::is_remote;
 
@@ -25,6 +28,7 @@ pub struct SpillDirectory {
     files: AtomicU64,
     turns: Mutex<()>,
     spool: Mutex<Weak<Spool>>,
+    downloads: Mutex<HashMap<FileDigest, Weak<RunFile>>>,
 }
 
 impl SpillDirectory {
@@ -37,6 +41,7 @@ impl SpillDirectory {
             files: AtomicU64::new(0),
             turns: Mutex::default(),
             spool: Mutex::default(),
+            downloads: Mutex::default(),
         })
     }
 
@@ -75,9 +80,27 @@ impl SpillDirectory {
         spool
     }
 
+    /// The local copy of a run in the cluster's store. `begin` starts its download, unless another task has done so.
+    pub(crate) fn download(
+        &self,
+        digest: FileDigest,
+        begin: &dyn Fn() -> Result<Arc<RunFile>, StateFileError>,
+    ) -> Result<Arc<RunFile>, StateFileError> {
+        let mut downloads = self.downloads.lock().unwrap_or_else(PoisonError::into_inner);
+        downloads.retain(|_, file| file.upgrade().is_some_and(|file| !file.has_failed()));
+        let file = downloads.get(&digest).and_then(Weak::upgrade).map_or_else(begin, Ok)?;
+        downloads.insert(digest, Arc::downgrade(&file));
+        Ok(file)
+    }
+
+    /// A number that no file or run of this directory has yet.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.files.fetch_add(1, Ordering::Relaxed)
+    }
+
     /// The place for a new file.
     pub(crate) fn new_file(self: &Arc<Self>) -> io::Result<SpillFile> {
-        let number = self.files.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_number();
         let file = SpillFile { number, path: self.path.join(number.to_string()), directory: Arc::clone(self) };
         self.create().map_err(|error| file.cannot_write(error))?;
         Ok(file)

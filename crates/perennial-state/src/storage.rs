@@ -18,7 +18,7 @@ use perennial_types::local_path;
 
 pub use cluster::ClusterFiles;
 pub use jobmanager::{AtJobManager, CHECKPOINTS_PATH, marked_directory};
-pub use places::Places;
+pub use places::{Places, Uploader};
 
 /// Bytes of a write, and those after which a writer steps aside for a moment.
 ///

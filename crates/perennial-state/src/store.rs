@@ -6,10 +6,12 @@
 //! whole     [ table ]                            nothing to bring
 //! growing   [ table ] ◄── [ smaller table ]      the rest moves over in pieces, so that no record waits for all of it
 //! spilled   [ table ] ◄── [ old ] ◄── runs       once the budget does not let the table grow: spilled.rs
+//! loading   [ table ] ◄── runs                   restored state that fits into memory, until all of it is there: loading.rs
 //! ```
 
 mod garbage;
 mod generation;
+mod loading;
 mod next_table;
 mod peek;
 mod runs;
@@ -27,9 +29,13 @@ use perennial_types::{Key, Record, murmur};
 
 use crate::background::drop_aside;
 use crate::budget::Account;
+use crate::compaction::{Origin, Residence};
+use crate::sweep::Change;
 use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
+use generation::Generation;
+use loading::Loading;
 use next_table::NextTable;
-pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge};
+pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge, merge_runs};
 pub use scan::{ScanCursor, Visitor};
 use sizes::{Sizes, is_large};
 pub(crate) use spilled::decode;
@@ -54,6 +60,9 @@ const MOVED_PER_RECORD: usize = 8;
 
 /// Records after which a store looks at its budget, and at the work beside it.
 const LOOK_EVERY: usize = 1024;
+
+/// A busy task spends about as much time on a lazy restore as on its records.
+const LOADING_STEPS_PER_LOOK: usize = 4;
 
 /// The keys of a batch may take an eighth of the share, and this much in any case.
 const BATCH_BYTES_MIN: u64 = 1 << 20;
@@ -90,6 +99,10 @@ fn within_budget(frozen: Frozen, StateHome { budget, directory, .. }: &StateHome
 pub struct KeyedStore<K, V> {
     table: KeyedTable<K, V>,
     behind: Behind<K, V>,
+    /// Restored runs that are not in the table yet. A store that has spilled has none.
+    loading: Option<Box<Loading<K>>>,
+    /// The restored runs to which the table's changes are relative, until the first snapshot.
+    inherited: Option<FrozenRuns>,
     /// Keys that may come before the next look.
     credit: usize,
     /// The credit at the last look.
@@ -113,6 +126,12 @@ enum Behind<K, V> {
     Spilled(Box<Spilled<K, V>>),
 }
 
+impl<K, V> Behind<K, V> {
+    fn smaller(&self) -> Option<&KeyedTable<K, V>> {
+        if let Self::Smaller(smaller, _) = self { Some(smaller) } else { None }
+    }
+}
+
 impl<K: Key, V: Record> KeyedStore<K, V> {
     const BUCKET_BYTES: usize = KeyedTable::<K, V>::BUCKET_BYTES;
 
@@ -123,6 +142,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         Self {
             table,
             behind: Behind::Nothing,
+            loading: None,
+            inherited: None,
             credit: 0,
             granted: 0,
             batch_max: usize::MAX,
@@ -205,6 +226,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let (key, value) = self.table.remove_entry(key)?;
         if let Behind::Spilled(spilled) = &mut self.behind {
             spilled.gone.insert(key, ());
+        } else if let Some(loading) = &mut self.loading {
+            loading.gone.insert(key, ());
         }
         Some(value)
     }
@@ -218,7 +241,11 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     pub fn set(&mut self, key: K, value: Option<V>) -> Result<(), StateFileError> {
         self.make_room(1, |sizes| sizes.will_use(&key))?;
         match &mut self.behind {
-            Behind::Smaller(smaller, _) => drop(smaller.remove(&key)),
+            Behind::Smaller(smaller, _) => {
+                if let Some((key, value, change)) = smaller.take_entry(&key) {
+                    self.table.insert_as(key, value, change);
+                }
+            }
             Behind::Spilled(spilled) => {
                 spilled.supersede(&key);
                 if value.is_none() {
@@ -227,9 +254,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             Behind::Nothing | Behind::Larger(_) => {}
         }
-        match value {
-            Some(value) => self.table.insert(key, value),
-            None => drop(self.table.remove(&key)),
+        match (value, &mut self.loading) {
+            (Some(value), None) => self.table.insert(key, value),
+            (None, None) => drop(self.table.remove(&key)),
+            // The runs may have the key.
+            (Some(value), Some(_)) => self.table.insert_as(key, value, Change::Updated),
+            (None, Some(loading)) => {
+                self.table.take_entry(&key);
+                self.table.record_removal(&key);
+                loading.gone.insert(key, ());
+            }
         }
         Ok(())
     }
@@ -274,7 +308,13 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// All entries, in no order, unless some may be on disk.
     pub fn unspilled(&self) -> Option<impl Iterator<Item = (&K, &V)>> {
-        (!matches!(self.behind, Behind::Spilled(_))).then(|| self.in_memory())
+        (!self.has_spilled() && self.loading.is_none()).then(|| self.in_memory())
+    }
+
+    /// Whether the state has outgrown its memory.
+    #[inline]
+    pub fn has_spilled(&self) -> bool {
+        matches!(self.behind, Behind::Spilled(_))
     }
 
     /// The tables in memory, and the runs behind them. A key may be in both, and then some of its values are out of date.
@@ -284,6 +324,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Smaller(smaller, _) => (Some(&**smaller), None),
             Behind::Spilled(spilled) => (spilled.old().map(|old| &old.table), Some(spilled.runs.freeze())),
         };
+        let runs = runs.or_else(|| Some(self.loading.as_ref()?.runs.freeze()));
         (other.map_or(vec![&self.table], |other| vec![&self.table, other]), runs)
     }
 
@@ -292,8 +333,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     fn in_memory(&self) -> impl Iterator<Item = (&K, &V)> {
-        let smaller = if let Behind::Smaller(smaller, _) = &self.behind { Some(smaller) } else { None };
-        self.table.iter().chain(smaller.into_iter().flat_map(|smaller| smaller.iter()))
+        self.table.iter().chain(self.behind.smaller().into_iter().flat_map(|smaller| smaller.iter()))
     }
 
     /// Removes all entries. Returns whether the store is worth keeping for as many again: it has the room for them, and not much more.
@@ -312,6 +352,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     #[inline(never)]
     pub fn retire(&mut self) {
         self.table.retire();
+        self.inherited = None;
+        self.end_loading();
         match std::mem::replace(&mut self.behind, Behind::Nothing) {
             Behind::Smaller(mut smaller, _) => smaller.retire(),
             Behind::Spilled(spilled) => spilled.retire(),
@@ -322,17 +364,36 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Freezes what the store holds now, or what has changed: see [`KeyedTable::freeze`].
     pub fn freeze(&mut self, how: Freeze) -> Frozen {
-        let frozen = match &mut self.behind {
-            Behind::Nothing | Behind::Larger(_) => self.table.freeze(how),
-            // An entry that moves over looks like a new one, and its removal would go unnoticed. So nothing builds on this snapshot.
-            Behind::Smaller(smaller, _) => {
-                let mut frozen = self.table.freeze(Freeze::Whole);
-                frozen.append(smaller.freeze(Freeze::Whole));
-                frozen
+        let (mut frozen, residence) = match &mut self.behind {
+            Behind::Spilled(spilled) => {
+                (spilled.freeze(&mut self.table, how), Residence::Spilled { memtable_age: spilled.memtable_age() })
             }
-            Behind::Spilled(spilled) => spilled.freeze(&mut self.table, how),
+            _ => (self.freeze_in_memory(how), self.residence_in_memory()),
         };
+        frozen.origin = Some(Origin::of::<K, V>(self.home(), residence));
         within_budget(frozen, self.home())
+    }
+
+    fn freeze_in_memory(&mut self, how: Freeze) -> Frozen {
+        let knows_changes = self.table.knows_changes() && self.behind.smaller().is_none_or(KeyedTable::knows_changes);
+        let inherited = self.inherited.take().filter(|_| knows_changes && how != Freeze::Whole);
+        let how = match how {
+            _ if inherited.is_some() => Freeze::Delta,
+            Freeze::Delta if !knows_changes => Freeze::Base,
+            how => how,
+        };
+        let mut frozen = self.table.freeze(how);
+        if let Behind::Smaller(smaller, _) = &mut self.behind {
+            frozen.append(smaller.freeze(how));
+        }
+        if let Some(runs) = inherited {
+            // Together with the restored runs, the changes are all of the state.
+            frozen.base = true;
+            frozen.runs.push((None, runs));
+        } else if let Some(loading) = self.loading.as_ref().filter(|_| frozen.base) {
+            loading.add_to(&mut frozen);
+        }
+        frozen
     }
 
     /// Freezes a store from which nothing is ever removed as one part of a state. Its entries come out with `part` before each value.
@@ -392,7 +453,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Whether the table has all entries.
     #[inline(always)]
     fn is_table(&self) -> bool {
-        matches!(self.behind, Behind::Nothing | Behind::Larger(_))
+        matches!(self.behind, Behind::Nothing | Behind::Larger(_)) && self.loading.is_none()
     }
 
     /// Brings a key to the table from elsewhere in memory, or leaves it to the next [`fetch`](Self::fetch).
@@ -407,23 +468,34 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     fn bring(&mut self, key: &K) {
         let found = match &mut self.behind {
             Behind::Nothing | Behind::Larger(_) => None,
-            Behind::Smaller(smaller, _) => smaller.remove_entry(key),
-            Behind::Spilled(spilled) => spilled.want(key, &self.account.home),
+            Behind::Smaller(smaller, _) => smaller.take_entry(key),
+            Behind::Spilled(spilled) => {
+                spilled.want(key, &self.account.home).map(|(key, value)| (key, value, Change::Created))
+            }
         };
-        found.into_iter().for_each(|(key, value)| self.table.insert(key, value));
+        match (found, &mut self.loading) {
+            (Some((key, value, change)), _) => self.table.insert_as(key, value, change),
+            (None, Some(loading)) => loading.want(key, &self.account.home),
+            (None, None) => {}
+        }
     }
 
     /// Brings the wanted keys from the runs to the table.
     #[inline(never)]
     fn fetch(&mut self) -> Result<(), StateFileError> {
-        let Self { table, behind: Behind::Spilled(spilled), account, sizes, .. } = self else { return Ok(()) };
+        let Self { table, behind, loading, account, sizes, .. } = self;
+        let (runs, change) = match (behind, loading) {
+            (Behind::Spilled(spilled), _) => (&mut spilled.runs, Change::Created),
+            (_, Some(loading)) => (&mut loading.runs, Change::Unchanged),
+            _ => return Ok(()),
+        };
         let share = account.share();
-        spilled.runs.fetch(&account.home.meter, &mut |key, value| {
+        runs.fetch(&account.home.meter, &mut |key, value| {
             let key = decode::<K, V, K>(key)?;
             if needs_drop::<V>() && is_large(value.len() as u64, share) {
                 sizes.add_large(key.clone());
             }
-            table.insert(key, decode::<K, V, V>(value)?);
+            table.insert_as(key, decode::<K, V, V>(value)?, change);
             Ok(())
         })
     }
@@ -440,9 +512,18 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         Ok(())
     }
 
-    /// Makes room for so many keys at least, within the budget.
+    /// Continues a lazy restore, and makes room for so many keys at least.
     #[inline(never)]
     fn look(&mut self, wanted: usize) -> Result<(), StateFileError> {
+        for _ in 0..LOADING_STEPS_PER_LOOK {
+            self.continue_loading()?;
+        }
+        self.grant(wanted)
+    }
+
+    /// Makes room for so many keys at least, within the budget.
+    #[inline(never)]
+    fn grant(&mut self, wanted: usize) -> Result<(), StateFileError> {
         let share = self.account.share();
         let headroom = match self.behind {
             Behind::Spilled(_) => 0,
@@ -458,7 +539,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                 Some(room) => room,
                 None => {
                     self.spill();
-                    return self.look(wanted);
+                    return self.grant(wanted);
                 }
             },
         };
@@ -487,6 +568,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let owned_bytes = self.sizes.owned_bytes;
         self.table.bytes(owned_bytes)
             + self.sizes.outlier_bytes
+            + self.loading.as_ref().map_or(0, |loading| loading.memory_bytes())
             + match &self.behind {
                 Behind::Nothing => 0,
                 Behind::Larger(_) => 2 * self.table.bytes(0),
@@ -527,7 +609,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             Behind::Larger(larger) => {
                 if let Some(larger) = larger.take(room, wanted) {
-                    self.behind = Behind::Smaller(Box::new(std::mem::replace(&mut self.table, larger)), 0);
+                    self.behind = Behind::Smaller(Box::new(self.table.replace_with(larger)), 0);
                 }
             }
             Behind::Smaller(smaller, next) => {
@@ -545,7 +627,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     #[cold]
     #[inline(never)]
     fn spill(&mut self) -> Option<&mut Spilled<K, V>> {
-        if !matches!(self.behind, Behind::Spilled(_)) {
+        if !self.has_spilled() {
             if let Behind::Smaller(smaller, next) = &mut self.behind {
                 smaller.forget_buckets();
                 smaller.move_to(&mut self.table, next, usize::MAX);
@@ -557,7 +639,10 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             // A table without heap memory stops at a power of two, and so leaves more.
             let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };
             let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { entries });
-            self.behind = Behind::Spilled(Box::new(Spilled::new(std::mem::replace(&mut self.table, young), means)));
+            let (runs, gone) = self.loading.take().map(|loading| (loading.runs, loading.gone)).unwrap_or_default();
+            let old = Generation { table: std::mem::replace(&mut self.table, young), gone };
+            self.behind = Behind::Spilled(Box::new(Spilled::new(old, runs, means)));
+            self.inherited = None;
             self.credit = 0;
         }
         if let Behind::Spilled(spilled) = &mut self.behind { Some(spilled) } else { None }

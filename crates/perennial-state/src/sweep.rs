@@ -9,9 +9,8 @@
 //! buckets   [ swept . . . . . | not yet . . m . . . m . m . ]      m: written since the barrier, its entry as it was at the
 //!                             cursor                                 barrier is in the snapshot already, or it had none
 //! ```
-//! The same marks say what a delta has to hold: at the next barrier, the buckets that were written since this one. A bucket
-//! keeps its number until the table grows or rehashes. Then the sweep ends first, and the marks are worth nothing any more:
-//! the next snapshot holds everything. This is rare, and each time as many entries were inserted before as are written then, about.
+//! The same marks say what a delta has to hold: at the next barrier, the buckets that were written since this one. When a table
+//! grows, each entry takes its [`Change`] to its new bucket, so the next snapshot is still a delta.
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use perennial_types::{Key, Record};
 
+use crate::compaction::Origin;
 use crate::entries::{Entries, Outlet};
 use crate::memory::TableMemory;
 use crate::store::FrozenRuns;
@@ -55,6 +55,8 @@ pub struct Frozen {
     /// The runs below all that, of each part if the state has parts. They are named when they are [stored](Self::store_runs).
     pub(crate) runs: Vec<(Option<i64>, FrozenRuns)>,
     pub(crate) named: Vec<RunHeader>,
+    /// The store that it is from, if deltas of that store may follow.
+    pub(crate) origin: Option<Origin>,
 }
 
 impl Frozen {
@@ -64,7 +66,12 @@ impl Frozen {
     }
 
     fn new(base: bool, entries: Entries, removed: Option<Entries>) -> Self {
-        Self { base, entries, removed, runs: Vec::new(), named: Vec::new() }
+        Self { base, entries, removed, runs: Vec::new(), named: Vec::new(), origin: None }
+    }
+
+    /// A base of the same types without entries.
+    pub(crate) fn empty_base(&self) -> Self {
+        Self::new(true, Entries::empty(self.entries.layout()), None)
     }
 
     /// Nothing yet, of a state on top of runs.
@@ -94,9 +101,9 @@ impl Frozen {
         Ok(())
     }
 
-    /// Adds entries of the same types that are all there, too, or will be.
+    /// Adds what another table with other keys was frozen for. That table has recorded no removals.
     pub fn append(&mut self, more: Self) {
-        debug_assert!(self.base && more.base && more.removed.is_none(), "what has changed is of one table");
+        debug_assert_eq!(self.base, more.base, "both tables are frozen for the same purpose");
         self.entries.append(more.entries);
         self.runs.extend(more.runs);
     }
@@ -105,6 +112,17 @@ impl Frozen {
     pub fn is_base(&self) -> bool {
         self.base
     }
+}
+
+/// How an entry differs from the last snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Unchanged,
+    Updated,
+    /// The snapshot does not have its key, so a removal needs no tombstone.
+    Created,
+    /// Its table does not track changes.
+    Unknown,
 }
 
 /// A bit per bucket.
@@ -180,13 +198,27 @@ impl Marks {
     }
 
     fn swept<K: Key>(buckets: usize, wanted: Option<Bits>, deltas: bool, outlet: Outlet) -> Self {
-        Self {
-            written: Bits::new(buckets),
-            born: if deltas { Bits::new(buckets) } else { Bits::default() },
-            removed: EntryBuffer::new::<K, ()>(),
-            deltas,
-            sweep: Some(Sweep { cursor: 0, words: buckets.div_ceil(64), wanted, outlet }),
-        }
+        let sweep = Some(Sweep { cursor: 0, words: buckets.div_ceil(64), wanted, outlet });
+        Self { sweep, ..Self::unchanged::<K>(buckets, deltas) }
+    }
+
+    /// The marks of a table in which nothing has changed yet.
+    pub(crate) fn unchanged<K: Key>(buckets: usize, deltas: bool) -> Self {
+        let born = if deltas { Bits::new(buckets) } else { Bits::default() };
+        Self { written: Bits::new(buckets), born, removed: EntryBuffer::new::<K, ()>(), deltas, sweep: None }
+    }
+
+    /// The marks of the empty table to which all entries will move. They take over the removed keys.
+    pub(crate) fn successor<K: Key>(&mut self, buckets: usize) -> Self {
+        let mut next = Self::unchanged::<K>(buckets, true);
+        std::mem::swap(&mut next.removed, &mut self.removed);
+        next
+    }
+
+    /// Whether an entry that is still in the table was written since the last snapshot.
+    pub(crate) fn has_written<E>(&self, entries: &HashTable<E, TableMemory>) -> bool {
+        let mut words = self.written.0.iter().enumerate();
+        words.any(|(at, word)| *word != 0 && word & full_buckets(entries, at * 64) != 0)
     }
 
     /// Whether a sweep goes on.
@@ -197,11 +229,6 @@ impl Marks {
     /// Whether a delta may follow.
     pub(crate) fn allows_delta(&self) -> bool {
         self.deltas
-    }
-
-    /// No delta will follow.
-    pub(crate) fn forget_changes(&mut self) {
-        self.deltas = false;
     }
 
     /// Drops the marks of a table if no sweep runs and no delta may follow.
@@ -236,13 +263,35 @@ impl Marks {
         self.born.set(bucket);
     }
 
-    /// The entry of a bucket is about to be removed from a table of `len` entries.
-    pub(crate) fn removes<K: Key, V: Record>(&mut self, bucket: usize, entry: &(K, V), len: usize) {
+    /// A bucket that was free has an entry from elsewhere now.
+    #[inline]
+    pub(crate) fn arrives(&mut self, bucket: usize, change: Change) {
+        self.deltas &= change != Change::Unknown;
+        match change {
+            Change::Created | Change::Unknown => self.made(bucket),
+            // A sweep of all entries would encode it a second time.
+            Change::Unchanged if self.sweep.as_ref().is_none_or(|sweep| sweep.wanted.is_some()) => {}
+            Change::Unchanged | Change::Updated => self.written.set(bucket),
+        }
+    }
+
+    /// The entry of a bucket is about to leave the table.
+    pub(crate) fn leaves<K: Key, V: Record>(&mut self, bucket: usize, entry: &(K, V)) -> Change {
+        let change = match self.deltas {
+            false => Change::Unknown,
+            true if self.born.is_set(bucket) => Change::Created,
+            true if self.written.is_set(bucket) => Change::Updated,
+            true => Change::Unchanged,
+        };
         self.writes(bucket, entry);
-        if self.born.is_set(bucket) {
-            self.born.clear(bucket);
-        } else if self.deltas {
-            self.removed.push(&entry.0, &());
+        self.born.clear(bucket);
+        change
+    }
+
+    /// A key that the last snapshot may have is removed from a table of `len` entries.
+    pub(crate) fn removes<K: Key>(&mut self, key: &K, len: usize) {
+        if self.deltas {
+            self.removed.push(key, &());
             // A delta larger than all there is would be of no use.
             if self.removed.len() > len.max(REMOVED_MIN) {
                 self.deltas = false;

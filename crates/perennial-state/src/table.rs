@@ -23,7 +23,7 @@ use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
 use crate::memory::{Progress, TableMemory, prefetch};
-use crate::sweep::{Marks, full_buckets};
+use crate::sweep::{Change, Marks, full_buckets};
 use crate::{Freeze, Frozen, KeySelector};
 
 /// A table whose entries together have fewer bytes stays in the cache of a core.
@@ -114,7 +114,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     #[inline(never)]
     pub fn reserve(&mut self, entries: usize) {
         if self.entries.capacity() - self.entries.len() < entries {
-            self.forget_buckets();
+            self.before_rehash(entries);
         }
         let Self { hasher, entries: table, .. } = self;
         table.reserve(entries, entry_hasher(hasher));
@@ -202,8 +202,13 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     /// Sets the value of a key.
-    #[inline(never)]
     pub fn insert(&mut self, key: K, value: V) {
+        self.insert_as(key, value, Change::Created);
+    }
+
+    /// Sets the value of a key. `change` counts if the table does not have the key.
+    #[inline(never)]
+    pub(crate) fn insert_as(&mut self, key: K, value: V, change: Change) {
         self.before_entry();
         let Self { hasher, entries, marks } = self;
         let hash = hasher.hash_one(&key);
@@ -212,7 +217,10 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
                 mark(marks, &entry, false);
                 entry.get_mut().1 = value;
             }
-            Entry::Vacant(vacant) => mark(marks, &vacant.insert((key, value)), true),
+            Entry::Vacant(vacant) => {
+                let bucket = vacant.insert((key, value)).bucket_index();
+                marks.iter_mut().for_each(|marks| marks.arrives(bucket, change));
+            }
         }
     }
 
@@ -222,31 +230,53 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     }
 
     pub(crate) fn remove_entry(&mut self, key: &K) -> Option<(K, V)> {
-        let Self { hasher, entries, marks } = self;
-        let len = entries.len();
-        let entry = entries.find_entry(hasher.hash_one(key), has_key(key)).ok()?;
-        if let Some(marks) = marks {
-            marks.removes(entry.bucket_index(), entry.get(), len);
+        let (key, value, change) = self.take_entry(key)?;
+        if matches!(change, Change::Unchanged | Change::Updated) {
+            self.record_removal(&key);
         }
-        let (entry, _) = entry.remove();
-        self.drop_marks();
-        Some(entry)
+        Some((key, value))
     }
 
-    /// Moves the entries of so many buckets from `next` on to a table that has none of their keys. Returns whether buckets are left. No delta
-    /// follows.
-    pub(crate) fn move_to(&mut self, other: &mut Self, next: &mut usize, buckets: usize) -> bool {
-        self.marks.iter_mut().for_each(|marks| marks.forget_changes());
+    /// Has the next delta say that a key is removed.
+    pub(crate) fn record_removal(&mut self, key: &K) {
+        let len = self.len();
+        self.marks.iter_mut().for_each(|marks| marks.removes(key, len));
         self.drop_marks();
+    }
+
+    /// Takes an entry that moves to another table. No delta reports it as removed.
+    pub(crate) fn take_entry(&mut self, key: &K) -> Option<(K, V, Change)> {
+        let Self { hasher, entries, marks } = self;
+        Some(take(marks, entries.find_entry(hasher.hash_one(key), has_key(key)).ok()?))
+    }
+
+    /// Moves the entries of so many buckets from `next` on to a table that has none of their keys. Returns whether buckets are left.
+    pub(crate) fn move_to(&mut self, other: &mut Self, next: &mut usize, buckets: usize) -> bool {
         let Self { entries, marks, .. } = self;
         let end = entries.num_buckets().min(next.saturating_add(buckets));
         for bucket in std::mem::replace(next, end)..end {
             let Ok(entry) = entries.get_bucket_entry(bucket) else { continue };
-            mark(marks, &entry, false);
-            let ((key, value), _) = entry.remove();
-            other.insert(key, value);
+            let (key, value, change) = take(marks, entry);
+            other.insert_as(key, value, change);
         }
         end < entries.num_buckets()
+    }
+
+    /// Puts an empty table in the place of this one, which is returned. Its entries are to be [moved](Self::move_to) back.
+    pub(crate) fn replace_with(&mut self, mut next: Self) -> Self {
+        let tracked = self.marks.as_mut().filter(|marks| marks.allows_delta());
+        next.marks = tracked.map(|marks| Box::new(marks.successor::<K>(next.bucket_count())));
+        std::mem::replace(self, next)
+    }
+
+    /// Has the next snapshot of an empty table be a delta.
+    pub(crate) fn track_changes(&mut self) {
+        self.marks = Some(Box::new(Marks::unchanged::<K>(self.bucket_count(), true)));
+    }
+
+    /// Whether the last snapshot has all its entries.
+    pub(crate) fn is_in_snapshot(&self) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.allows_delta() && !marks.has_written(&self.entries))
     }
 
     /// Number of buckets: a power of two.
@@ -383,8 +413,21 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     #[inline(always)]
     fn before_entry(&mut self) {
         if self.marks.is_some() && self.entries.len() == self.entries.capacity() {
-            self.forget_buckets();
+            self.before_rehash(1);
         }
+    }
+
+    /// hashbrown is about to make room for so many more entries, and would move them without their marks.
+    #[cold]
+    #[inline(never)]
+    fn before_rehash(&mut self, more: usize) {
+        while self.step() {}
+        if !self.knows_changes() {
+            return self.forget_buckets();
+        }
+        let entries = (self.len() + more).max(2 * self.len()).max(self.bucket_count() / 8 * 7);
+        let mut previous = self.replace_with(Self { hasher: self.hasher.clone(), ..Self::with_capacity(entries) });
+        previous.move_to(self, &mut 0, usize::MAX);
     }
 
     /// Entries are about to get other buckets: what is known of buckets is used now or never.
@@ -414,6 +457,16 @@ fn entry_hasher<K: Key, V>(hasher: &RandomState) -> impl Fn(&(K, V)) -> u64 {
 #[inline(always)]
 fn has_key<K: Key, V>(key: &K) -> impl Fn(&(K, V)) -> bool {
     move |(other, _)| other == key
+}
+
+#[inline(always)]
+fn take<K: Key, V: Record>(
+    marks: &mut Option<Box<Marks>>,
+    entry: OccupiedEntry<'_, (K, V), TableMemory>,
+) -> (K, V, Change) {
+    let change = marks.as_mut().map_or(Change::Unknown, |marks| marks.leaves(entry.bucket_index(), entry.get()));
+    let ((key, value), _) = entry.remove();
+    (key, value, change)
 }
 
 /// An entry is new, or is about to be written.
@@ -623,6 +676,8 @@ mod tests {
                         let mut other = KeyedTable::new();
                         table.move_to(&mut other, &mut from.into(), 500);
                         prop_assert!(other.iter().all(|(key, value)| model.remove(key) == Some(*value)));
+                        // A move is no removal by itself.
+                        other.iter().for_each(|(key, _)| table.record_removal(key));
                     }
                     Op::Reserve(count) => table.reserve(count.into()),
                     Op::Clear => {

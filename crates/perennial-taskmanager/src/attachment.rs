@@ -1,10 +1,13 @@
 //! One task for each JobManager: keeps a stream open to it, whatever happens to the other side.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::Backoff;
-use perennial_rpc::taskmanager::{AttachError, FromTaskManager, Incoming, StreamId, ToTaskManager, attach};
-use tokio::sync::mpsc;
+use perennial_rpc::taskmanager::{
+    AttachError, FromTaskManager, Incoming, PULSE_INTERVAL, Pulse, StreamId, ToTaskManager, attach,
+};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -33,7 +36,13 @@ pub(crate) struct Stream {
 }
 
 /// Keeps a stream to the JobManager at `address` until asked to stop. Everything heard goes to the owner.
-pub(crate) async fn keep(address: String, number: u64, events: Events, stop: CancellationToken) {
+pub(crate) async fn keep(
+    address: String,
+    number: u64,
+    events: Events,
+    pulse: watch::Receiver<Pulse>,
+    stop: CancellationToken,
+) {
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut absence = Absence::default();
     // Attachments draw from separate ranges, so that no two streams ever share an id.
@@ -51,8 +60,10 @@ pub(crate) async fn keep(address: String, number: u64, events: Events, stop: Can
                 let id = StreamId(next);
                 next += 1;
                 let close = CancellationToken::new();
+                let pulses = send_pulses(to.clone(), pulse.clone());
                 let stream = Stream { address: address.clone(), to, close: close.clone() };
                 let end = tokio::select! {
+                    never = pulses => match never {},
                     end = listen(id, stream, from, &events) => end,
                     () = close.cancelled() => None,
                     () = stop.cancelled() => return,
@@ -71,6 +82,25 @@ pub(crate) async fn keep(address: String, number: u64, events: Events, stop: Can
         tokio::select! {
             () = tokio::time::sleep(backoff.next_wait()) => {}
             () = stop.cancelled() => return,
+        }
+    }
+}
+
+/// Pulses do not pass through the owner, which may be waiting for the disk.
+async fn send_pulses(to: mpsc::Sender<FromTaskManager>, mut pulse: watch::Receiver<Pulse>) -> Infallible {
+    pulse.mark_changed();
+    loop {
+        tokio::time::sleep(PULSE_INTERVAL).await;
+        // A pulse must not fill the queue: the owner takes a full one for a JobManager that has stopped reading.
+        if to.capacity() > to.max_capacity() / 2 {
+            let next = {
+                let current = pulse.borrow_and_update();
+                Pulse {
+                    from: current.from.clone(),
+                    executors: current.executors.clone().filter(|_| current.has_changed()),
+                }
+            };
+            _ = to.try_send(FromTaskManager::Pulse(next));
         }
     }
 }

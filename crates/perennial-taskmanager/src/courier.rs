@@ -49,6 +49,9 @@ const KEEP: Duration = Duration::ZERO;
 /// Files on their way at a time. Each waits for the disks of JobManagers.
 const UNDER_WAY_MAX: usize = 16;
 
+/// Runs that are uploaded at a time ahead of their checkpoints. They take no turn from the files that a checkpoint waits for.
+const BACKGROUND_UPLOADS_MAX: usize = 8;
+
 /// Bytes of files that ride in one report, and so in the metadata of the checkpoint: at most, and for each key group of the subtask. The second
 /// bounds the metadata at any parallelism, by 64 KiB for a vertex with 128 key groups.
 const INLINE_BYTES_MAX: u64 = 16 << 10;
@@ -67,6 +70,7 @@ pub(crate) struct Courier {
     jobs: Arc<Mutex<HashMap<JobId, Job>>>,
     peers: BlobPeers,
     under_way: Arc<Semaphore>,
+    background_uploads: Arc<Semaphore>,
     damaged_count: Arc<AtomicU64>,
 }
 
@@ -109,8 +113,14 @@ impl std::fmt::Debug for Courier {
 impl Courier {
     /// A courier that keeps its files below this directory.
     pub(crate) fn new(dir: PathBuf) -> Self {
-        let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
-        Self { dir, jobs: Arc::default(), peers: BlobPeers::default(), under_way, damaged_count: Arc::default() }
+        Self {
+            dir,
+            jobs: Arc::default(),
+            peers: BlobPeers::default(),
+            under_way: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
+            background_uploads: Arc::new(Semaphore::new(BACKGROUND_UPLOADS_MAX)),
+            damaged_count: Arc::default(),
+        }
     }
 
     /// Where an executor writes what the cluster is to keep of a checkpoint. The directory is there when this returns, and tells from then on that
@@ -159,7 +169,8 @@ impl Courier {
         // The operators of a subtask share their files.
         let parcels = named.iter().map(|file| {
             let (path, name) = (self.path(job, checkpoint, file), file.name.clone());
-            (name.clone(), Parcel { path, name, bytes: file.bytes, crc: file.crc, checkpoint, unsent: Arc::default() })
+            let StateFile { bytes, crc, digest: stored_as, .. } = **file;
+            (name.clone(), Parcel { path, name, bytes, crc, stored_as, checkpoint, unsent: Arc::default() })
         });
         let mut parcels: BTreeMap<String, Parcel> = parcels.collect();
         self.job(job, |known| known.named.entry(checkpoint).or_default().extend(parcels.keys().cloned()));
@@ -170,7 +181,7 @@ impl Courier {
             contents.insert(of.name, content);
         }
         let is_packed = self.job(job, |job| job.batches.is_packed(checkpoint));
-        let packable = named.iter().filter(|file| is_packed && pack::is_packable(file));
+        let packable = named.iter().filter(|file| is_packed && file.digest.is_none() && pack::is_packable(file));
         let packable = packable.filter_map(|file| parcels.remove(&file.name)).collect();
         let store = || self.store(job, parcels.values().cloned().collect(), jobmanagers.clone());
         let store_packed = self.store_packed(job, checkpoint, attempt, packable, &jobmanagers);
@@ -193,9 +204,10 @@ impl Courier {
     ) -> Result<HashMap<String, FileDigest>, Declined> {
         let jobmanagers: Arc<[String]> = jobmanagers.into();
         let (mut sent, mut sending) = (Vec::new(), JoinSet::new());
+        let remote: HashSet<String> = files.iter().filter(|of| of.is_remote()).map(|of| of.name.clone()).collect();
         for of in files {
             self.track_unsent(job, of.checkpoint, &of.unsent);
-            match self.job(job, |job| job.sent.get(&of.name).copied()) {
+            match of.stored_as.map(Some).or_else(|| self.job(job, |job| job.sent.get(&of.name).copied())) {
                 Some(digest) => sent.push((of, digest)),
                 None => {
                     let (this, jobmanagers) = (self.clone(), Arc::clone(&jobmanagers));
@@ -215,7 +227,8 @@ impl Courier {
         while let Some(done) = sending.join_next().await {
             digests.extend(done.unwrap_or_else(|panic| Err(Declined::Failed(panic.to_string())))?);
         }
-        let known = digests.iter().map(|(name, digest)| (name.clone(), Some(*digest)));
+        let local = digests.iter().filter(|(name, _)| !remote.contains(*name));
+        let known = local.map(|(name, digest)| (name.clone(), Some(*digest)));
         self.job(job, |job| job.sent.extend(known));
         Ok(digests)
     }
@@ -246,7 +259,8 @@ impl Courier {
         let stored = self.claim_blobs(blobs.clone(), jobmanagers).await?;
         let mut digests = Vec::new();
         for ((of, _), blob) in files.into_iter().zip(blobs) {
-            if !stored.contains(&blob) {
+            // The leader restores the replicas of a remote file from those that are left, or fails the checkpoint.
+            if !stored.contains(&blob) && !of.is_remote() {
                 // It may have been damaged since its first upload.
                 self.verified_digest(job, &of).await?;
                 self.put(&of, blob.digest, jobmanagers).await?;
@@ -282,7 +296,8 @@ impl Courier {
         of.unsent.store(of.bytes, Ordering::Relaxed);
         // Never closed.
         let _under_way = self.under_way.acquire().await;
-        self.put_blob(of.checkpoint, Blob { digest, bytes: of.bytes }, || of.read(), jobmanagers).await?;
+        self.put_blob(Purpose::Checkpoint(of.checkpoint), Blob { digest, bytes: of.bytes }, || of.read(), jobmanagers)
+            .await?;
         of.unsent.store(0, Ordering::Relaxed);
         Ok(())
     }
@@ -290,21 +305,25 @@ impl Courier {
     /// Stores a file. Any JobManager passes it on to the others, so the first that can is enough.
     async fn put_blob<F: Future<Output = Result<ArtifactBytes, Declined>>>(
         &self,
-        checkpoint: CheckpointId,
+        purpose: Purpose,
         blob: Blob,
         read: impl Fn() -> F,
         jobmanagers: &[String],
     ) -> Result<(), Declined> {
+        let (subject, lease) = match purpose {
+            Purpose::Checkpoint(checkpoint) => (format!("checkpoint {checkpoint}"), KEEP),
+            Purpose::Compaction { lease } => ("a compacted run".to_owned(), lease),
+        };
         let mut reasons = Vec::new();
         for jobmanager in self.silent_last(jobmanagers) {
             let put = match self.peers.client(jobmanager) {
-                Ok(client) => client.put(blob, KEEP, PutScope::Replicated, read().await?).await,
+                Ok(client) => client.put(blob, lease, PutScope::Replicated, read().await?).await,
                 Err(error) => Err(error.into()),
             };
             match put {
                 Ok(()) => return Ok(()),
                 Err(error @ PutBlobError::TooFewCopies { .. }) => {
-                    reasons.insert(0, format!("checkpoint {checkpoint} has {error}"));
+                    reasons.insert(0, format!("{subject} has {error}"));
                 }
                 Err(error) => reasons.push(error.to_string()),
             }
@@ -344,12 +363,12 @@ impl Courier {
         job: JobId,
         cluster: ClusterId,
         mut deploy: Deploy,
-        uses_relay: bool,
+        lazy_runs: LazyRuns,
         jobmanagers: Vec<String>,
     ) -> Result<Deploy, String> {
         let (jobmanagers, mut wanted, mut fetching): (Arc<[String]>, _, _) =
             (jobmanagers.into(), HashSet::new(), JoinSet::new());
-        let shared = named_by_several(&deploy);
+        let shared = if lazy_runs == LazyRuns::All { HashSet::new() } else { named_by_several(&deploy) };
         let (mut relayed, mut has_place) = (HashSet::new(), false);
         let mut packs = HashMap::<FileDigest, Vec<Member>>::new();
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
@@ -361,7 +380,7 @@ impl Courier {
                 let path = self.path(job, checkpoint, file);
                 let way = match wanted.contains(&path) {
                     true => Way::Here,
-                    false => self.way_of(job, &path, file, uses_relay, &shared)?,
+                    false => self.way_of(job, &path, file, lazy_runs != LazyRuns::None, &shared)?,
                 };
                 if matches!(way, Way::Relayed) {
                     relayed.insert(path);
@@ -553,6 +572,25 @@ impl Courier {
     }
 }
 
+/// Why a file is uploaded.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Checkpoint(CheckpointId),
+    /// A later checkpoint will name it.
+    Compaction {
+        lease: Duration,
+    },
+}
+
+/// Which runs an executor downloads by itself, through the [`Relay`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LazyRuns {
+    None,
+    /// Those that only one task starts from. Each task would download a copy of its own.
+    Unshared,
+    All,
+}
+
 /// How a file gets to the tasks that start from it.
 enum Way {
     /// It lies on this machine.
@@ -575,11 +613,18 @@ struct Parcel {
     bytes: u64,
     /// As the task computed it while writing.
     crc: u32,
+    /// The digest of a run that the task has inherited, or has had uploaded in the background.
+    stored_as: Option<FileDigest>,
     checkpoint: CheckpointId,
     unsent: Arc<AtomicU64>,
 }
 
 impl Parcel {
+    /// Whether it is an inherited run that the task is still downloading.
+    fn is_remote(&self) -> bool {
+        self.stored_as.is_some() && !self.path.exists()
+    }
+
     async fn read(&self) -> Result<ArtifactBytes, Declined> {
         let file = tokio::fs::File::open(&self.path).await.map_err(|error| self.declined(&error))?;
         let (mut left, unsent) = (self.bytes, Arc::clone(&self.unsent));

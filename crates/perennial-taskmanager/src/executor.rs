@@ -37,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::artifacts::{Artifact, ArtifactCache, FetchError};
+use crate::courier::LazyRuns;
 use crate::settings::Settings;
 pub(crate) use files::{ExecutorFiles, Record};
 use link::Link;
@@ -92,8 +93,8 @@ pub(crate) enum ExecutorEvent {
         pid: u32,
         /// What its job is called.
         names: JobNames,
-        /// Whether it fetches runs by itself.
-        uses_relay: bool,
+        /// Which runs it fetches by itself.
+        lazy_runs: LazyRuns,
     },
     /// It has answered an order.
     Answer {
@@ -297,6 +298,7 @@ impl<S: Sink> Supervisor<S> {
             cluster,
             carried: Some(self.carried.clone()),
             relay: self.relay.clone(),
+            uploads_runs: true,
             state: Some(self.settings.state_spec(self.files.state())),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),

@@ -22,6 +22,7 @@ mod fitness;
 mod hardware;
 mod ledger;
 mod owner;
+mod prefetch;
 mod settings;
 mod slots;
 mod working_dir;
@@ -47,7 +48,7 @@ pub use working_dir::WorkingDirError;
 /// Time the tasks of a TaskManager have to end; none of them waits for a peer without watching for the end.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Time the leader has to start all tasks elsewhere and to stop them here, before the TaskManager stops them itself.
+/// Time the leader has to take a checkpoint, to start all tasks elsewhere and to stop them here, before the TaskManager stops them itself.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time all executors have to be gone, when they are stopped with the TaskManager: their grace, and that after a kill.

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use perennial_base::{OnError, ProcessMeter, TaskGroup, telemetry};
 use perennial_rpc::taskmanager::{
-    CheckpointReport, Decision, Deploy, FromTaskManager, LogLevel, Registrar, Registration, STREAM_CAPACITY, StreamId,
-    ToTaskManager, look,
+    CheckpointReport, Decision, Deploy, FromTaskManager, LogLevel, Program, Pulse, Registrar, Registration,
+    STREAM_CAPACITY, StreamId, ToTaskManager, look,
 };
 use perennial_types::{ClusterId, Fence, Incarnation, JobId, JobManagerId, LeaderEpoch, ProcessMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -28,11 +28,11 @@ use crate::attachment::{self, Stream};
 use crate::courier::Courier;
 use crate::executor::{ExecutorEvent, Sink};
 use crate::fitness::Fitness;
-use crate::hardware;
 use crate::ledger::Ledger;
 use crate::settings::Settings;
 use crate::slots::SlotTable;
 use crate::working_dir::WorkingDir;
+use crate::{hardware, prefetch};
 use carrying::Carrying;
 use executors::Executor;
 pub(crate) use metrics::Measured;
@@ -161,6 +161,10 @@ pub(crate) struct Owner {
     status: watch::Sender<TaskManagerStatus>,
     /// Whether a leader has accepted this TaskManager: executors want to know.
     is_led: watch::Sender<bool>,
+    /// What the attachments send to every JobManager.
+    pulse: watch::Sender<Pulse>,
+    /// The programs that are downloaded in advance.
+    prefetched: watch::Sender<prefetch::Wanted>,
 
     registrar: Registrar,
     peers: HashMap<StreamId, Peer>,
@@ -218,6 +222,8 @@ impl Owner {
             inbox,
             status,
             is_led: watch::Sender::new(false),
+            pulse: watch::Sender::new(Pulse { from: dir.id().clone(), executors: None }),
+            prefetched: watch::Sender::default(),
             registrar: Registrar::new(None),
             peers: HashMap::new(),
             dialled: Vec::new(),
@@ -248,6 +254,12 @@ impl Owner {
     /// Adopts what an earlier process left, dials every JobManager and serves until asked to stop.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Fatal> {
         self.start_relay();
+        let prefetching = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
+        let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
+        self.tasks.spawn("prefetch", OnError::Report, async move {
+            prefetching.await;
+            Ok::<(), std::convert::Infallible>(())
+        });
         self.adopt_all();
         for address in self.settings.jobmanagers.clone() {
             self.dial(address);
@@ -293,7 +305,8 @@ impl Owner {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.heard = Instant::now();
         match message {
-            ToTaskManager::Heartbeat => {}
+            ToTaskManager::Heartbeat => self.prefetch(Vec::new()),
+            ToTaskManager::Programs(programs) => self.prefetch(programs),
             ToTaskManager::GroupWatermark(answer) => {
                 if let Some(executor) = self.executors.get(&answer.job) {
                     executor.handle.pass_watermark(answer);
@@ -332,6 +345,27 @@ impl Owner {
                 });
             }
         }
+    }
+
+    /// Has the programs of running jobs downloaded while their tasks could move here, as many as fit into the cache.
+    fn prefetch(&self, mut programs: Vec<Program>) {
+        let is_spare = self.slots.free() > 0 && !self.is_drained && self.fitness.problem().is_none();
+        let mut bytes = 0_u64;
+        programs.retain(|program| {
+            bytes = bytes.saturating_add(program.size);
+            is_spare && bytes <= self.settings.artifact_cache_bytes_max
+        });
+        self.prefetched.send_if_modified(|wanted| {
+            wanted.jobmanagers = self.keepers();
+            std::mem::replace(&mut wanted.programs, programs) != wanted.programs
+        });
+    }
+
+    /// Has the next pulses say where the executors listen.
+    fn update_pulse(&self) {
+        let addresses =
+            self.executors.keys().filter_map(|job| Some((*job, self.ledger.data_address(*job)?.to_owned())));
+        self.pulse.send_modify(|pulse| pulse.executors = Some(addresses.collect()));
     }
 
     fn detached(&mut self, id: StreamId) {
@@ -572,8 +606,9 @@ impl Owner {
         }
         self.dialled.push(address.clone());
         let (number, events, stop) = (self.dialled.len() as u64, self.events.clone(), self.tasks.token().clone());
+        let pulse = self.pulse.subscribe();
         self.tasks.spawn("attachment", OnError::Report, async move {
-            attachment::keep(address, number, events, stop).await;
+            attachment::keep(address, number, events, pulse, stop).await;
             Ok::<(), std::convert::Infallible>(())
         });
     }

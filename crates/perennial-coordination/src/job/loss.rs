@@ -4,7 +4,9 @@
 //! loses nothing by itself: the executor is asked whether it is there. One that is not takes its tasks with it at once; one
 //! that is waits for its TaskManager, as long as that is given time to come back.
 
-use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
+use std::time::Duration;
+
+use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId, format_duration};
 
 use super::{Effect, Job, Liveness, Phase, Stage};
 
@@ -91,6 +93,30 @@ impl Job {
         }
     }
 
+    /// A new leader need not wait for a TaskManager whose executor has died with it.
+    pub(super) fn on_absent(&self, taskmanager: TaskManagerId, data_address: String, out: &mut Vec<Effect>) {
+        if self.stage(&taskmanager) == Some(&Stage::Unknown) && !self.is_over() {
+            out.push(Effect::Probe { taskmanager, data_address });
+        }
+    }
+
+    /// The suspicion may be false, so the tasks move as for a drain, which uses no restart attempt.
+    pub(super) fn on_suspected(
+        &mut self,
+        taskmanager: &TaskManagerId,
+        silence: Duration,
+        now_ms: u64,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.phase == Phase::Active {
+            let silence = format_duration(Duration::from_millis(silence.as_millis() as u64));
+            let cause = format!(
+                "TaskManager {taskmanager} was silent for {silence}, so its tasks move to free slots (resourcemanager.suspicion-timeout)"
+            );
+            self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
+        }
+    }
+
     /// An executor on a TaskManager that is not connected was asked whether it lives.
     pub(super) fn on_probed(
         &mut self,
@@ -100,8 +126,11 @@ impl Job {
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
-        let Some(host) = self.hosts.get(taskmanager).filter(|host| host.detached && !self.is_over()) else { return };
-        let same = matches!(&host.stage, Stage::Ready { data_address } if data_address == asked);
+        let Some(host) = self.hosts.get(taskmanager).filter(|_| !self.is_over()) else { return };
+        let same = match &host.stage {
+            Stage::Ready { data_address } => host.detached && data_address == asked,
+            stage => *stage == Stage::Unknown,
+        };
         if liveness == Liveness::Gone && same {
             let cause = format!(
                 "TaskManager {taskmanager} is not connected and its executor is gone: nobody listens at {asked}"

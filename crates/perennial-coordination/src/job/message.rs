@@ -24,6 +24,8 @@ pub enum Event {
     SlotsGranted(Vec<Assignment>),
     /// The slots asked for are not all there, with what is missing as a text for people.
     SlotsMissing(String),
+    /// Another job could run with the slots that this one holds while it waits for more.
+    SlotsReclaimed,
     /// The answer to [`Effect::RelocateSlots`]: slots of the job, each with the one that replaces it.
     SlotsRelocated(Vec<(Assignment, Assignment)>),
     /// An intent is committed at this index of the metadata log.
@@ -116,6 +118,20 @@ pub enum Event {
         /// Which.
         taskmanager: TaskManagerId,
     },
+    /// A TaskManager has disconnected from the JobManager that leads now. Its executor of the job listened at this address.
+    TaskManagerAbsent {
+        /// Which.
+        taskmanager: TaskManagerId,
+        /// Where the executor's data port listened.
+        data_address: String,
+    },
+    /// Most JobManagers have not heard a TaskManager for a moment, and slots are free for the job's tasks there.
+    TaskManagerSuspected {
+        /// Which.
+        taskmanager: TaskManagerId,
+        /// For how long.
+        silence: Duration,
+    },
     /// What came of [`Effect::Probe`].
     Probed {
         /// The TaskManager.
@@ -144,7 +160,7 @@ pub enum Event {
         /// Which.
         taskmanager: TaskManagerId,
     },
-    /// An operator wants nothing to run on a TaskManager, which is well: its tasks go on elsewhere.
+    /// An operator wants nothing to run on a TaskManager, which is well: its tasks move after one more checkpoint.
     TaskManagerDrained {
         /// Which.
         taskmanager: TaskManagerId,
@@ -466,6 +482,8 @@ pub enum Timer {
     Restart(u32),
     /// The checkpoint that a rescale waits for should be there by now.
     Rescale(u32),
+    /// The checkpoint that a drain waits for should be there by now.
+    Drain(u32),
     /// The next checkpoint, or the end of one.
     Checkpoint(checkpoint::Timer),
 }

@@ -169,6 +169,38 @@ impl Job {
         }
     }
 
+    /// How many slots the job holds without being able to use them. None unless it waits because it has lost slots.
+    pub fn idle_slots(&self) -> Option<u32> {
+        let idle = self.idle_positions().len() as u32;
+        (self.lacks_slots() && (self.has_run || idle > 0)).then_some(idle)
+    }
+
+    /// Whether tasks wait for slots, rather than another parallelism.
+    pub fn lacks_slots(&self) -> bool {
+        self.wanted > 0 && !self.wanted_for_rescale
+    }
+
+    fn idle_positions(&self) -> Vec<usize> {
+        let is_unplaced =
+            |task: &_| self.regions.of(*task).is_some_and(|region| self.regions.unplaced().contains(&region));
+        let slots = self.slots.iter().zip(&self.held).enumerate();
+        slots
+            .filter(|(_, (slot, held))| held.is_some() && slot.subtasks.iter().all(is_unplaced))
+            .map(|(at, _)| at)
+            .collect()
+    }
+
+    /// Gives up the slots that the job cannot use yet. It asks for more first, or they would be granted to it again.
+    pub(super) fn release_idle_slots(&mut self, out: &mut Vec<Effect>) {
+        if self.phase != Phase::Active || !self.lacks_slots() {
+            return;
+        }
+        let positions = self.idle_positions().into_iter();
+        let idle: Vec<Assignment> = positions.filter_map(|at| self.held.get_mut(at)?.take()).collect();
+        self.want_slots(self.wanted + idle.len() as u32, false, out);
+        self.relocation.release(idle);
+    }
+
     pub(super) fn note_shortage(&mut self, reason: String) {
         if self.waits_for_slots && self.phase == Phase::Active {
             self.waiting_for = match self.wanted_for_rescale {

@@ -40,6 +40,11 @@ pub(super) struct Relocation {
 }
 
 impl Relocation {
+    /// Has slots released like replaced ones, together with the executors that are left without a slot.
+    pub(super) fn release(&mut self, slots: Vec<Assignment>) {
+        self.replaced.extend(slots);
+    }
+
     /// The last answer was about other slots than those that the job holds now.
     pub(super) fn slots_granted(&mut self) {
         if self.request == Request::Answered {

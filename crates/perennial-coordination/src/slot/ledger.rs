@@ -56,6 +56,15 @@ struct Holding {
     allocation: AllocationId,
 }
 
+/// What decides the turn of a waiting job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Priority {
+    /// Earlier requests are served first, in milliseconds of the Unix epoch. That of a job whose tasks lack slots counts from its submission.
+    pub since_ms: u64,
+    /// For a job that has lost slots: how many it still holds without being able to use them.
+    pub idle_slots: Option<u32>,
+}
+
 /// The slots of all registered TaskManagers, who holds them and who waits for some.
 ///
 /// A holding may name a TaskManager that is not registered: a new leader knows from the log which job holds what before
@@ -65,8 +74,9 @@ pub struct Ledger {
     /// Slot count of each registered TaskManager.
     registered: BTreeMap<TaskManagerId, u32>,
     holdings: BTreeMap<TaskManagerId, BTreeMap<SlotIndex, Holding>>,
-    /// Jobs without their slots, in the order they asked.
+    /// Jobs without their slots, in the order in which they are served.
     waiting: VecDeque<(JobId, u32)>,
+    priorities: BTreeMap<JobId, Priority>,
     /// Registered TaskManagers that are being released. None of their slots is free.
     cordoned: BTreeSet<TaskManagerId>,
     /// Whether slots are packed instead of spread.
@@ -157,6 +167,51 @@ impl Ledger {
         }
     }
 
+    /// Gives the request of a job its turn. Requests without one come last, in the order in which they were made.
+    pub fn prioritize(&mut self, job: JobId, priority: Priority) {
+        self.priorities.insert(job, priority);
+    }
+
+    /// The waiting jobs that are to release their idle slots, so that as many of the jobs that have lost slots run as fit, oldest
+    /// first. Each is named once for its request. To be called after [`grant`](Self::grant).
+    pub fn reclaim(&mut self) -> Vec<JobId> {
+        let displaced =
+            self.waiting.iter().filter_map(|(job, need)| Some((*job, *need, self.priorities.get(job)?.idle_slots?)));
+        let displaced: Vec<(JobId, u32, u32)> = displaced.collect();
+        let free = self.free();
+        let mut left = free + displaced.iter().map(|(.., idle)| idle).sum::<u32>();
+        let (mut needed, mut others) = (0, Vec::new());
+        for (job, need, idle) in displaced {
+            match left.checked_sub(need + idle) {
+                Some(rest) => (left, needed) = (rest, needed + need),
+                None if idle > 0 => others.push(job),
+                None => {}
+            }
+        }
+        let (mut available, mut reclaimed) = (free, Vec::new());
+        while available < needed
+            && let Some(youngest) = others.pop()
+        {
+            available += self.priorities.get_mut(&youngest).and_then(|of| of.idle_slots.replace(0)).unwrap_or(0);
+            reclaimed.push(youngest);
+        }
+        reclaimed
+    }
+
+    /// Those of `jobs`, in their order, whose slots on a TaskManager that is not registered can be replaced by free ones.
+    pub fn movable(&self, taskmanager: &TaskManagerId, mut jobs: Vec<JobId>) -> Vec<JobId> {
+        let mut free = self.free();
+        jobs.retain(|job| {
+            let held = self.jobs_on(taskmanager).filter(|holder| holder == job).count() as u32;
+            free.checked_sub(held).inspect(|rest| free = *rest).is_some()
+        });
+        jobs
+    }
+
+    fn free(&self) -> u32 {
+        self.registered.keys().map(|name| self.free_on(name)).sum()
+    }
+
     /// A job gives back one slot. One that it holds under another allocation stays.
     pub fn release_slot(&mut self, job: JobId, at: &Assignment) {
         if let Some(slots) = self.holdings.get_mut(&at.taskmanager) {
@@ -180,6 +235,7 @@ impl Ledger {
     /// A job gives back all it holds and wants nothing more.
     pub fn release(&mut self, job: JobId) {
         self.successors.remove(&job);
+        self.priorities.remove(&job);
         self.waiting.retain(|(waiting, _)| *waiting != job);
         self.holdings.retain(|_, slots| {
             slots.retain(|_, holding| holding.job != job);
@@ -227,7 +283,8 @@ impl Ledger {
     pub fn grant(&mut self, mut allocation: impl FnMut() -> AllocationId) -> Vec<Grant> {
         let mut grants = Vec::new();
         // Successors come first, because they may free slots.
-        self.waiting.make_contiguous().sort_by_key(|(job, _)| !self.successors.contains(job));
+        let since_ms = |job: &JobId| self.priorities.get(job).map_or(u64::MAX, |priority| priority.since_ms);
+        self.waiting.make_contiguous().sort_by_key(|(job, _)| (!self.successors.contains(job), since_ms(job)));
         for (job, need) in std::mem::take(&mut self.waiting) {
             let slots = if self.successors.contains(&job) {
                 self.take_transferred(job, need, &mut allocation)
@@ -342,6 +399,40 @@ mod tests {
             next += 1;
             AllocationId::from_bytes(next.to_be_bytes())
         }
+    }
+
+    #[test]
+    fn idle_slots_go_to_the_oldest_jobs_that_fit() {
+        // The jobs from the oldest on, each with the slots that it lacks and its idle ones; and which jobs release theirs.
+        type Row<'a> = (&'a [(u32, Option<u32>)], &'a [u8]);
+        let rows: [Row<'_>; 6] = [
+            (&[(1, Some(2)), (1, Some(2)), (1, Some(2))], &[2]),
+            (&[(3, Some(2)), (1, Some(2)), (1, Some(2))], &[2, 1]),
+            (&[(9, Some(2)), (1, Some(2))], &[0]),
+            (&[(3, Some(2)), (3, Some(2))], &[]),
+            (&[(1, Some(2)), (1, None)], &[]),
+            (&[(1, Some(2)), (1, Some(0))], &[0]),
+        ];
+        for (jobs, expected) in rows {
+            let mut ledger = Ledger::default();
+            for (number, (need, idle_slots)) in jobs.iter().enumerate().rev() {
+                ledger.request(job(number as u8), *need);
+                ledger.prioritize(job(number as u8), Priority { since_ms: number as u64, idle_slots: *idle_slots });
+            }
+            assert!(ledger.grant(allocations()).is_empty());
+            assert_eq!(ledger.reclaim(), Vec::from_iter(expected.iter().copied().map(job)), "{jobs:?}");
+        }
+    }
+
+    #[test]
+    fn jobs_move_off_a_suspect_as_far_as_slots_are_free() {
+        let (mut ledger, mut allocation) = (Ledger::default(), allocations());
+        ledger.register(tm("tm-a"), 5);
+        [(1, 2), (2, 2), (3, 1)].into_iter().for_each(|(number, slots)| ledger.request(job(number), slots));
+        assert_eq!(ledger.grant(&mut allocation).len(), 3);
+        ledger.register(tm("tm-b"), 3);
+        ledger.lose(&tm("tm-a"));
+        assert_eq!(ledger.movable(&tm("tm-a"), vec![job(1), job(2), job(3)]), [job(1), job(3)]);
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl Leader {
             let executor = executors.remove(&job);
             let runs = executor.is_some();
             if registration.drained {
-                // The job gives up its slots there and goes on elsewhere; what it has there is then a leftover, and stopped.
+                // The job takes a checkpoint if it can, gives up its slots there and continues elsewhere.
                 let taskmanager = session.taskmanager.clone();
                 self.masters.tell(job, Mail::Event(Event::TaskManagerDrained { taskmanager })).await;
             }
@@ -135,7 +135,12 @@ impl Leader {
             FromTaskManager::Heartbeat { from: _, stale_commands, process, epoch: _ } => {
                 session.count_stale(stale_commands);
                 session.note_process(process);
-                session.send(ToTaskManager::Heartbeat);
+                let programs = self.masters.programs();
+                session.send(if programs.is_empty() {
+                    ToTaskManager::Heartbeat
+                } else {
+                    ToTaskManager::Programs(programs)
+                });
             }
             FromTaskManager::Answer(answer) => self.take_answer(session, answer).await,
             FromTaskManager::Execution(report) => {
@@ -159,8 +164,8 @@ impl Leader {
                 self.masters.tell(job, Mail::Event(Event::ExecutorLost { taskmanager, cause, own_doing })).await;
             }
             FromTaskManager::Found { id, finding } => session.found(id, finding),
-            // A second registration on one stream is taken by the conversation.
-            FromTaskManager::Register(_) => {}
+            // The conversation takes these.
+            FromTaskManager::Register(_) | FromTaskManager::Pulse(_) => {}
             FromTaskManager::Checkpoint(report) => {
                 self.masters.tell(report.job, Mail::Event(snapshot(taskmanager, report))).await;
             }

@@ -65,6 +65,7 @@ impl TaskManager {
             | ToTaskManager::Heartbeat
             | ToTaskManager::Drain { .. }
             | ToTaskManager::LogLevel(_)
+            | ToTaskManager::Programs(_)
             | ToTaskManager::GroupWatermark(_)
             | ToTaskManager::Inquiry { .. } => {}
         }

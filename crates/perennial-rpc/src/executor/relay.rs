@@ -3,13 +3,17 @@
 //! ```text
 //! question   SHA-256 of the file, u64 first byte, u64 end; little endian
 //! answer     one byte 0 and the bytes of the range, or one byte 1 and the reason as text
+//!
+//! upload     u64 length of the file, u64 its CRC-32, u64 lease in ms, u64 0, u64::MAX, u64 length of its path; then the path
+//! answer     one byte 0 and the file's SHA-256, or one byte 1 and the reason, or one byte 2 if too many uploads are in progress
 //! ```
 //! Each question has a connection of its own, so a TaskManager that restarts has nothing to remember.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use perennial_types::FileDigest;
@@ -22,6 +26,50 @@ pub const GIVEN: u8 = 0;
 
 /// First byte of an answer that has a reason.
 pub const REFUSED: u8 = 1;
+
+/// The answer to an upload that has to be requested again.
+pub const BUSY: u8 = 2;
+
+/// Stands for the first byte of a range in the request for an upload.
+const UPLOAD_MARK: u64 = u64::MAX;
+
+/// Linux's `PATH_MAX`.
+const PATH_BYTES_MAX: u64 = 4096;
+
+/// A run that is to be uploaded before a checkpoint names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Upload {
+    /// Where its file is.
+    pub path: PathBuf,
+    /// Its length.
+    pub bytes: u64,
+    /// Its CRC-32, as its writer computed it.
+    pub crc: u32,
+    /// How long the store keeps it if no checkpoint names it.
+    pub lease: Duration,
+}
+
+impl Upload {
+    /// The upload that a question begins, without its path, and the length of that path. `None` for any other question.
+    pub fn decode(question: &Question) -> Option<(Self, usize)> {
+        let words: [[u8; 8]; 6] = question.as_chunks().0.try_into().ok()?;
+        let [bytes, crc, lease_ms, 0, UPLOAD_MARK, path_bytes @ ..=PATH_BYTES_MAX] = words.map(u64::from_le_bytes)
+        else {
+            return None;
+        };
+        let (crc, lease) = (crc.try_into().ok()?, Duration::from_millis(lease_ms));
+        Some((Self { path: PathBuf::new(), bytes, crc, lease }, path_bytes as usize))
+    }
+
+    /// Requests it once, and returns the file's digest. Fails with `ResourceBusy` if it has to be requested again. Blocks.
+    pub fn request(&self, socket: &Path, timeout: Duration) -> io::Result<FileDigest> {
+        let path = self.path.as_os_str().as_bytes();
+        let lease_ms = u64::try_from(self.lease.as_millis()).unwrap_or(u64::MAX);
+        let words = [self.bytes, self.crc.into(), lease_ms, 0, UPLOAD_MARK, path.len() as u64].map(u64::to_le_bytes);
+        let digest = exchange(socket, &[words.as_flattened(), path].concat(), size_of::<FileDigest>() as u64, timeout)?;
+        Ok(FileDigest::from_bytes(digest.try_into().map_err(|_| io::ErrorKind::InvalidData)?))
+    }
+}
 
 /// What is asked for, as it is sent.
 pub type Question = [u8; 48];
@@ -36,16 +84,23 @@ pub fn decode(question: &Question) -> Option<(FileDigest, Range<u64>)> {
 
 /// Asks once, and waits for each part of the answer for so long. Blocks.
 pub fn ask(socket: &Path, digest: FileDigest, range: Range<u64>, patience: Duration) -> io::Result<Vec<u8>> {
+    let question = [&digest.as_bytes()[..], &range.start.to_le_bytes(), &range.end.to_le_bytes()].concat();
+    exchange(socket, &question, range.end.saturating_sub(range.start), patience)
+}
+
+/// Sends a request, and returns the `wanted` bytes of its answer.
+fn exchange(socket: &Path, request: &[u8], wanted: u64, timeout: Duration) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.write_all(&[&digest.as_bytes()[..], &range.start.to_le_bytes(), &range.end.to_le_bytes()].concat())?;
-    let (wanted, mut kind) = (range.end.saturating_sub(range.start), [0]);
+    stream.set_read_timeout(Some(timeout))?;
+    stream.write_all(request)?;
+    let mut kind = [0];
     stream.read_exact(&mut kind)?;
     let mut bytes = Vec::with_capacity(wanted.min(RANGE_BYTES_MAX) as usize);
     stream.take(RANGE_BYTES_MAX).read_to_end(&mut bytes)?;
     match kind {
         [GIVEN] if bytes.len() as u64 == wanted => Ok(bytes),
         [GIVEN] => Err(io::ErrorKind::UnexpectedEof.into()),
+        [BUSY] => Err(io::ErrorKind::ResourceBusy.into()),
         _ => Err(io::Error::other(String::from_utf8_lossy(&bytes))),
     }
 }

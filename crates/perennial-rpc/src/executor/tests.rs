@@ -31,6 +31,7 @@ fn from_executor() -> impl Strategy<Value = FromExecutor> {
             names,
             beats: stale_commands % 2 == 0,
             uses_relay: stale_commands % 3 == 0,
+            shares_downloads: stale_commands % 7 == 0,
             reads_compact_deploy: stale_commands % 5 == 0,
         },
     );

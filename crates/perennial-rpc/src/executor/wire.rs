@@ -16,10 +16,10 @@ impl From<FromExecutor> for pb::ExecutorMessage {
             }
             FromExecutor::Execution(report) => Message::Execution(report.into()),
             FromExecutor::Progress(tasks) => {
-                Message::Progress(pb::ProgressReport { tasks: all(tasks), group_watermark: None })
+                Message::Progress(pb::ProgressReport { tasks: all(tasks), ..Default::default() })
             }
             FromExecutor::GroupWatermark(report) => {
-                Message::Progress(pb::ProgressReport { tasks: Vec::new(), group_watermark: Some(report.into()) })
+                Message::Progress(pb::ProgressReport { group_watermark: Some(report.into()), ..Default::default() })
             }
             FromExecutor::Checkpoint(report) => Message::Checkpoint(report.into()),
         };
@@ -61,6 +61,7 @@ impl From<Hello> for pb::ExecutorHello {
             names: Some(hello.names.into()),
             beats: hello.beats,
             uses_relay: hello.uses_relay,
+            shares_downloads: hello.shares_downloads,
             reads_compact_deploy: hello.reads_compact_deploy,
         }
     }
@@ -82,6 +83,7 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             names: hello.names.map(TryInto::try_into).transpose()?.unwrap_or_default(),
             beats: hello.beats,
             uses_relay: hello.uses_relay,
+            shares_downloads: hello.shares_downloads,
             reads_compact_deploy: hello.reads_compact_deploy,
         })
     }

@@ -336,6 +336,17 @@ pub(crate) fn from_taskmanager() -> impl Strategy<Value = FromTaskManager> {
         execution().prop_map(FromTaskManager::Execution),
         vec(progress(), FEW).prop_map(FromTaskManager::Progress),
         group_watermark().prop_map(FromTaskManager::GroupWatermark),
+        (
+            ".{0,8}",
+            proptest::option::of(proptest::collection::vec(
+                (any::<[u8; 16]>().prop_map(JobId::from_bytes), ".{0,8}"),
+                0..3
+            ))
+        )
+            .prop_map(|(from, executors)| FromTaskManager::Pulse(super::Pulse {
+                from: TaskManagerId(from),
+                executors
+            })),
         (job(), any::<String>(), any::<bool>()).prop_map(|(job, cause, own_doing)| FromTaskManager::ExecutorLost {
             job,
             cause,
@@ -449,6 +460,9 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
         cluster().prop_map(|cluster| ToTaskManager::Registered { cluster }),
         any::<String>().prop_map(|reason| ToTaskManager::Refused { reason }),
         Just(ToTaskManager::Heartbeat),
+        any::<([u8; 32], u64)>().prop_map(|(digest, size)| {
+            ToTaskManager::Programs(vec![super::Program { artifact: ArtifactDigest::from_bytes(digest), size }])
+        }),
         group_watermark().prop_map(ToTaskManager::GroupWatermark),
         command().prop_map(ToTaskManager::Command),
         (fence(), any::<bool>()).prop_map(|(fence, on)| ToTaskManager::Drain { fence, on }),

@@ -59,10 +59,13 @@ impl From<FromTaskManager> for pb::TaskManagerMessage {
             FromTaskManager::Answer(answer) => Message::Answer(answer.into()),
             FromTaskManager::Execution(report) => Message::Execution(report.into()),
             FromTaskManager::Progress(tasks) => {
-                Message::Progress(pb::ProgressReport { tasks: all(tasks), group_watermark: None })
+                Message::Progress(pb::ProgressReport { tasks: all(tasks), ..Default::default() })
             }
             FromTaskManager::GroupWatermark(report) => {
-                Message::Progress(pb::ProgressReport { tasks: Vec::new(), group_watermark: Some(report.into()) })
+                Message::Progress(pb::ProgressReport { group_watermark: Some(report.into()), ..Default::default() })
+            }
+            FromTaskManager::Pulse(pulse) => {
+                Message::Progress(pb::ProgressReport { pulse: Some(pulse.into()), ..Default::default() })
             }
             FromTaskManager::ExecutorLost { job, cause, own_doing } => {
                 Message::ExecutorLost(pb::ExecutorLost { job: raw(job.as_bytes()), cause, own_doing })
@@ -93,6 +96,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
             Message::Progress(pb::ProgressReport { group_watermark: Some(report), .. }) => {
                 Self::GroupWatermark(report.try_into()?)
             }
+            Message::Progress(pb::ProgressReport { pulse: Some(pulse), .. }) => Self::Pulse(pulse.try_into()?),
             Message::Progress(progress) => Self::Progress(each(progress.tasks)?),
             Message::ExecutorLost(lost) => Self::ExecutorLost {
                 job: id(&lost.job, "executor_lost.job")?,
@@ -255,10 +259,14 @@ impl From<ToTaskManager> for pb::JobManagerMessage {
                 Message::Registered(pb::Registered { cluster: raw(cluster.as_bytes()) })
             }
             ToTaskManager::Refused { reason } => Message::Refused(pb::RegistrationRefused { reason }),
-            ToTaskManager::Heartbeat => Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: None }),
-            ToTaskManager::GroupWatermark(answer) => {
-                Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: Some(answer.into()) })
+            ToTaskManager::Heartbeat => Message::Heartbeat(pb::JobManagerHeartbeat::default()),
+            ToTaskManager::Programs(programs) => {
+                Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: None, programs: all(programs) })
             }
+            ToTaskManager::GroupWatermark(answer) => Message::Heartbeat(pb::JobManagerHeartbeat {
+                group_watermark: Some(answer.into()),
+                programs: Vec::new(),
+            }),
             ToTaskManager::Command(command) => Message::Command(command.into()),
             ToTaskManager::Drain { fence, on } => Message::Drain(pb::Drain { fence: Some(fence.into()), on }),
             ToTaskManager::LogLevel(level) => Message::LogLevel(level.into()),
@@ -281,10 +289,11 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
                 Self::Registered { cluster: id(&registered.cluster, "registered.cluster")? }
             }
             Message::Refused(refused) => Self::Refused { reason: refused.reason },
-            Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: None }) => Self::Heartbeat,
-            Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: Some(answer) }) => {
+            Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: Some(answer), .. }) => {
                 Self::GroupWatermark(answer.try_into()?)
             }
+            Message::Heartbeat(heartbeat) if heartbeat.programs.is_empty() => Self::Heartbeat,
+            Message::Heartbeat(heartbeat) => Self::Programs(each(heartbeat.programs)?),
             Message::Command(command) => Self::Command(command.try_into()?),
             Message::Drain(pb::Drain { fence, on }) => {
                 Self::Drain { fence: required(fence, "drain.fence")?.into(), on }

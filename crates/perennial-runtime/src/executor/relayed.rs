@@ -1,18 +1,41 @@
-//! The cluster's files as an executor reads them: in ranges, through its TaskManager.
+//! The cluster's files as an executor reads them: in ranges, through its TaskManager, which also uploads runs for it.
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, ask};
-use perennial_state::ClusterFiles;
+use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, Upload, ask};
+use perennial_state::{ClusterFiles, Uploader};
 use perennial_types::FileDigest;
 
 /// For so long a range is asked for again: the TaskManager may restart, and JobManagers may be away.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// An upload of a run may take a second for so many bytes, beyond [`PATIENCE`].
+const UPLOADED_PER_SECOND_MIN: u64 = 1 << 20;
+
+/// Uploads runs through the TaskManager. The store keeps each until a checkpoint names it, for which it allows two intervals.
+pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration) -> Uploader {
+    let lease = checkpoint_interval.saturating_mul(2).saturating_add(PATIENCE);
+    Arc::new(move |path: &Path, bytes, crc| {
+        let upload = Upload { path: path.to_owned(), bytes, crc, lease };
+        let timeout = PATIENCE + Duration::from_secs(bytes / UPLOADED_PER_SECOND_MIN);
+        let mut first_failure = None;
+        loop {
+            match upload.request(&socket, timeout) {
+                // The other uploads have deadlines of their own.
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+                Err(_) if first_failure.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
+                result => return result,
+            }
+            std::thread::sleep(AGAIN_AFTER);
+        }
+    })
+}
 
 pub(super) struct Relayed {
     pub(super) socket: PathBuf,

@@ -26,6 +26,12 @@ pub(super) trait Target {
     /// Takes runs as they are, or gives them back to be read.
     fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>>;
 
+    /// Whether it can load runs lazily into so much memory.
+    fn can_inherit(&self, memory_bytes: u64) -> bool;
+
+    /// Takes all runs of the state, before any entry.
+    fn inherit(&mut self, runs: Vec<Run>, memory_bytes: u64);
+
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read;
 
     /// Sets the entries of a block.
@@ -66,6 +72,14 @@ impl<K: Key, V: Record> Target for KeyedStore<K, V> {
             KeyedStore::adopt(self, run);
         }
         None
+    }
+
+    fn can_inherit(&self, memory_bytes: u64) -> bool {
+        self.fits(memory_bytes)
+    }
+
+    fn inherit(&mut self, runs: Vec<Run>, memory_bytes: u64) {
+        self.inherit(runs, memory_bytes);
     }
 
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
@@ -134,6 +148,13 @@ impl<K: Key, V: Record> Target for Parts<'_, K, V> {
         }
     }
 
+    /// Parts have no deltas, and so no runs unless they have spilled.
+    fn can_inherit(&self, _memory_bytes: u64) -> bool {
+        false
+    }
+
+    fn inherit(&mut self, _runs: Vec<Run>, _memory_bytes: u64) {}
+
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
         read_runs(runs, part, conversion, &mut |key, value| self.set(key, value))
     }
@@ -162,6 +183,7 @@ impl StateContext {
     pub(super) fn store<K: Key, V: Record>(&self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
         let mut store = KeyedStore::new(&self.home);
         self.restore(name, &mut store, type_names::<K, V>)?;
+        store.start_loading().map_err(|error| self.error(error))?;
         Ok(store)
     }
 
@@ -187,10 +209,28 @@ impl StateContext {
         debug_assert!(self.declares(name, types), "{}: {name}", self.name);
         self.meters.has_keyed_state(&self.home);
         let Restored::From(state) = &self.restored else { return Ok(()) };
-        for files in self.files_of(state, name)? {
-            self.restore_subtask(state, &files, target).map_err(|error| self.error(error))?;
+        let subtasks = self.files_of(state, name)?;
+        let restored = match memory_if_lazy(&subtasks, state.groups).filter(|bytes| target.can_inherit(*bytes)) {
+            Some(memory_bytes) => self.restore_lazily(state, &subtasks, memory_bytes, target),
+            None => subtasks.iter().try_for_each(|files| self.restore_subtask(state, files, target)),
+        };
+        restored.map_err(|error| self.error(error))
+    }
+
+    /// Decodes only what lies on top of the runs. Former subtasks have no key group in common, so their order does not matter.
+    fn restore_lazily(
+        &self,
+        state: &OperatorState,
+        subtasks: &[Vec<StateOfFile<'_>>],
+        memory_bytes: u64,
+        target: &mut dyn Target,
+    ) -> Read {
+        let mut runs = Vec::new();
+        for newest in subtasks.iter().filter_map(|files| files.last()) {
+            runs.extend(self.restore_runs(state, &newest.header.runs)?);
         }
-        Ok(())
+        target.inherit(runs, memory_bytes);
+        subtasks.iter().try_for_each(|files| read_files(files, state.groups, target))
     }
 
     pub(super) fn restore_subtask(
@@ -206,16 +246,7 @@ impl StateContext {
             let unread = if conversion.is_some() { Some(runs) } else { target.adopt(part, runs, bytes) };
             target.read_runs(unread.unwrap_or_default(), part, conversion.as_ref())?;
         }
-        for StateOfFile { file, header, conversion } in files {
-            target.expect(file.entries(header, state.groups), header.bytes);
-            for block in file.removed(header, state.groups) {
-                target.read_removed(&block?)?;
-            }
-            for block in file.blocks(header, state.groups) {
-                target.read_entries(&block?, conversion.as_ref())?;
-            }
-        }
-        Ok(())
+        read_files(files, state.groups, target)
     }
 
     /// Brings runs to the local disk, as far as they have key groups of this subtask.
@@ -266,6 +297,33 @@ impl StateContext {
         }
         Ok(all)
     }
+}
+
+fn read_files(files: &[StateOfFile<'_>], groups: KeyGroupRange, target: &mut dyn Target) -> Read {
+    for StateOfFile { file, header, conversion } in files {
+        target.expect(file.entries(header, groups), header.bytes);
+        for block in file.removed(header, groups) {
+            target.read_removed(&block?)?;
+        }
+        for block in file.blocks(header, groups) {
+            target.read_entries(&block?, conversion.as_ref())?;
+        }
+    }
+    Ok(())
+}
+
+/// The memory that these key groups took, if the state has runs, had not spilled, and needs no conversion.
+fn memory_if_lazy(subtasks: &[Vec<StateOfFile<'_>>], groups: KeyGroupRange) -> Option<u64> {
+    if subtasks.iter().flatten().any(|file| file.conversion.is_some()) {
+        return None;
+    }
+    let newest = subtasks.iter().filter_map(|files| files.last());
+    let mut total = None;
+    for StateOfFile { file, header, .. } in newest.filter(|newest| !newest.header.runs.is_empty()) {
+        let per_group = header.memory_bytes? / file.header().key_groups.count() as u64;
+        total = Some(per_group.saturating_mul(file.shared_groups(groups)).saturating_add(total.unwrap_or(0)));
+    }
+    total
 }
 
 fn type_names<K: Key, V: Record>() -> (String, String) {

@@ -99,8 +99,10 @@ where
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let (now_ms, results) = (setup.clock.now_ms(), Results::new(&setup.of, sides, next));
         let ends = Ends { is_event_time: setup.is_event_time(), allowed_lateness: setup.allowed_lateness };
-        let (table, pages) =
+        let (mut table, pages) =
             setup.of.take_buffers::<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>(WINDOWS, A::BUFFERS_RECORDS)?;
+        // No window can fire before the ends of all are known.
+        table.finish_loading()?;
         let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, now_ms, results };
         let mut looks =
             Both { event: queue(&table, ends, Domain::Event)?, processing: queue(&table, ends, Domain::Processing)? };

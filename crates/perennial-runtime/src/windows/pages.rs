@@ -55,7 +55,7 @@ impl RecordPages {
     pub(crate) const STATE: &str = "pages of records v1";
 
     pub(crate) fn new(home: &StateHome, restored: Option<PageStore>) -> Self {
-        let is_paging = restored.as_ref().is_some_and(|store| store.unspilled().is_none());
+        let is_paging = restored.as_ref().is_some_and(KeyedStore::has_spilled);
         let source = PageSource(restored.map(|store| Arc::new(Mutex::new(store))));
         Self { home: home.clone(), source, is_paging }
     }
@@ -67,7 +67,7 @@ impl RecordPages {
 
     /// Starts paging once `values` have spilled. Called for each batch.
     pub(super) fn follow<K: Key, V: Record>(&mut self, values: &KeyedStore<K, V>) {
-        self.is_paging |= values.unspilled().is_none();
+        self.is_paging |= values.has_spilled();
     }
 
     /// Whether new records go into pages.

@@ -149,7 +149,7 @@ impl StateFileReader {
     }
 
     /// How many of these key groups are the file's.
-    fn shared_groups(&self, groups: KeyGroupRange) -> u64 {
+    pub fn shared_groups(&self, groups: KeyGroupRange) -> u64 {
         let own = self.header.key_groups;
         let (first, last) = (own.first.max(groups.first), own.last.min(groups.last));
         u64::from(last.saturating_add(1).saturating_sub(first))
@@ -220,6 +220,11 @@ impl Block {
         self.entries == 0
     }
 
+    /// Its encoded entries, one after the other.
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.payload
+    }
+
     /// Hands out each entry of the key groups that were asked for, its value converted when it was written in another layout. Bytes that are
     /// not entries of these types, or more than them, are an error.
     pub fn read<K: Key, V: Record>(
@@ -249,7 +254,12 @@ impl Block {
         read().map_err(|source| self.undecodable(type_name::<K>(), type_name::<V>(), source))
     }
 
-    fn undecodable(&self, key_type: &'static str, value_type: &'static str, source: DecodeError) -> StateFileError {
+    pub(crate) fn undecodable(
+        &self,
+        key_type: &'static str,
+        value_type: &'static str,
+        source: DecodeError,
+    ) -> StateFileError {
         StateFileError::Entry { path: self.path.clone(), offset: self.offset, key_type, value_type, source }
     }
 }

@@ -335,6 +335,7 @@ proptest! {
         let mut strange = header();
         strange.key_groups = KeyGroupRange { first, last };
         strange.states = vec![StateHeader {
+            memory_bytes: None,
             operator: COUNTS,
             uid: String::new(),
             name: "counts".to_owned(),

@@ -79,7 +79,7 @@ pub fn write_state_file(
     };
     let mut blocks = VecDeque::new();
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
-        let Frozen { base, entries, removed, runs: unnamed, named: runs } = frozen;
+        let Frozen { base, entries, removed, runs: unnamed, named: runs, origin } = frozen;
         if !unnamed.is_empty() {
             return Err(io::Error::other(format!("the runs of operator {uid} are not in the checkpoint")));
         }
@@ -102,6 +102,7 @@ pub fn write_state_file(
             rows_at,
             rows: u32::try_from(entries.blocks.len()).map_err(io::Error::other)?,
             removed_rows: u32::try_from(removed.blocks.len()).map_err(io::Error::other)?,
+            memory_bytes: origin.and_then(|origin| origin.memory_bytes()).filter(|_| !runs.is_empty()),
             runs,
         });
         blocks.extend(entries.blocks);

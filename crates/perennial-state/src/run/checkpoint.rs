@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::{io, thread};
 
 use perennial_types::layout::{Conversion, decoded};
-use perennial_types::{CheckpointId, DecodeError, Key, KeyGroupRange, Record, StateFile};
+use perennial_types::{CheckpointId, DecodeError, Home, Key, KeyGroupRange, Record, StateFile};
 
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
 use crate::copy::copy_file;
-use crate::{Places, SpillDirectory, StateFileError, Storage};
+use crate::{Places, SpillDirectory, StateFileError, Storage, Uploader};
 
 /// Concurrent syncs share a flush of the disk. In sequence, a checkpoint would wait for a slow disk once for each run.
 const CONCURRENT_SYNCS: usize = 16;
+
+/// A smaller run is uploaded with the checkpoint that first names it, in a pack.
+const UNPACKED_BYTES_MIN: u64 = 256 << 10;
 
 impl Run {
     /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
@@ -51,9 +54,28 @@ impl Run {
         directory: &Arc<SpillDirectory>,
         groups: KeyGroupRange,
     ) -> Result<Self, StateFileError> {
-        let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
-        let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
-        Self::open(RunFile::new(place, Some(arrival)), file, groups)
+        let begin = || {
+            let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
+            let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
+            Ok(Arc::new(RunFile::new(place, Some(arrival))))
+        };
+        let digest = file.digest.filter(|_| file.packed.is_none() && file.bytes >= UNPACKED_BYTES_MIN);
+        let local = match digest {
+            Some(digest) if Home::of(address) == Home::Cluster => directory.download(digest, &begin),
+            _ => begin(),
+        };
+        let run = Self::open(local?, file, groups)?;
+        digest.inspect(|digest| _ = run.digest.set(*digest));
+        Ok(run)
+    }
+
+    /// Uploads a large run to the cluster's store, so that no checkpoint has to wait for that. Blocks.
+    pub(crate) fn upload(&self, uploader: &Uploader) -> io::Result<()> {
+        if self.bytes >= UNPACKED_BYTES_MIN && self.digest().is_none() {
+            self.file.wait_until_usable()?;
+            _ = self.digest.set(uploader(&std::path::absolute(&self.file.place.path)?, self.bytes, self.crc)?);
+        }
+        Ok(())
     }
 
     /// Makes sure that a run in a storage has its beginning and its end.

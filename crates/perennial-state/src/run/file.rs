@@ -12,7 +12,7 @@ use super::Arrival;
 use crate::spill_directory::SpillFile;
 
 #[derive(Debug)]
-pub(super) struct RunFile {
+pub(crate) struct RunFile {
     pub(super) place: Arc<SpillFile>,
     /// Of a run that comes from a checkpoint.
     arrival: Option<Arrival>,
@@ -29,6 +29,11 @@ impl RunFile {
 
     pub(super) fn is_under_way(&self) -> bool {
         self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
+    }
+
+    /// Whether its download has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().is_err())
     }
 
     /// Reads a range into `buffer`: where the checkpoint has it, until the file is here.

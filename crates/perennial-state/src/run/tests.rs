@@ -37,7 +37,7 @@ fn write(home: &StateHome, entries: &Entries) -> Run {
 fn read(home: &StateHome, bytes: &[u8], file: &StateFile, groups: KeyGroupRange) -> Result<Entries, StateFileError> {
     let place = home.directory.new_file().unwrap();
     fs::write(&place.path, bytes).unwrap();
-    let mut merged = Merged::new(&[Arc::new(Run::open(RunFile::new(place.into(), None), file, groups)?)]);
+    let mut merged = Merged::new(&[Arc::new(Run::open(Arc::new(RunFile::new(place.into(), None)), file, groups)?)]);
     let mut all = Entries::new();
     while let Some(Entry { rank, key, value }) = merged.next()? {
         all.insert((rank, key.to_vec()), value.map(<[u8]>::to_vec));
@@ -124,7 +124,7 @@ fn an_index_of_several_pieces_is_read_whole() {
     let run = write(&home, &entries);
     assert!(ROW_BYTES * run.ranks.len() as u64 > TAIL_PIECE_BYTES);
     let file = run.as_file("a", CheckpointId(1), false);
-    let opened = Run::open(RunFile::new(Arc::clone(&run.file.place), None), &file, home.groups).unwrap();
+    let opened = Run::open(Arc::new(RunFile::new(Arc::clone(&run.file.place), None)), &file, home.groups).unwrap();
     assert!(opened.ranks == run.ranks && opened.offsets == run.offsets && opened.filter.0 == run.filter.0);
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use perennial_types::KeyGroupRange;
 
@@ -163,8 +163,9 @@ impl RunWriter {
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
         let Self { place, groups, entries, written: bytes, crc, .. } = self;
-        let file = RunFile::new(place.into(), None);
-        Ok(Run { file, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+        let (number, digest) = (place.number, OnceLock::new());
+        let file = Arc::new(RunFile::new(place.into(), None));
+        Ok(Run { file, number, digest, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
     }
 }
 

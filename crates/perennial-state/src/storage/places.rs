@@ -5,10 +5,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use perennial_types::{Configuration, Home, StateFile, local_path};
+use perennial_types::{Configuration, FileDigest, Home, StateFile, local_path};
 
 use super::cluster::{ClusterFiles, InCluster};
 use super::{AtJobManager, LocalDirectory, Storage};
+
+/// Uploads the local file with this path, length and CRC-32 to the cluster's store, ahead of the checkpoint that names it. Blocks.
+pub type Uploader = Arc<dyn Fn(&Path, u64, u32) -> io::Result<FileDigest> + Send + Sync>;
 
 /// The places that a process reaches. Each process makes this once, from its options, and hands it to whatever reads or writes files of
 /// checkpoints. Cheap to clone.
@@ -21,6 +24,7 @@ pub struct Places {
     cluster: Option<Arc<dyn ClusterFiles>>,
     keeper: Option<Arc<str>>,
     carried: Option<Arc<Path>>,
+    uploader: Option<Uploader>,
 }
 
 impl std::fmt::Debug for Places {
@@ -41,6 +45,7 @@ impl Places {
             cluster: None,
             keeper: None,
             carried: None,
+            uploader: None,
         }
     }
 
@@ -59,6 +64,20 @@ impl Places {
     /// machine: a TaskManager that has restarted checks each by its digest before a task reads it again.
     pub fn with_carried(self, directory: Option<PathBuf>) -> Self {
         Self { carried: directory.map(Arc::from), ..self }
+    }
+
+    /// The same for an executor whose TaskManager uploads runs on request, and accepts snapshots that name runs by their digests.
+    pub fn with_uploader(self, uploader: Uploader) -> Self {
+        Self { uploader: Some(uploader), ..self }
+    }
+
+    /// The uploader for checkpoints in this directory, if they go to the cluster's store.
+    pub fn uploader(&self, directory: &str) -> Option<&Uploader> {
+        self.uploader.as_ref().filter(|_| self.is_carried(directory))
+    }
+
+    fn is_carried(&self, path: &str) -> bool {
+        self.carried.as_ref().is_some_and(|carried| Path::new(path).starts_with(carried))
     }
 
     /// What the cluster keeps itself. Fails with `Unsupported` in a process that does not reach it.
@@ -89,7 +108,7 @@ impl Places {
         if !Path::new(path).is_absolute() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{uri}` is not an absolute path")));
         }
-        if self.carried.as_ref().is_some_and(|carried| Path::new(path).starts_with(carried)) {
+        if self.is_carried(path) {
             return Ok(Arc::new(LocalDirectory::of_copies(path)));
         }
         Ok(match self.keeper.as_ref().and_then(|keeper| AtJobManager::instead_of(keeper, path)) {

@@ -8,15 +8,14 @@ use crate::StateFileError;
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Calls `each` for those of the distinct `keys` that have a value, in no order. Loaded keys and scan cursors stay valid.
     pub fn peek(&mut self, keys: &[K], mut each: impl FnMut(&K, &V)) -> Result<(), StateFileError> {
-        let Self { table, behind, account, .. } = self;
+        let Self { table, behind, loading, account, .. } = self;
         for key in keys {
-            if let Some(value) = table.get(key) {
+            if let Some(value) = table.get(key).or_else(|| behind.smaller()?.get(key)) {
                 each(key, value);
                 continue;
             }
-            match behind {
-                Behind::Smaller(smaller, _) => smaller.get(key).into_iter().for_each(|value| each(key, value)),
-                Behind::Spilled(spilled) if spilled.gone.get(key).is_none() => {
+            match (&mut *behind, &mut *loading) {
+                (Behind::Spilled(spilled), _) if spilled.gone.get(key).is_none() => {
                     if let Some(value) = spilled.old().and_then(|old| old.table.get(key)) {
                         each(key, value);
                     } else if spilled.old().is_none_or(|old| old.gone.get(key).is_none()) {
@@ -24,11 +23,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                         spilled.runs.search.add(group, |out| key.encode(out));
                     }
                 }
-                Behind::Nothing | Behind::Larger(_) | Behind::Spilled(_) => {}
+                (_, Some(loading)) => loading.want(key, &account.home),
+                _ => {}
             }
         }
-        let Behind::Spilled(spilled) = behind else { return Ok(()) };
-        spilled.runs.fetch(&account.home.meter, &mut |key, value| {
+        let runs = match (behind, loading) {
+            (Behind::Spilled(spilled), _) => &mut spilled.runs,
+            (_, Some(loading)) => &mut loading.runs,
+            _ => return Ok(()),
+        };
+        runs.fetch(&account.home.meter, &mut |key, value| {
             each(&decode::<K, V, K>(key)?, &decode::<K, V, V>(value)?);
             Ok(())
         })

@@ -37,7 +37,18 @@ pub(crate) struct FrozenRuns {
     coming: Option<Promised>,
 }
 
+impl From<Vec<Arc<Run>>> for FrozenRuns {
+    fn from(there: Vec<Arc<Run>>) -> Self {
+        Self { there, coming: None }
+    }
+}
+
 impl FrozenRuns {
+    /// Whether they are exactly these.
+    pub(crate) fn are(&self, runs: &[Arc<Run>]) -> bool {
+        self.coming.is_none() && self.there.iter().map(Arc::as_ptr).eq(runs.iter().map(Arc::as_ptr))
+    }
+
     /// Waits for those that were still being written.
     pub(crate) fn wait(self) -> io::Result<Vec<Arc<Run>>> {
         let Self { mut there, coming } = self;
@@ -85,6 +96,11 @@ impl Runs {
     /// Adds a run that is newer than the others.
     pub(super) fn push(&mut self, run: Run) {
         self.list.push(Arc::new(run));
+    }
+
+    /// Whether all their files are on the local disk.
+    pub(super) fn are_local(&self) -> bool {
+        !self.list.iter().any(|run| run.is_under_way())
     }
 
     /// What the runs take, with the filters that merges are making.
@@ -169,17 +185,8 @@ impl Runs {
         }
         let (count, entries, home) = (runs.len(), entries_of(runs.iter().map(Arc::as_ref)), home.clone());
         let effort = effort(entries, RunSizes::of(&runs).disk_bytes);
-        let work = move |stop: &AtomicBool| {
-            let mut writer = RunWriter::new(&home, entries as u64, shape).map_err(StateFileError::Write)?;
-            let mut merged = Merged::new(&runs);
-            while let Some(entry) = merged.next()?.filter(|_| !stop.load(Ordering::Relaxed)) {
-                // Below the oldest run there is nothing to remove.
-                if entry.value.is_some() || first > 0 {
-                    writer.push(entry).map_err(StateFileError::Write)?;
-                }
-            }
-            writer.finish().map_err(StateFileError::Write)
-        };
+        // Below the oldest run there is nothing to remove.
+        let work = move |stop: &AtomicBool| merge_runs(&runs, first > 0, &home, shape, stop);
         let result = Background::start_stoppable(effort, work).map_err(StateFileError::Write)?;
         self.merges.push(Merge { first, count, filter_bytes, result });
         Ok(())
@@ -205,6 +212,25 @@ impl Runs {
         }
         Ok(())
     }
+}
+
+/// Writes the newest entry of each key that these runs have. The result is incomplete once `stop` is set.
+pub(crate) fn merge_runs(
+    runs: &[Arc<Run>],
+    keeps_tombstones: bool,
+    home: &StateHome,
+    shape: RunShape,
+    stop: &AtomicBool,
+) -> Result<Run, StateFileError> {
+    let entries = entries_of(runs.iter().map(Arc::as_ref)) as u64;
+    let mut writer = RunWriter::new(home, entries, shape).map_err(StateFileError::Write)?;
+    let mut merged = Merged::new(runs);
+    while let Some(entry) = merged.next()?.filter(|_| !stop.load(Ordering::Relaxed)) {
+        if entry.value.is_some() || keeps_tombstones {
+            writer.push(entry).map_err(StateFileError::Write)?;
+        }
+    }
+    writer.finish().map_err(StateFileError::Write)
 }
 
 /// The oldest run that is merged with all behind it, of runs with these sizes. A run joins when it has at most so many times their bytes.

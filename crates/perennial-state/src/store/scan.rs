@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use perennial_types::{Key, Record};
 
+use super::runs::Runs;
 use super::{Behind, KeyedStore, decode};
 use crate::StateFileError;
 use crate::run::{Entry, Merged};
@@ -47,10 +48,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         cursor: &mut ScanCursor,
         mut each: Visitor<'_, K, V, E>,
     ) -> Result<ControlFlow<()>, E> {
-        let spilled = match &self.behind {
-            Behind::Nothing | Behind::Larger(_) => return Ok(ControlFlow::Continue(())),
-            Behind::Smaller(smaller, _) => return smaller.visit(&mut cursor.behind, &mut each),
-            Behind::Spilled(spilled) => spilled,
+        let Behind::Spilled(spilled) = &self.behind else {
+            let smaller = self.behind.smaller();
+            if let Some(smaller) = smaller
+                && smaller.visit(&mut cursor.behind, &mut each)?.is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+            let Some(loading) = &self.loading else { return Ok(ControlFlow::Continue(())) };
+            let is_loaded = |key: &K| self.table.get(key).or_else(|| smaller?.get(key)).is_some();
+            return scan_runs(&loading.runs, &|key| is_loaded(key) || loading.gone.get(key).is_some(), cursor, each);
         };
         let is_young = |key: &K| self.table.get(key).is_some() || spilled.gone.get(key).is_some();
         let is_old =
@@ -62,14 +69,25 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         {
             return Ok(ControlFlow::Break(()));
         }
-        let runs = cursor.runs.get_or_insert_with(|| spilled.runs.merged());
-        while let Some(Entry { key, value, .. }) = runs.next()? {
-            let Some(value) = value else { continue };
-            let key = decode::<K, V, K>(key)?;
-            if !is_young(&key) && !is_old(&key) && each(&key, &decode::<K, V, V>(value)?)?.is_break() {
-                return Ok(ControlFlow::Break(()));
-            }
-        }
-        Ok(ControlFlow::Continue(()))
+        scan_runs(&spilled.runs, &|key| is_young(key) || is_old(key), cursor, each)
     }
+}
+
+/// Hands out the entries of runs, except those whose keys have something newer in memory.
+#[inline(never)]
+fn scan_runs<K: Key, V: Record, E: From<StateFileError>>(
+    runs: &Runs,
+    is_superseded: &dyn Fn(&K) -> bool,
+    cursor: &mut ScanCursor,
+    each: Visitor<'_, K, V, E>,
+) -> Result<ControlFlow<()>, E> {
+    let runs = cursor.runs.get_or_insert_with(|| runs.merged());
+    while let Some(Entry { key, value, .. }) = runs.next()? {
+        let Some(value) = value else { continue };
+        let key = decode::<K, V, K>(key)?;
+        if !is_superseded(&key) && each(&key, &decode::<K, V, V>(value)?)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
 }

@@ -89,22 +89,26 @@ pub(super) struct Spilled<K, V> {
     old_outlier_bytes: u64,
     flush: Option<Flush>,
     pub(super) runs: Runs,
-    /// Entries have left memory since the last snapshot, so the next one cannot build on it.
-    has_evicted: bool,
+    /// Changes have left memory that no snapshot has, so the next one cannot be a delta.
+    needs_base: bool,
+    /// Snapshots since the young generation began, and since the old one did.
+    young_age: u64,
+    old_age: u64,
 }
 
 impl<K: Key, V: Record> Spilled<K, V> {
-    /// What a store has had in memory is its old generation.
-    pub(super) fn new(table: KeyedTable<K, V>, means: Means<'_>) -> Self {
-        let old = Old::Kept(Generation { table, gone: KeyedTable::new() });
+    /// What a store has had in memory is its old generation. `runs` are older still.
+    pub(super) fn new(old: Generation<K, V>, runs: Runs, means: Means<'_>) -> Self {
         Self {
             gone: KeyedTable::new(),
-            old,
+            old: Old::Kept(old),
             old_owned_bytes: means.owned_bytes,
             old_outlier_bytes: means.outlier_bytes,
             flush: None,
-            runs: Runs::default(),
-            has_evicted: true,
+            runs,
+            needs_base: true,
+            young_age: 0,
+            old_age: 0,
         }
     }
 
@@ -187,7 +191,13 @@ impl<K: Key, V: Record> Spilled<K, V> {
                         break;
                     }
                     let table = std::mem::replace(young, spare.take(Patience::NONE).unwrap_or_default());
-                    self.old = Old::Kept(Generation { table, gone: std::mem::take(&mut self.gone) });
+                    let gone = std::mem::take(&mut self.gone);
+                    if table.knows_changes() {
+                        young.track_changes();
+                        self.gone.track_changes();
+                    }
+                    self.old = Old::Kept(Generation { table, gone });
+                    self.old_age = std::mem::take(&mut self.young_age);
                     self.old_owned_bytes = means.owned_bytes;
                     self.old_outlier_bytes = means.outlier_bytes;
                     self.flush = self.flush.map(|_| Flush::Old);
@@ -225,10 +235,11 @@ impl<K: Key, V: Record> Spilled<K, V> {
     #[inline(never)]
     fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
         let Old::Kept(old) = &mut self.old else { return Ok(()) };
+        self.needs_base |= !(old.table.is_in_snapshot() && old.gone.is_in_snapshot());
         old.table.forget_buckets();
         old.gone.forget_buckets();
         let old = Arc::new(std::mem::replace(old, Generation::empty()));
-        (self.old, self.has_evicted) = (Old::Evicted(Arc::clone(&old)), true);
+        self.old = Old::Evicted(Arc::clone(&old));
         let (home, shape) = (means.home.clone(), RunShape::within(for_runs, self.runs.sizes(), RunSizes::of(&[])));
         let at_once = usize::try_from(means.share / 8 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
         let bytes = old.table.len() as u64 * self.old_owned_bytes + self.old_outlier_bytes;
@@ -262,7 +273,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
             return None;
         }
         let found = match &mut self.old {
-            Old::Kept(old) => old.table.remove_entry(key),
+            Old::Kept(old) => old.table.take_entry(key).map(|(key, value, _)| (key, value)),
             Old::Evicted(old) => old.table.get(key).map(|value| (key.clone(), value.clone())),
             Old::Spare(..) => None,
         };
@@ -275,7 +286,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
     /// The young table is about to have the truth about a key.
     pub(super) fn supersede(&mut self, key: &K) {
         if let Old::Kept(old) = &mut self.old {
-            old.table.remove(key);
+            old.table.take_entry(key);
         }
     }
 
@@ -286,15 +297,22 @@ impl<K: Key, V: Record> Spilled<K, V> {
             generations.push((&mut old.table, &mut old.gone));
         }
         let knows_changes = generations.iter().all(|(table, gone)| table.knows_changes() && gone.knows_changes());
-        let is_delta = how == Freeze::Delta && knows_changes && !self.has_evicted;
+        let is_delta = how == Freeze::Delta && knows_changes && !self.needs_base;
         let how = if how == Freeze::Delta && !is_delta { Freeze::Base } else { how };
-        self.has_evicted = false;
+        self.needs_base = false;
+        self.young_age += 1;
+        self.old_age += 1;
         let mut frozen = Frozen::above_runs::<K, V>(!is_delta);
         for (table, gone) in generations {
             frozen.add(table.freeze(how), gone.freeze(how));
         }
         frozen.runs.push((None, self.runs.freeze()));
         frozen
+    }
+
+    /// The entries that the runs lack were all written during so many of the last snapshots.
+    pub(super) fn memtable_age(&self) -> u64 {
+        if matches!(self.old, Old::Kept(_)) { self.old_age } else { self.young_age }
     }
 
     /// The old table, unless the runs stand for it.

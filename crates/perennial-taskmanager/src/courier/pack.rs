@@ -14,7 +14,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::task::JoinSet;
 use tokio_util::io::ReaderStream;
 
-use super::{Courier, Parcel, is_retryable};
+use super::{Courier, Parcel, Purpose, is_retryable};
 
 /// From this size on, the bytes of a file cost more than its syncs and round trips.
 const LARGE_FILE_BYTES: u64 = 1 << 20;
@@ -184,7 +184,7 @@ impl Courier {
             let chunks = ReaderStream::with_capacity(Cursor::new(Arc::clone(&content)), CHUNK_BYTES_MAX);
             std::future::ready(Ok(Box::pin(chunks) as ArtifactBytes))
         };
-        self.put_blob(checkpoint, pack, read, jobmanagers).await?;
+        self.put_blob(Purpose::Checkpoint(checkpoint), pack, read, jobmanagers).await?;
         self.job(job, |job| job.positions.extend(&positions));
         Ok(positions)
     }

@@ -1,24 +1,29 @@
-//! Gives executors ranges of the cluster's files, so that a task begins before all its runs are on this machine.
+//! Gives executors ranges of the cluster's files, so that a task begins before all its runs are on this machine. Uploads the runs
+//! that they make in the background, so that no checkpoint waits for those.
 
+use std::ffi::OsString;
 use std::ops::Range;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use perennial_base::{boxed, next_output};
+use perennial_base::{boxed, next_output, spawn_blocking};
+use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_rpc::blob::GetBlobError;
 use perennial_rpc::blob_bytes;
-use perennial_rpc::executor::relay::{GIVEN, Question, REFUSED, decode};
-use perennial_types::{FileDigest, MISSING_STATE_HINT};
+use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
+use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-use super::Courier;
+use super::{Courier, Purpose, hash_file};
 
 /// Questions that are answered at a time. Each holds its range in memory.
 const QUESTIONS_MAX: usize = 32;
@@ -70,12 +75,49 @@ impl Drop for Relay {
 async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) -> Option<()> {
     let mut question: Question = [0; _];
     timeout(DEADLINE, stream.read_exact(&mut question)).await.ok()?.ok()?;
-    let (digest, range) = decode(&question)?;
-    let (kind, bytes) = match read(&courier, digest, range, &keepers).await {
-        Ok(bytes) => (GIVEN, bytes),
-        Err(reason) => (REFUSED, reason.into_bytes()),
+    let result = match Upload::decode(&question) {
+        None => {
+            let (digest, range) = decode(&question)?;
+            read(&courier, digest, range, &keepers).await
+        }
+        Some((upload, path_bytes)) => {
+            let mut path = vec![0; path_bytes];
+            timeout(DEADLINE, stream.read_exact(&mut path)).await.ok()?.ok()?;
+            let Ok(_permit) = courier.background_uploads.try_acquire() else {
+                return reply(stream, BUSY, &[]).await;
+            };
+            let upload = Upload { path: OsString::from_vec(path).into(), ..upload };
+            tokio::select! {
+                uploaded = upload_run(&courier, upload, &keepers) => uploaded.map_err(|reason| reason.to_string()),
+                // The executor has ended, or has stopped waiting.
+                _ = stream.read_u8() => return None,
+            }
+        }
     };
-    timeout(DEADLINE, async { stream.write_u8(kind).await.and(stream.write_all(&bytes).await) }).await.ok()?.ok()
+    match result {
+        Ok(bytes) => reply(stream, GIVEN, &bytes).await,
+        Err(reason) => reply(stream, REFUSED, reason.as_bytes()).await,
+    }
+}
+
+async fn reply(mut stream: UnixStream, kind: u8, bytes: &[u8]) -> Option<()> {
+    timeout(DEADLINE, async { stream.write_u8(kind).await.and(stream.write_all(bytes).await) }).await.ok()?.ok()
+}
+
+/// Returns the digest of the run.
+async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Result<Vec<u8>, Declined> {
+    let Upload { path, bytes, crc, lease } = upload;
+    let hashed = path.clone();
+    let (blob, found_crc) = spawn_blocking(move || hash_file(&hashed)).await.map_err(io::Error::other).flatten()?;
+    if (blob.bytes, found_crc) != (bytes, crc) {
+        return Err(Declined::Failed(format!("run {} is damaged: its checksum is wrong", path.display())));
+    }
+    let read = || async {
+        let file = tokio::fs::File::open(&path).await?;
+        Ok(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX)) as ArtifactBytes)
+    };
+    courier.put_blob(Purpose::Compaction { lease }, blob, read, keepers).await?;
+    Ok(blob.digest.as_bytes().to_vec())
 }
 
 async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {

@@ -153,6 +153,7 @@ mod tests {
                 names: Default::default(),
                 beats: true,
                 uses_relay: false,
+                shares_downloads: false,
                 reads_compact_deploy,
             };
             let [mut greeting, mut received, mut expected]: [Vec<u8>; 3] = Default::default();

@@ -17,6 +17,7 @@ use super::output::Output;
 use super::process::{Ended, Process};
 use super::{ADOPT_TIMEOUT, ExecutorEvent, KILL_TIMEOUT, ORDERS_MAX, Order, Sink, Supervisor, check};
 use crate::artifacts::Artifact;
+use crate::courier::LazyRuns;
 
 /// Shortest silence after which an executor is taken for one that stands still: it says something once a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
@@ -122,12 +123,17 @@ impl Running {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if let Some(hello) = self.hello.take() {
-                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, uses_relay, .. } = hello;
+                let lazy_runs = match (hello.uses_relay, hello.shares_downloads) {
+                    (false, _) => LazyRuns::None,
+                    (true, false) => LazyRuns::Unshared,
+                    (true, true) => LazyRuns::All,
+                };
+                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, .. } = hello;
                 (self.beats, self.unheard) = (beats, 0);
                 self.fence = self.fence.max(fence);
                 self.refused(supervisor, stale_commands).await;
                 let executions = self.ours(executions);
-                supervisor.events.tell(ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay }).await;
+                supervisor.events.tell(ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs }).await;
             }
             match self.next_wake(supervisor, &mut heartbeat).await {
                 Wake::Leave => return End::Left,

@@ -16,7 +16,7 @@ use tracing::warn;
 use super::commands::ReplyTo;
 use super::executors::{Executor, Stage};
 use super::{Event, Owner};
-use crate::courier::{Courier, Relay};
+use crate::courier::{Courier, LazyRuns, Relay};
 use crate::executor::Order;
 
 /// Commands that wait for one deployment. A leader sends a handful.
@@ -78,7 +78,7 @@ impl Carrying {
 impl Owner {
     /// JobManagers that keep and give files: the leader comes after its followers, because its disk is for the log. A member that
     /// knows no leader is probably partitioned from the others, and comes later still.
-    fn keepers(&self) -> Vec<String> {
+    pub(super) fn keepers(&self) -> Vec<String> {
         let leader = self.registrar.leader().map(|(stream, _)| stream);
         let mut peers: Vec<_> = self
             .peers
@@ -234,14 +234,14 @@ impl Owner {
         if !Courier::has_to_fetch(deploy) {
             return Some(command);
         }
-        let uses_relay =
-            self.carrying.has_relay() && self.executors.get(&job).is_some_and(|executor| executor.uses_relay);
+        let executor = self.executors.get(&job).filter(|_| self.carrying.has_relay());
+        let lazy_runs = executor.map_or(LazyRuns::None, |executor| executor.lazy_runs);
         self.update_relay();
         self.carrying.fetches += 1;
         let (number, deploy) = (self.carrying.fetches, deploy.clone());
         let (courier, keepers, events) = (self.courier.clone(), self.keepers(), self.events.clone());
         let fetching = perennial_base::spawn(async move {
-            let deploy = courier.bring_in(job, cluster, deploy, uses_relay, keepers).await.map(Box::new);
+            let deploy = courier.bring_in(job, cluster, deploy, lazy_runs, keepers).await.map(Box::new);
             events.tell(Event::BroughtIn { job, number, deploy }).await;
         });
         let (then, task) = (VecDeque::new(), AbortOnDropHandle::new(fetching));

@@ -14,6 +14,7 @@ use tracing::{error, info, warn};
 use super::commands::ReplyTo;
 use super::metrics::MeasuredExecutor;
 use super::{ExecutorEvents, Owner};
+use crate::courier::LazyRuns;
 use crate::executor::{ExecutorEvent, ExecutorFiles, ExecutorHandle, Order, Origin, Process, Supervisor, Surroundings};
 
 /// Time executors have to end when the TaskManager stops them all. Shorter than what service managers and containers
@@ -31,8 +32,8 @@ pub(super) struct Executor {
     data_port: u16,
     /// What is measured of it; none before it takes commands.
     pub(super) measured: Option<MeasuredExecutor>,
-    /// Whether it fetches runs by itself.
-    pub(super) uses_relay: bool,
+    /// Which runs it fetches by itself.
+    pub(super) lazy_runs: LazyRuns,
     /// Whether this process has started it and has not given it tasks yet.
     pub(super) is_standby: bool,
 }
@@ -82,7 +83,7 @@ impl Owner {
                 stage: Stage::Starting { waiting },
                 data_port,
                 measured: None,
-                uses_relay: false,
+                lazy_runs: LazyRuns::None,
                 is_standby: true,
             },
         );
@@ -172,7 +173,7 @@ impl Owner {
                     stage: Stage::Adopting,
                     data_port: 0,
                     measured: None,
-                    uses_relay: false,
+                    lazy_runs: LazyRuns::None,
                     is_standby: false,
                 },
             );
@@ -186,10 +187,10 @@ impl Owner {
 
     pub(super) fn executor(&mut self, job: JobId, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay } => {
+            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs } => {
                 if let Some(executor) = self.executors.get_mut(&job) {
                     executor.measured = Some(MeasuredExecutor::new(pid, names));
-                    executor.uses_relay = uses_relay;
+                    executor.lazy_runs = lazy_runs;
                 }
                 self.ready(job, data_port, executions);
             }
@@ -245,6 +246,7 @@ impl Owner {
         };
         self.fitness.succeeded();
         self.ledger.executor_ready(job, data_address.clone());
+        self.update_pulse();
         for reply in waiting {
             self.answer(reply, Ok(CommandDone::ExecutorReady { data_address: data_address.clone() }));
         }
@@ -306,6 +308,7 @@ impl Owner {
         self.carry_no_more(job);
         self.fail_tickets(job, &error.to_string());
         let Some(executor) = self.executors.remove(&job) else { return };
+        self.update_pulse();
         match executor.stage {
             Stage::Starting { waiting } => {
                 for reply in waiting {

@@ -64,6 +64,7 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
             names: JobNames::default(),
             beats: false,
             uses_relay: false,
+            shares_downloads: false,
             reads_compact_deploy: false,
         };
         let say = |stream: &mut UnixStream, message| _ = write_from_executor(stream, &message);

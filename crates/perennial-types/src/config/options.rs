@@ -130,6 +130,9 @@ options! {
         "Interval between heartbeats of TaskManagers and JobManagers.";
     HEARTBEAT_TIMEOUT: Duration = "heartbeat.timeout", "5 s",
         "Time without a heartbeat after which a process is considered lost.";
+    SUSPICION_TIMEOUT: Option<Duration> = "resourcemanager.suspicion-timeout", "",
+        "Silence of a TaskManager at a majority of JobManagers after which jobs with checkpoints move their tasks \
+         from there to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
         "Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there \
          with it. 0 allows any time. A job may have its own value.";

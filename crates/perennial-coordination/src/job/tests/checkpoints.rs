@@ -311,3 +311,38 @@ fn a_region_that_a_new_leader_restarts_starts_from_the_newest_checkpoint() {
     assert_eq!(f.recorded(IntentKind::Placement, 60), ["b@60: start"]);
     assert_eq!(f.ready("b"), ["b@60: deploy #4 from 7"]);
 }
+
+/// A job whose first checkpoint is complete, and whose TaskManager `a` is being drained.
+fn draining() -> Fixture {
+    let mut f = Fixture::completing(Joined);
+    f.completed(1, 31);
+    let drained = f.apply(Event::TaskManagerDrained { taskmanager: tm("a") });
+    assert_eq!(
+        drained,
+        ["timer Drain", "reserve 2", "timer Checkpoint"],
+        "the next checkpoint does not wait for its time"
+    );
+    f
+}
+
+#[test]
+fn tasks_leave_a_drained_taskmanager_after_one_more_checkpoint() {
+    let mut f = draining();
+    f.recorded(IntentKind::ReserveCheckpoint(CheckpointId(2)), 32);
+    f.acked("a", 0, 2);
+    f.acked("b", 1, 2);
+    f.written(2);
+    assert_eq!(f.job.status(), JobStatus::Running);
+    assert_eq!(f.completed(2, 33)[2..], ["a@33: stop", "release a", "record RESTARTING", "b@33: cancel #0"]);
+}
+
+#[test]
+fn a_drain_without_its_checkpoint_is_still_a_move() {
+    let lost = Event::ExecutorLost { taskmanager: tm("a"), cause: "shut down".to_owned(), own_doing: false };
+    for event in [Event::TimerFired(Timer::Drain(1)), lost, Event::TaskManagerDetached { taskmanager: tm("a") }] {
+        let mut f = draining();
+        assert!(f.apply(event).contains(&"release a".to_owned()));
+        assert_eq!(f.job.status(), JobStatus::Restarting);
+        assert_eq!(f.job.exceptions_since(0).memory, Default::default(), "no restart attempt is used");
+    }
+}

@@ -215,6 +215,7 @@ pub(super) fn text(effect: &Effect) -> String {
         Effect::CopyCheckpoint { savepoint, of } => format!("copy {} as {}", of.checkpoint(), savepoint.checkpoint),
         Effect::SetTimer(Timer::Checkpoint(_), _) => "timer Checkpoint".to_owned(),
         Effect::SetTimer(Timer::Restart(_), after) => format!("timer Restart {} ms", after.as_millis()),
+        Effect::SetTimer(Timer::Drain(_), _) => "timer Drain".to_owned(),
         Effect::SetTimer(Timer::Rescale(_), _) => "timer Rescale".to_owned(),
         Effect::SetTimer(Timer::Slots(_), _) => "timer Slots".to_owned(),
         Effect::SetTimer(Timer::Reconciliation, _) => "timer Reconciliation".to_owned(),

@@ -1,6 +1,7 @@
 //! Any events in any order: what must hold after each.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use perennial_types::{CheckpointId, Declined, ExecutionState, JobStatus, TaskSnapshot};
 use proptest::prelude::*;
@@ -62,6 +63,10 @@ fn event(shape: Shape) -> impl Strategy<Value = Event> {
         }),
         1 => name().prop_map(|taskmanager| Event::TaskManagerLost { taskmanager, reason: "silent".to_owned() }),
         1 => name().prop_map(|taskmanager| Event::TaskManagerDrained { taskmanager }),
+        1 => Just(Event::SlotsReclaimed),
+        1 => (0u32..3).prop_map(|wait| Event::TimerFired(Timer::Drain(wait))),
+        1 => name().prop_map(|taskmanager| Event::TaskManagerSuspected { taskmanager, silence: Duration::from_millis(400) }),
+        1 => name().prop_map(|taskmanager| Event::TaskManagerAbsent { taskmanager, data_address: "x:1".to_owned() }),
         1 => name().prop_map(|taskmanager| Event::TaskManagerDetached { taskmanager }),
         1 => (name(), liveness).prop_map(|(taskmanager, liveness)| {
             Event::Probed { taskmanager, data_address: "x:1".to_owned(), liveness }

@@ -152,3 +152,40 @@ fn tasks_of_a_drained_taskmanager_go_elsewhere_without_asking_the_strategy() {
     assert_eq!(f.job.exceptions()[0].root.kind, ExceptionKind::TaskManagerDrained);
     assert_eq!(f.job.exceptions_since(0).memory, RestartMemory::default(), "no restart is counted");
 }
+
+#[test]
+fn tasks_leave_a_suspected_taskmanager_without_asking_the_strategy() {
+    let mut f = Fixture::running(Joined, RestartStrategy::new(Policy::Never, RestartMemory::default(), 1));
+    let suspected =
+        Event::TaskManagerSuspected { taskmanager: tm("a"), silence: std::time::Duration::from_millis(400) };
+    assert_eq!(f.apply(suspected), ["release a", "record RESTARTING", "b@20: cancel #0"]);
+    assert_eq!(f.here("a", Some(&[(0, ExecutionState::Running)])), ["a@20: stop"], "its tasks have moved");
+}
+
+#[test]
+fn a_new_leader_does_not_wait_for_a_taskmanager_whose_executor_is_gone() {
+    let mut f = Fixture::recovered(Joined, JobStatus::Running, &[]);
+    let absent = |name| Event::TaskManagerAbsent { taskmanager: tm(name), data_address: "x:1".to_owned() };
+    f.here("b", Some(&[(1, ExecutionState::Running)]));
+    assert!(f.apply(absent("b")).is_empty(), "it has registered");
+    assert_eq!(f.apply(absent("a")).len(), 1, "it is probed");
+    assert!(f.probed("a", Liveness::Alive).is_empty(), "its process may be restarting");
+    assert_eq!(f.probed("a", Liveness::Gone)[..2], ["release a", "record RESTARTING"]);
+}
+
+#[test]
+fn a_waiting_job_releases_its_idle_slots_when_they_are_reclaimed() {
+    let mut f = Fixture::running(Joined, losses_only());
+    assert!(f.apply(Event::SlotsReclaimed).is_empty(), "its tasks use them");
+    f.lose("a");
+    assert_eq!(f.report("b", 1, ExecutionState::Canceled), ["want 1", "timer Slots"]);
+    assert_eq!(f.job.idle_slots(), Some(1));
+    let released = f.apply(Event::SlotsReclaimed);
+    assert_eq!(
+        (released.len(), released[0].as_str(), released[2].as_str()),
+        (3, "want 2", "b@20: stop"),
+        "{released:?}"
+    );
+    assert_eq!(f.job.idle_slots(), Some(0));
+    assert_eq!(f.apply(Event::SlotsGranted(vec![at("c", 0), at("c", 1)])), ["place c c"]);
+}

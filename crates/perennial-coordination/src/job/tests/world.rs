@@ -355,7 +355,7 @@ impl World {
             Effect::SetTimer(Timer::Reconciliation, _) => self.reconciles = true,
             Effect::SetTimer(Timer::Slots(wait), _) => self.slot_wait = Some(wait),
             Effect::SetTimer(Timer::Checkpoint(timer), _) => self.timers.push_back(Timer::Checkpoint(timer)),
-            Effect::SetTimer(timer @ Timer::Rescale(_), _) => self.timers.push_back(timer),
+            Effect::SetTimer(timer @ (Timer::Rescale(_) | Timer::Drain(_)), _) => self.timers.push_back(timer),
             Effect::WriteMetadata { snapshot, vertices, .. } => self.writes.push_back((snapshot, vertices, None)),
             Effect::CopyCheckpoint { savepoint, of } => {
                 self.writes.push_back((savepoint, of.metadata.vertices.clone(), Some(of.checkpoint())));

@@ -19,6 +19,9 @@ use crate::blobs::tests::{blob, metadata};
 
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long the store keeps a run that was uploaded ahead of its checkpoint. Some checkpoints come later than that.
+const RUN_LEASE: Duration = Duration::from_secs(5);
+
 /// What state files begin with.
 pub(super) const STATE_MAGIC: &[u8] = b"state";
 
@@ -65,19 +68,29 @@ pub(super) struct Job {
 }
 
 impl World {
-    /// Runs one job after the other, each from a savepoint of its predecessor.
+    /// Runs one job after the other, each from a savepoint of its predecessor. Restored tasks inherit the files that they start from,
+    /// and at first have no local copy to upload again.
     pub(super) async fn run_jobs(&self) {
         let mut job = self.submit(None);
-        let mut files = Vec::new();
+        let (mut files, mut remote) = (Vec::new(), Vec::new());
         while !self.is_healing() {
             self.random.sleep_ms(0..7000).await;
             if !self.random.one_in(4) {
+                if self.random.one_in(4) {
+                    files = self.restored_files(job);
+                    remote.clone_from(&files);
+                    self.note("restarted", job);
+                }
                 files.retain(|_| !self.random.one_in(3));
+                remote.retain(|_| !self.random.one_in(3));
                 files.push(self.new_file());
-                self.snapshot(job, SnapshotKind::Checkpoint, files.clone()).await;
+                if self.random.one_in(3) {
+                    files.extend(self.upload_run().await);
+                }
+                self.snapshot(job, SnapshotKind::Checkpoint, files.clone(), &remote).await;
                 continue;
             }
-            let Some(savepoint) = self.snapshot(job, SnapshotKind::Savepoint, vec![self.new_file()]).await else {
+            let Some(savepoint) = self.snapshot(job, SnapshotKind::Savepoint, vec![self.new_file()], &[]).await else {
                 continue;
             };
             let owner = job;
@@ -86,7 +99,8 @@ impl World {
                 self.commit(|state| state.job(job).status = JobStatus::Canceled);
                 self.discard_checkpoints(job);
                 job = self.submit(Some(Arc::clone(&savepoint)));
-                files.clear();
+                files = self.restored_files(job);
+                remote.clone_from(&files);
                 self.note("upgraded", &savepoint.entry.location);
             }
             if self.random.one_in(2) {
@@ -94,6 +108,24 @@ impl World {
                 self.commit(|state| state.job(owner).snapshots.retain(|other| !Arc::ptr_eq(other, &savepoint)));
             }
         }
+    }
+
+    /// The state files of the snapshot from which a job restarts.
+    fn restored_files(&self, job: JobId) -> Vec<File> {
+        let Some(Job { head, snapshots, .. }) = self.state().jobs.get(&job).cloned() else { return Vec::new() };
+        let origin = head.restored.map(|restored| restored.checkpoint);
+        let newest = snapshots.iter().rfind(|it| !it.entry.kind.is_savepoint() || Some(it.entry.id) == origin);
+        newest.iter().flat_map(|it| &it.files).filter(|file| file.content.starts_with(STATE_MAGIC)).cloned().collect()
+    }
+
+    /// Uploads the result of a compaction, while no checkpoint is in progress.
+    async fn upload_run(&self) -> Option<File> {
+        let (run, via) =
+            (self.new_file(), self.random.pick(self.members().into_iter().filter(|node| node.is_reachable()))?);
+        let put = via.run(via.handle.put(run.blob, RUN_LEASE, PutScope::Replicated, run.stream()));
+        tokio::time::timeout(CHECKPOINT_TIMEOUT, put).await.ok()??.ok()?;
+        self.random.sleep_ms(0..7000).await;
+        Some(run)
     }
 
     /// Some files are large enough for block checksums.
@@ -123,7 +155,13 @@ impl World {
         });
     }
 
-    async fn snapshot(&self, job: JobId, kind: SnapshotKind, state_files: Vec<File>) -> Option<Arc<Snapshot>> {
+    async fn snapshot(
+        &self,
+        job: JobId,
+        kind: SnapshotKind,
+        state_files: Vec<File>,
+        remote: &[File],
+    ) -> Option<Arc<Snapshot>> {
         let leader = self.leader()?;
         let id = CheckpointId(self.state().index);
         let encoded = metadata(id, state_files.iter().map(|file| (Some(file.blob.digest), file.blob.bytes)));
@@ -148,7 +186,8 @@ impl World {
             state.job(job).head.in_flight.push(reserved);
             state.job(job).pending = files.clone();
         });
-        let stored = tokio::time::timeout(CHECKPOINT_TIMEOUT, self.store(&leader, &state_files, external)).await;
+        let stored =
+            tokio::time::timeout(CHECKPOINT_TIMEOUT, self.store(&leader, &state_files, remote, external)).await;
         self.commit(|state| {
             state.job(job).head.in_flight.clear();
             state.job(job).pending.clear();
@@ -166,11 +205,11 @@ impl World {
         Some(snapshot)
     }
 
-    async fn store(&self, leader: &Node, files: &[File], metadata: Option<File>) -> Option<()> {
+    async fn store(&self, leader: &Node, files: &[File], remote: &[File], metadata: Option<File>) -> Option<()> {
         let blobs: Vec<Blob> = files.iter().map(|file| file.blob).collect();
         let via = self.random.pick(self.members().into_iter().filter(|node| node.is_reachable()))?;
         let stored = via.run(via.handle.claim(blobs.clone(), Duration::ZERO, PutScope::Replicated)).await?.ok()?;
-        for (file, _) in files.iter().zip(stored).filter(|(_, is_stored)| !is_stored) {
+        for (file, _) in files.iter().zip(stored).filter(|(file, is_stored)| !is_stored && !remote.contains(file)) {
             via.run(via.handle.put(file.blob, Duration::ZERO, PutScope::Replicated, file.stream())).await?.ok()?;
         }
         // Other tasks take longer.

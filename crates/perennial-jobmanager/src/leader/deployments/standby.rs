@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use perennial_base::unix_ms;
+use perennial_coordination::slot::Priority;
 use perennial_meta::ReadError;
 use perennial_rpc::taskmanager::Action;
 use perennial_types::config::options;
@@ -77,7 +79,7 @@ impl Standby {
         let missing = version.graph().slots_needed().saturating_sub(held);
         if missing > 0 && self.offer.is_none() {
             let (sender, offer) = watch::channel(Offer::default());
-            leader.resources.request(job, missing, sender).await;
+            leader.resources.request(job, missing, Priority { since_ms: unix_ms(), idle_slots: None }, sender).await;
             self.offer = Some(offer);
         }
         let granted = self.offer.as_ref().map(|offer| offer.borrow().granted.clone()).unwrap_or_default();

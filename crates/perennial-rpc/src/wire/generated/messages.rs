@@ -369,6 +369,24 @@ pub struct ProgressReport {
     pub tasks: ::prost::alloc::vec::Vec<TaskProgress>,
     #[prost(message, optional, tag = "2")]
     pub group_watermark: ::core::option::Option<GroupWatermark>,
+    #[prost(message, optional, tag = "3")]
+    pub pulse: ::core::option::Option<Pulse>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pulse {
+    #[prost(string, tag = "1")]
+    pub taskmanager: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub has_executors: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub executors: ::prost::alloc::vec::Vec<ExecutorPort>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecutorPort {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub job: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub data_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupWatermark {
@@ -523,10 +541,19 @@ pub struct ThreadState {
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobManagerHeartbeat {
     #[prost(message, optional, tag = "1")]
     pub group_watermark: ::core::option::Option<GroupWatermark>,
+    #[prost(message, repeated, tag = "2")]
+    pub programs: ::prost::alloc::vec::Vec<Program>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Program {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub artifact: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub size: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leadership {
@@ -898,6 +925,8 @@ pub struct ExecutorHello {
     pub uses_relay: bool,
     #[prost(bool, tag = "11")]
     pub reads_compact_deploy: bool,
+    #[prost(bool, tag = "12")]
+    pub shares_downloads: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobNames {

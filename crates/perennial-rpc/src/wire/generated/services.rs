@@ -1516,6 +1516,8 @@ pub struct Attendant {
     pub taskmanager: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub silence_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub pulse_silence_ms: u64,
 }
 pub mod attendance_client {
     use super::*;

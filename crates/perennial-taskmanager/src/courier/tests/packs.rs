@@ -79,7 +79,9 @@ impl Scene {
         self.store.asked();
         let tasks = reports.iter().flat_map(|report| deployment(report).tasks).collect();
         let deploy = Deploy { tasks, ..deployment(&reports[0]) };
-        for task in courier.bring_in(JOB, CLUSTER, deploy, true, self.jobmanagers.clone()).await.unwrap().tasks {
+        for task in
+            courier.bring_in(JOB, CLUSTER, deploy, LazyRuns::Unshared, self.jobmanagers.clone()).await.unwrap().tasks
+        {
             for (path, file) in &task.restore.unwrap().operators[0].keyed {
                 assert!(fs::read(path).unwrap() == bytes_of(&file.name, file.bytes as usize), "{path}");
             }
@@ -181,7 +183,10 @@ async fn wrong_bytes_of_a_pack_are_downloaded_from_another_jobmanager() {
     assert_eq!(scene.restore_elsewhere(&reports).await, 1);
 
     let empty = Scene::new().await;
-    let lost = empty.courier.bring_in(JOB, CLUSTER, deployment(&reports[0]), true, empty.jobmanagers.clone()).await;
+    let lost = empty
+        .courier
+        .bring_in(JOB, CLUSTER, deployment(&reports[0]), LazyRuns::Unshared, empty.jobmanagers.clone())
+        .await;
     assert!(lost.unwrap_err().ends_with(MISSING_STATE_HINT));
 }
 
@@ -217,8 +222,15 @@ async fn a_batch_waits_only_for_subtasks_that_may_add_files_to_its_checkpoint() 
     ];
     for (checkpoint, (other, waits)) in (1..).map(CheckpointId).zip(steps) {
         batches.begin(checkpoint, &running);
-        let file =
-            Parcel { path: PathBuf::new(), name: String::new(), bytes: 1, crc: 0, checkpoint, unsent: Arc::default() };
+        let file = Parcel {
+            path: PathBuf::new(),
+            name: String::new(),
+            bytes: 1,
+            crc: 0,
+            stored_as: None,
+            checkpoint,
+            unsent: Arc::default(),
+        };
         let batch = batches.join(checkpoint, attempt(0), vec![(digest_of_bytes(b""), file)]).unwrap();
         batches.begin(checkpoint, &running);
         other(&mut batches, checkpoint);

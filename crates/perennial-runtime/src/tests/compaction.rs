@@ -1,0 +1,349 @@
+//! Large state in the cluster's store: checkpoints stay small, and restores are lazy and complete.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use perennial_state::{ClusterFiles, KeyedStore, Places, StateHome};
+use perennial_types::{
+    CheckpointId, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
+    OperatorRestore, SnapshotKind, StateFile, VertexId, key_group,
+};
+use tempfile::TempDir;
+
+use super::PATIENCE;
+use crate::lineage::Lineage;
+use crate::upload::{SnapshotOf, Taken, upload};
+use crate::{ChainEvent, OperatorState, Restored, SnapshotWriter, StateContext, Sweeping, TaskError};
+
+const VALUE_BYTES: usize = 200;
+const UNLIMITED: u64 = u64::MAX;
+
+/// The cluster's store. Downloads of whole runs can be held back; lookups and indexes always pass.
+#[derive(Clone, Default)]
+struct Store {
+    files: Arc<Mutex<HashMap<FileDigest, Vec<u8>>>>,
+    holds_downloads: Arc<(Mutex<bool>, Condvar)>,
+}
+
+impl Store {
+    fn add(&self, path: &Path) -> io::Result<FileDigest> {
+        let (bytes, mut hasher) = (fs::read(path)?, DefaultHasher::new());
+        bytes.hash(&mut hasher);
+        let digest = FileDigest::from_bytes([hasher.finish().to_le_bytes(); 4].as_flattened().try_into().unwrap());
+        self.files.lock().unwrap().insert(digest, bytes);
+        Ok(digest)
+    }
+
+    fn hold_downloads(&self, hold: bool) {
+        *self.holds_downloads.0.lock().unwrap() = hold;
+        self.holds_downloads.1.notify_all();
+    }
+}
+
+impl ClusterFiles for Store {
+    fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        let Range { start, end } = range.unwrap();
+        if start == 0 && end >= 256 << 10 && self.files.lock().unwrap()[&digest].starts_with(b"PRNR") {
+            let (held, changed) = &*self.holds_downloads;
+            drop(changed.wait_while(held.lock().unwrap(), |held| *held).unwrap());
+        }
+        Ok(self.files.lock().unwrap()[&digest][start as usize..end as usize].to_vec())
+    }
+
+    fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {
+        unreachable!("a task reads no metadata")
+    }
+
+    fn put(&self, _bytes: Vec<u8>) -> io::Result<FileDigest> {
+        unreachable!("a task uploads through its uploader")
+    }
+}
+
+struct Subtask {
+    of: SnapshotOf,
+    context: StateContext,
+    table: KeyedStore<u64, String>,
+    lineage: Arc<Lineage>,
+}
+
+/// The subtasks of one operator, their TaskManager's part in a checkpoint, and what their state should be.
+struct Job {
+    store: Store,
+    directory: TempDir,
+    subtasks: Vec<Subtask>,
+    model: BTreeMap<u64, String>,
+    checkpoint: u64,
+    /// The files of the last checkpoint.
+    files: Vec<StateFile>,
+}
+
+fn max_parallelism() -> MaxParallelism {
+    MaxParallelism::new(128).unwrap()
+}
+
+impl Job {
+    fn new(budget: u64) -> Self {
+        let (store, directory) = (Store::default(), TempDir::new().unwrap());
+        let (subtasks, model, files) = Default::default();
+        let mut job = Self { store, directory, subtasks, model, checkpoint: 0, files };
+        job.restore(1, budget);
+        job
+    }
+
+    fn places(&self) -> Places {
+        let store = self.store.clone();
+        let places = Places::default().with_carried(Some(self.directory.path().to_owned()));
+        places.with_cluster(self.store.clone()).with_uploader(Arc::new(move |path, _, _| store.add(path)))
+    }
+
+    /// Starts again from the last checkpoint, on a machine that has none of its files.
+    fn restore(&mut self, parallelism: u32, budget: u64) {
+        self.subtasks.clear();
+        self.directory = TempDir::new().unwrap();
+        let directory = StateHome::alone(budget).directory;
+        for subtask in 0..parallelism {
+            let groups = KeyGroupRange::of_subtask(subtask, max_parallelism(), parallelism);
+            let home = StateHome { groups, directory: Arc::clone(&directory), ..StateHome::alone(budget) };
+            let mut context = StateContext { home, ..StateContext::fresh(OperatorId::of_uid("count"), "count") };
+            let overlaps = |file: &&StateFile| {
+                file.key_groups.is_some_and(|own| own.first <= groups.last && groups.first <= own.last)
+            };
+            let keyed =
+                self.files.iter().filter(overlaps).map(|file| (file.location("cluster:/job/chk"), file.clone()));
+            let restore = OperatorRestore {
+                operator: context.info.id,
+                taken: None,
+                keyed: keyed.collect(),
+                list: Vec::new(),
+                union_list: Arc::default(),
+                broadcast: None,
+            };
+            let state = OperatorState::open(&self.places(), &restore, CheckpointId(self.checkpoint), groups);
+            context.restored = Restored::From(state.unwrap());
+            let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: 0 };
+            let of = SnapshotOf {
+                job: JobId::from_bytes([2; 16]),
+                attempt,
+                parallelism,
+                max_parallelism: max_parallelism(),
+            };
+            let table = context.take_store("state").unwrap();
+            self.subtasks.push(Subtask { of, context, table, lineage: Arc::default() });
+        }
+    }
+
+    fn table(&mut self, key: u64) -> &mut KeyedStore<u64, String> {
+        let group = key_group(key.key_hash(), max_parallelism());
+        &mut self.subtasks.iter_mut().find(|it| it.context.home.groups.contains(group)).unwrap().table
+    }
+
+    fn load(&mut self, key: u64) -> &mut KeyedStore<u64, String> {
+        let expected = self.model.get(&key).cloned();
+        let table = self.table(key);
+        table.load(&key).unwrap();
+        assert_eq!(table.get(&key), expected.as_ref(), "key {key}");
+        table
+    }
+
+    fn write(&mut self, keys: Range<u64>) {
+        for key in keys {
+            let value = format!("{key} {} ", self.checkpoint).chars().cycle().take(VALUE_BYTES).collect::<String>();
+            *self.load(key).get_or_insert_with(&key, String::new) = value.clone();
+            self.model.insert(key, value);
+        }
+    }
+
+    fn remove(&mut self, keys: Range<u64>) {
+        for key in keys {
+            self.load(key).remove(&key);
+            self.model.remove(&key);
+        }
+    }
+
+    /// Sets or removes keys without reading them.
+    fn set(&mut self, keys: Range<u64>, value: Option<&str>) {
+        for key in keys {
+            self.table(key).set(key, value.map(str::to_owned)).unwrap();
+            self.model.remove(&key);
+            self.model.extend(value.map(|value| (key, value.to_owned())));
+        }
+    }
+
+    /// Takes a checkpoint, and returns the bytes that it had to wait for.
+    fn checkpoint(&mut self, kind: SnapshotKind) -> u64 {
+        self.checkpoint += 1;
+        let (places, mut bytes) = (self.places(), 0);
+        let directory = format!("{}/chk-{}", self.directory.path().display(), self.checkpoint);
+        self.files.clear();
+        for Subtask { of, context, table, lineage } in &mut self.subtasks {
+            let (freeze, link) = lineage.link(kind);
+            let mut writer = SnapshotWriter::frozen_for(CheckpointId(self.checkpoint), kind, freeze);
+            ChainEvent::Snapshot(&mut writer).keyed(context, "state", table).unwrap();
+            while table.is_swept() {
+                ChainEvent::Sweep(&mut Sweeping::new(Instant::now())).keyed(context, "state", table).unwrap();
+            }
+            let taken = Taken { of: *of, writer, link, align: Duration::ZERO, sync: Duration::ZERO };
+            let mut snapshot = upload(&places, taken, &directory).unwrap();
+            ChainEvent::Completed(CheckpointId(self.checkpoint)).keyed(context, "state", table).unwrap();
+            bytes += snapshot.bytes;
+            for mut file in snapshot.operators.remove(0).keyed {
+                let path = file.location(&directory);
+                file.digest = file.digest.or_else(|| Some(self.store.add(Path::new(&path)).unwrap()));
+                self.files.push(file);
+            }
+        }
+        bytes
+    }
+
+    /// Takes checkpoints until the condition holds, and returns the bytes of the largest.
+    fn checkpoint_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> u64 {
+        let (begun, mut largest) = (Instant::now(), 0);
+        while !holds(self) {
+            assert!(begun.elapsed() < PATIENCE, "{what}: {:?}", self.files);
+            largest = largest.max(self.checkpoint(SnapshotKind::Checkpoint));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        largest
+    }
+
+    fn bytes(&self, of_runs: bool) -> u64 {
+        self.files.iter().filter(|file| file.is_run() == of_runs).map(|file| file.bytes).sum()
+    }
+
+    fn compact(&mut self) -> u64 {
+        self.checkpoint_until("the files become runs", |job| job.bytes(false) < 100_000)
+    }
+
+    fn is_loaded(&self) -> bool {
+        self.subtasks.iter().all(|subtask| subtask.table.unspilled().is_some())
+    }
+
+    fn verify(&self) {
+        let mut found = BTreeMap::new();
+        for Subtask { table, .. } in &self.subtasks {
+            let each = |key: &u64, value: &String| {
+                assert!(found.insert(*key, value.clone()).is_none(), "key {key} comes once");
+                Ok::<_, TaskError>(())
+            };
+            table.scan(each).unwrap();
+        }
+        let keys = found.keys().chain(self.model.keys());
+        let wrong: Vec<&u64> = keys.filter(|key| found.get(key) != self.model.get(key)).take(5).collect();
+        assert_eq!(wrong, [&0; 0], "after checkpoint {}", self.checkpoint);
+    }
+}
+
+#[test]
+fn no_checkpoint_writes_all_of_a_large_state_again_even_while_its_table_grows() {
+    let mut job = Job::new(UNLIMITED);
+    job.write(0..20_000);
+    assert!(job.checkpoint(SnapshotKind::Checkpoint) > 4_000_000);
+    assert!(job.compact() < 10_000);
+    for first in (20_000..70_000).step_by(1000) {
+        job.write(first..first + 1000);
+        job.remove(first - 20_000..first - 19_990);
+        assert!(job.checkpoint(SnapshotKind::Checkpoint) < 500_000, "with {first} keys");
+    }
+    job.checkpoint_until("the files are few", |job| job.files.len() < 20);
+    job.restore(1, UNLIMITED);
+    job.verify();
+}
+
+#[test]
+fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_downloaded() {
+    let mut job = Job::new(UNLIMITED);
+    job.write(0..20_000);
+    job.checkpoint(SnapshotKind::Checkpoint);
+    job.compact();
+    job.store.hold_downloads(true);
+    for (round, parallelism) in (0..).zip([1, 3, 2]) {
+        job.restore(parallelism, UNLIMITED);
+        job.write(round * 100..round * 100 + 50);
+        job.remove(5000 + round * 10..5020 + round * 10);
+        job.set(6000 + round..6010, None);
+        assert!(job.checkpoint(SnapshotKind::Checkpoint) < 100_000);
+        assert!(!job.is_loaded());
+    }
+    job.store.hold_downloads(false);
+    assert!(job.checkpoint_until("the state is in memory", Job::is_loaded) < 100_000);
+    job.verify();
+    job.restore(1, UNLIMITED);
+    job.verify();
+}
+
+#[test]
+fn the_runs_of_a_state_that_has_shrunk_are_freed() {
+    let mut job = Job::new(UNLIMITED);
+    job.write(0..20_000);
+    job.checkpoint(SnapshotKind::Checkpoint);
+    job.compact();
+    for first in (0..19_000).step_by(1000) {
+        job.remove(first..first + 1000);
+        job.checkpoint(SnapshotKind::Checkpoint);
+    }
+    job.checkpoint_until("garbage is collected", |job| job.bytes(true) < 1 << 20);
+    job.restore(1, UNLIMITED);
+    job.verify();
+}
+
+#[test]
+fn the_checkpoints_of_a_spilled_state_stay_small_across_evictions() {
+    let mut job = Job::new(4 << 20);
+    job.write(0..30_000);
+    job.checkpoint(SnapshotKind::Checkpoint);
+    assert!(job.subtasks[0].table.has_spilled());
+    for first in (30_000..60_000).step_by(200) {
+        job.write(first..first + 200);
+        assert!(job.checkpoint(SnapshotKind::Checkpoint) < 600_000, "with {first} keys");
+    }
+    let live = (job.model.len() * VALUE_BYTES) as u64;
+    job.checkpoint_until("flushed runs are dropped", |job| job.bytes(true) + job.bytes(false) < live / 2 * 3);
+    job.restore(2, 4 << 20);
+    job.verify();
+}
+
+/// Set `PERENNIAL_COMPACTION_SEEDS` for a longer run.
+#[test]
+fn random_changes_checkpoints_and_restores_keep_the_state() {
+    let seeds = std::env::var("PERENNIAL_COMPACTION_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    for seed in 0..seeds {
+        let mut draws = 0_u64;
+        let mut below = |limit: u64| {
+            let mut hasher = DefaultHasher::new();
+            draws += 1;
+            (seed, draws).hash(&mut hasher);
+            hasher.finish() % limit
+        };
+        println!("seed {seed}");
+        let budgets = [UNLIMITED, UNLIMITED, 8 << 20, 2 << 20];
+        let mut job = Job::new(budgets[seed % 4]);
+        job.write(0..16_000);
+        for _ in 0..120 {
+            for _ in 0..below(4) {
+                let (first, most) = (below(24_000), if below(30) == 0 { 8000 } else { 400 });
+                let keys = first..first + below(most);
+                match below(8) {
+                    0 | 1 => job.remove(keys),
+                    2 => job.set(keys, None),
+                    3 => job.set(keys, Some("set")),
+                    _ => job.write(keys),
+                }
+            }
+            job.checkpoint(if below(60) == 0 { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint });
+            match below(24) {
+                0 => job.restore(1 + below(3) as u32, budgets[below(4) as usize]),
+                1 => job.restore(1, budgets[seed % 4]),
+                2 => job.verify(),
+                // Gives the background work time to finish.
+                _ => std::thread::sleep(Duration::from_millis(below(8))),
+            }
+        }
+        job.restore(2, UNLIMITED);
+        job.verify();
+    }
+}
