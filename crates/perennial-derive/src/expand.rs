@@ -46,10 +46,20 @@ pub(crate) fn key(input: &DeriveInput) -> Result<TokenStream> {
             return Err(Error::new(data.union_token.span, "`Key` cannot be derived for unions; use an enum"));
         }
     };
+    let fields: Vec<&syn::Field> = match &input.data {
+        Data::Struct(data) => data.fields.iter().collect(),
+        Data::Enum(data) => data.variants.iter().flat_map(|variant| &variant.fields).collect(),
+        Data::Union(_) => Vec::new(),
+    };
+    let (private, types) = (private(), fields.into_iter().map(|field| &field.ty));
     let body = quote! {
         #[inline]
         fn key_hash(&self) -> u32 {
             #body
+        }
+
+        fn has_unique_encoding() -> bool {
+            [#(<#types as #private::Key>::has_unique_encoding()),*].into_iter().all(|is_unique: bool| is_unique)
         }
     };
     Ok(implement(input, &format_ident!("Key"), body))

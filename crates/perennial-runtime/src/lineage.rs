@@ -25,7 +25,7 @@ const BYTES_FOR_A_FILE: u64 = 16 << 20;
 /// A smaller state is written again faster than it is compacted.
 const COMPACTED_BYTES_MIN: u64 = 1 << 20;
 
-/// If one delta has this part of the state, a new base costs little more than the deltas do, and less than their compaction.
+/// If one delta replaces this part of the state, a new base costs little more than the deltas do, and less than their compaction.
 const HOT_PART: u64 = 8;
 
 /// Files become a run when there are so many, or when they have so many bytes. A restore decodes them before its task starts.
@@ -57,6 +57,11 @@ struct Files {
     is_broken: bool,
     /// Whether the last snapshot went to a storage in which files can be compacted.
     can_compact: bool,
+    /// Whether the last snapshot was a base, and how many entries the state had then.
+    was_base: bool,
+    live_entries: u64,
+    /// Bytes of the newest delta that replace older entries. Those of new keys leave no garbage.
+    replaced_bytes: u64,
 }
 
 fn bytes_of<'a>(files: impl IntoIterator<Item = &'a StateFile>) -> u64 {
@@ -84,8 +89,18 @@ impl Files {
     }
 
     fn is_worth_compacting(&self) -> bool {
-        let [_, .., newest] = self.written.as_slice() else { return false };
-        self.is_large() && newest.bytes * HOT_PART < self.bytes()
+        self.is_large() && self.replaced_bytes * HOT_PART < self.bytes()
+    }
+
+    /// The newest file has so many entries, and the state so many.
+    fn measure_replaced(&mut self, entries: u64, live_entries: u64) {
+        let new = live_entries.saturating_sub(std::mem::replace(&mut self.live_entries, live_entries));
+        let is_base = self.written.len() == 1;
+        // A base between deltas says nothing about the rate of changes.
+        if std::mem::replace(&mut self.was_base, is_base) || !is_base {
+            let entry_bytes = self.written.last().map_or(0, |newest| newest.bytes.div_ceil(entries.max(1)));
+            self.replaced_bytes = entry_bytes * entries.saturating_sub(new);
+        }
     }
 }
 
@@ -117,11 +132,13 @@ impl Lineage {
         self.compactor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// After a snapshot was written: starts to turn its files into runs if that is due. `destination` is none if they cannot be compacted.
-    pub(crate) fn compact(&self, destination: Option<(&Arc<dyn Storage>, &Uploader)>) {
+    /// After a snapshot with so many entries was written: starts to turn its files into runs if that is due. `destination` is none if
+    /// they cannot be compacted.
+    pub(crate) fn compact(&self, entries: u64, destination: Option<(&Arc<dyn Storage>, &Uploader)>) {
         let mut compactor = self.compactor();
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        files.can_compact = destination.is_some();
+        files.can_compact = destination.is_some() && compactor.can_flush();
+        files.measure_replaced(entries, compactor.live_entries());
         let is_due = files.written.len() > FLUSHED_FILES || bytes_of(&files.written) >= FLUSHED_BYTES;
         if let Some((storage, uploader)) = destination.filter(|_| is_due && files.is_worth_compacting()) {
             compactor.flush(storage, &files.written, uploader);

@@ -52,6 +52,10 @@ impl RowKey {
 }
 
 impl Key for RowKey {
+    fn has_unique_encoding() -> bool {
+        true
+    }
+
     #[inline]
     fn key_hash(&self) -> u32 {
         xxhash_rust::xxh3::xxh3_64(&self.0) as u32

@@ -25,6 +25,7 @@ use levels::Levels;
 pub(crate) struct Origin {
     home: StateHome,
     codec: Codec,
+    has_unique_keys: bool,
     residence: Residence,
 }
 
@@ -39,7 +40,7 @@ pub(crate) enum Residence {
 
 impl Origin {
     pub(crate) fn of<K: Key, V: Record>(home: &StateHome, residence: Residence) -> Self {
-        Self { home: home.clone(), codec: Codec::of::<K, V>(), residence }
+        Self { home: home.clone(), codec: Codec::of::<K, V>(), has_unique_keys: K::has_unique_encoding(), residence }
     }
 
     /// The memory that the state takes, unless it has spilled.
@@ -109,6 +110,16 @@ impl Compactor {
             }
         }
         is_complete.then_some(files)
+    }
+
+    /// The entries that the states had at the last snapshot, as far as their stores know them.
+    pub fn live_entries(&self) -> u64 {
+        self.states.values().filter_map(Levels::live_entries).sum()
+    }
+
+    /// Whether files may become runs. A run tells keys apart by their encodings, and a table by their equality.
+    pub fn can_flush(&self) -> bool {
+        self.states.values().all(Levels::has_unique_keys)
     }
 
     /// Starts to turn all files of the last snapshot into runs, unless a flush is in progress.

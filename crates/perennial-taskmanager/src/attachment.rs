@@ -35,12 +35,20 @@ pub(crate) struct Stream {
     pub(crate) close: CancellationToken,
 }
 
+/// What the attachments send to every JobManager.
+#[derive(Debug)]
+pub(crate) struct Pulsing {
+    pub(crate) pulse: Pulse,
+    /// The owner keeps extending this. A released leader takes a pulse for a heartbeat, and would never give up an owner that hangs.
+    pub(crate) until: Instant,
+}
+
 /// Keeps a stream to the JobManager at `address` until asked to stop. Everything heard goes to the owner.
 pub(crate) async fn keep(
     address: String,
     number: u64,
     events: Events,
-    pulse: watch::Receiver<Pulse>,
+    pulse: watch::Receiver<Pulsing>,
     stop: CancellationToken,
 ) {
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
@@ -87,17 +95,17 @@ pub(crate) async fn keep(
 }
 
 /// Pulses do not pass through the owner, which may be waiting for the disk.
-async fn send_pulses(to: mpsc::Sender<FromTaskManager>, mut pulse: watch::Receiver<Pulse>) -> Infallible {
+async fn send_pulses(to: mpsc::Sender<FromTaskManager>, mut pulse: watch::Receiver<Pulsing>) -> Infallible {
     pulse.mark_changed();
     loop {
         tokio::time::sleep(PULSE_INTERVAL).await;
         // A pulse must not fill the queue: the owner takes a full one for a JobManager that has stopped reading.
-        if to.capacity() > to.max_capacity() / 2 {
+        if to.capacity() > to.max_capacity() / 2 && Instant::now() < pulse.borrow().until {
             let next = {
                 let current = pulse.borrow_and_update();
                 Pulse {
-                    from: current.from.clone(),
-                    executors: current.executors.clone().filter(|_| current.has_changed()),
+                    from: current.pulse.from.clone(),
+                    executors: current.pulse.executors.clone().filter(|_| current.has_changed()),
                 }
             };
             _ = to.try_send(FromTaskManager::Pulse(next));

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::artifacts::ArtifactCache;
-use crate::attachment::{self, Stream};
+use crate::attachment::{self, Pulsing, Stream};
 use crate::courier::Courier;
 use crate::executor::{ExecutorEvent, Sink};
 use crate::fitness::Fitness;
@@ -161,8 +161,7 @@ pub(crate) struct Owner {
     status: watch::Sender<TaskManagerStatus>,
     /// Whether a leader has accepted this TaskManager: executors want to know.
     is_led: watch::Sender<bool>,
-    /// What the attachments send to every JobManager.
-    pulse: watch::Sender<Pulse>,
+    pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
 
@@ -222,7 +221,10 @@ impl Owner {
             inbox,
             status,
             is_led: watch::Sender::new(false),
-            pulse: watch::Sender::new(Pulse { from: dir.id().clone(), executors: None }),
+            pulse: watch::Sender::new(Pulsing {
+                pulse: Pulse { from: dir.id().clone(), executors: None },
+                until: Instant::now(),
+            }),
             prefetched: watch::Sender::default(),
             registrar: Registrar::new(None),
             peers: HashMap::new(),
@@ -365,7 +367,7 @@ impl Owner {
     fn update_pulse(&self) {
         let addresses =
             self.executors.keys().filter_map(|job| Some((*job, self.ledger.data_address(*job)?.to_owned())));
-        self.pulse.send_modify(|pulse| pulse.executors = Some(addresses.collect()));
+        self.pulse.send_modify(|pulsing| pulsing.pulse.executors = Some(addresses.collect()));
     }
 
     fn detached(&mut self, id: StreamId) {
@@ -538,6 +540,10 @@ impl Owner {
             info!("slots are offered again");
             self.register_anew();
         }
+        self.pulse.send_if_modified(|pulsing| {
+            pulsing.until = Instant::now() + self.settings.heartbeat_timeout;
+            false
+        });
         self.sample_processes();
         let streams: Vec<StreamId> = self.peers.keys().copied().collect();
         for stream in streams {

@@ -40,6 +40,10 @@ impl Record for PageId {
 }
 
 impl Key for PageId {
+    fn has_unique_encoding() -> bool {
+        true
+    }
+
     fn key_hash(&self) -> u32 {
         self.key_hash
     }

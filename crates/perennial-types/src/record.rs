@@ -161,6 +161,12 @@ pub trait Key: Record + Eq + Hash {
     /// Integers of up to 32 bits are their own hash, 64-bit ones fold like Java's `Long.hashCode`, text is the low half
     /// of XXH3-64, sequences and tuples combine like Java's `Arrays.hashCode`.
     fn key_hash(&self) -> u32;
+
+    /// Whether equal keys always have identical encodings. Only then can a restored task look up keys in files that it has not read
+    /// yet, which shortens the recovery of a large state.
+    fn has_unique_encoding() -> bool {
+        false
+    }
 }
 
 /// Takes `count` bytes off the front of `input`.
@@ -210,6 +216,10 @@ macro_rules! number {
     (@key $type:ty, none) => {};
     (@key $type:ty, $hash:expr) => {
         impl Key for $type {
+            fn has_unique_encoding() -> bool {
+                true
+            }
+
             #[inline(always)]
             fn key_hash(&self) -> u32 {
                 let hash: fn($type) -> u32 = $hash;
@@ -308,6 +318,10 @@ travels_as! {
 macro_rules! key_as {
     ($($type:ty, $to:expr;)*) => { $(
         impl Key for $type {
+            fn has_unique_encoding() -> bool {
+                true
+            }
+
             #[inline(always)]
             fn key_hash(&self) -> u32 {
                 let to: fn(&$type) -> u32 = $to;
@@ -470,6 +484,10 @@ macro_rules! tuple {
         }
 
         impl<$($name: Key),*> Key for ($($name,)*) {
+            fn has_unique_encoding() -> bool {
+                true $(&& $name::has_unique_encoding())*
+            }
+
             #[inline(always)]
             fn key_hash(&self) -> u32 {
                 let hash = 1;

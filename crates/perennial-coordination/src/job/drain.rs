@@ -52,8 +52,12 @@ impl Job {
 
     /// Moves the tasks once the checkpoint is complete, or cannot be taken.
     pub(super) fn end_drain_if_due(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
-        let has_checkpoint = self.checkpoints.completed().is_some_and(|newest| newest.checkpoint() > self.drain.stale);
-        if !self.drain.taskmanagers.is_empty() && (has_checkpoint || !self.can_checkpoint()) {
+        if self.drain.taskmanagers.is_empty() {
+            return;
+        }
+        // After a stop or the last checkpoint, the tasks only commit and finish where they are.
+        let newest = self.checkpoints.completed().filter(|newest| !newest.kind.ends_job() && !newest.is_last());
+        if newest.is_some_and(|newest| newest.checkpoint() > self.drain.stale) || !self.can_checkpoint() {
             self.end_drain(now_ms, out);
         }
     }

@@ -10,8 +10,8 @@ use std::{fs, io};
 
 use perennial_state::{ClusterFiles, KeyedStore, Places, StateHome};
 use perennial_types::{
-    CheckpointId, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
-    OperatorRestore, SnapshotKind, StateFile, VertexId, key_group,
+    CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
+    OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
 };
 use tempfile::TempDir;
 
@@ -277,6 +277,21 @@ fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_down
 }
 
 #[test]
+fn a_state_that_grows_fast_is_compacted_and_one_that_is_overwritten_is_not() {
+    let mut growing = Job::new(UNLIMITED);
+    for first in (0..30_000).step_by(6000) {
+        growing.write(first..first + 6000);
+        assert!(growing.checkpoint(SnapshotKind::Checkpoint) < 1_500_000, "with {first} keys");
+    }
+    let mut hot = Job::new(UNLIMITED);
+    for _ in 0..10 {
+        hot.write(0..6000);
+        hot.checkpoint(SnapshotKind::Checkpoint);
+        assert!(hot.files.len() <= 2, "{:?}", hot.files);
+    }
+}
+
+#[test]
 fn the_runs_of_a_state_that_has_shrunk_are_freed() {
     let mut job = Job::new(UNLIMITED);
     job.write(0..20_000);
@@ -346,4 +361,46 @@ fn random_changes_checkpoints_and_restores_keep_the_state() {
         job.restore(2, UNLIMITED);
         job.verify();
     }
+}
+
+#[test]
+fn keys_that_may_be_equal_with_different_encodings_never_become_runs() {
+    #[derive(Clone, PartialEq, Eq, Hash)]
+    struct Manual(u64);
+
+    impl Record for Manual {
+        const FIXED_BYTES: Option<usize> = None;
+
+        fn encode(&self, out: &mut Vec<u8>) {
+            self.0.encode(out);
+        }
+
+        fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+            u64::decode(input).map(Self)
+        }
+    }
+
+    impl Key for Manual {
+        fn key_hash(&self) -> u32 {
+            self.0.key_hash()
+        }
+    }
+
+    assert!(<(u64, Option<String>, Vec<u8>)>::has_unique_encoding() && !<(u64, Option<Manual>)>::has_unique_encoding());
+    let mut job = Job::new(UNLIMITED);
+    let places = job.places();
+    let Subtask { of, context, lineage, .. } = &mut job.subtasks[0];
+    let mut table = KeyedStore::new(&context.home);
+    (0..10_000).for_each(|key| table.set(Manual(key), Some("v".repeat(VALUE_BYTES))).unwrap());
+    let mut counts = Vec::new();
+    for checkpoint in 1..=12 {
+        let (freeze, link) = lineage.link(SnapshotKind::Checkpoint);
+        let mut writer = SnapshotWriter::frozen_for(CheckpointId(checkpoint), SnapshotKind::Checkpoint, freeze);
+        ChainEvent::Snapshot(&mut writer).keyed(context, "state", &mut table).unwrap();
+        assert!(!table.sweep(Instant::now() + PATIENCE));
+        let taken = Taken { of: *of, writer, link, align: Duration::ZERO, sync: Duration::ZERO };
+        let directory = format!("{}/chk-{checkpoint}", job.directory.path().display());
+        counts.push(upload(&places, taken, &directory).unwrap().operators[0].keyed.len());
+    }
+    assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1, 2], "a new base takes the place of compaction");
 }

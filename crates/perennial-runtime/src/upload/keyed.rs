@@ -84,11 +84,11 @@ impl<'a> KeyedWriter<'a> {
             flushed = link.lineage().compactor().assign_runs(&mut states, self.uploader)?;
         }
         if let Some(Flushed { files, empty_base }) = flushed {
-            let base = self.write_file("-base", empty_base)?;
+            let (base, _) = self.write_file("-base", empty_base)?;
             self.link.iter().for_each(|link| link.replace_oldest(files, base.clone()));
         }
         let runs = self.store_runs(&mut states)?;
-        let file = self.write_file("", states)?;
+        let (file, entries) = self.write_file("", states)?;
         let mut files: Vec<StateFile> = runs.values().cloned().collect();
         match self.link.take() {
             None => files.push(file),
@@ -96,7 +96,7 @@ impl<'a> KeyedWriter<'a> {
                 let lineage = link.lineage();
                 link.names(runs);
                 files.extend(link.written(is_base, file));
-                lineage.compact(self.uploader.map(|uploader| (&self.storage, uploader)));
+                lineage.compact(entries, self.uploader.map(|uploader| (&self.storage, uploader)));
             }
         }
         Ok(files)
@@ -116,13 +116,17 @@ impl<'a> KeyedWriter<'a> {
         Ok(())
     }
 
-    fn write_file(&mut self, suffix: &str, states: Vec<KeyedState>) -> io::Result<StateFile> {
+    /// Returns the file, and the number of its entries.
+    fn write_file(&mut self, suffix: &str, states: Vec<KeyedState>) -> io::Result<(StateFile, u64)> {
         let name = format!("{}{suffix}-{}.state", self.owner, self.header.checkpoint);
         let written = write_state_file(&*self.storage, &name, self.header.clone(), states, self.order)?;
         self.written_bytes += written.bytes;
         let (shared, key_groups) = (self.link.is_some(), Some(self.header.key_groups));
         let (bytes, crc) = (written.bytes, written.crc);
-        Ok(StateFile { name, shared, bytes, crc, key_groups, digest: None, inline: None, packed: None })
+        Ok((
+            StateFile { name, shared, bytes, crc, key_groups, digest: None, inline: None, packed: None },
+            written.entries,
+        ))
     }
 
     /// Names the runs of all states, by their numbers.

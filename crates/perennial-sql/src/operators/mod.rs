@@ -167,6 +167,10 @@ impl Record for StateKey {
 }
 
 impl Key for StateKey {
+    fn has_unique_encoding() -> bool {
+        RowKey::has_unique_encoding()
+    }
+
     #[inline]
     fn key_hash(&self) -> u32 {
         self.0.key_hash()

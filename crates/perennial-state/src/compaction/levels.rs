@@ -117,14 +117,21 @@ impl Levels {
         Self { origin, snapshots: 1, store_runs, flushed, flush, merges, rebase, has_garbage: false }
     }
 
+    pub(super) fn has_unique_keys(&self) -> bool {
+        self.origin.has_unique_keys
+    }
+
+    pub(super) fn live_entries(&self) -> Option<u64> {
+        if let Residence::InMemory { entries, .. } = self.origin.residence { entries } else { None }
+    }
+
     /// The runs of the next checkpoint, oldest first.
     pub(super) fn runs(&self) -> Vec<Arc<Run>> {
         self.store_runs.iter().chain(self.flushed.iter().map(|level| &level.run)).cloned().collect()
     }
 
     pub(super) fn flush(&mut self, input: Input, uploader: &Uploader) -> io::Result<()> {
-        let Origin { home, codec, residence } = self.origin.clone();
-        let live_entries = if let Residence::InMemory { entries, .. } = residence { entries } else { None };
+        let (Origin { home, codec, .. }, live_entries) = (self.origin.clone(), self.live_entries());
         let result = start_making(uploader, move |stop| flush(&input, &home, codec, stop))?;
         self.flush = Some(Flush { snapshot: self.snapshots, live_entries, result });
         Ok(())

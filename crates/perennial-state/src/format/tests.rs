@@ -75,7 +75,7 @@ fn write(parts: impl Into<Vec<KeyedState>>, order: EntryOrder) -> Vec<u8> {
     let storage = Memory::default();
     let written = write_state_file(&storage, "f", header(), parts.into(), order).unwrap();
     let bytes = storage.get("f", None).unwrap();
-    assert_eq!(written, WrittenFile { bytes: bytes.len() as u64, crc: crc32fast::hash(&bytes) });
+    assert_eq!((written.bytes, written.crc), (bytes.len() as u64, crc32fast::hash(&bytes)));
     bytes
 }
 

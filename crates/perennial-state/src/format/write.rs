@@ -60,6 +60,8 @@ pub struct WrittenFile {
     pub bytes: u64,
     /// CRC-32 of all its bytes.
     pub crc: u32,
+    /// Entries of all its states.
+    pub entries: u64,
 }
 
 /// Writes the state of a subtask to `path`: durable when it returns. Waits for the sweeps of its tables.
@@ -110,6 +112,7 @@ pub fn write_state_file(
     }
     let is_on_disk = header.states.iter().any(|state| !state.runs.is_empty() || crate::Pages::is_name(&state.name));
     let version = if is_on_disk { STATE_FILE_VERSION } else { order.version() };
+    let entries = header.states.iter().map(|state| state.entries).sum();
     let seam = encode_header(&header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
     let (mut payload, mut ended, mut failed) = (None, false, None);
@@ -143,7 +146,7 @@ pub fn write_state_file(
         Some(piece)
     });
     storage.put(path, &mut pieces.fuse())?;
-    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize() }), Err)
+    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize(), entries }), Err)
 }
 
 fn encode_header(header: &StateFileHeader, version: u32) -> io::Result<Vec<u8>> {

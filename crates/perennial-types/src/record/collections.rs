@@ -40,6 +40,11 @@ impl<T: Record> Record for Vec<T> {
 }
 
 impl<T: Key> Key for Vec<T> {
+    fn has_unique_encoding() -> bool {
+        // A key type may contain a list of itself. One of a fixed size does not.
+        T::FIXED_BYTES.is_some() && T::has_unique_encoding()
+    }
+
     fn key_hash(&self) -> u32 {
         self.iter().fold(1, |hash, item| combine(hash, item.key_hash()))
     }
@@ -70,6 +75,10 @@ impl<T: Record> Record for Option<T> {
 }
 
 impl<T: Key> Key for Option<T> {
+    fn has_unique_encoding() -> bool {
+        T::has_unique_encoding()
+    }
+
     fn key_hash(&self) -> u32 {
         self.as_ref().map_or(0, Key::key_hash)
     }
@@ -199,6 +208,10 @@ impl<T: Record, const N: usize> Record for [T; N] {
 }
 
 impl<T: Key, const N: usize> Key for [T; N] {
+    fn has_unique_encoding() -> bool {
+        T::has_unique_encoding()
+    }
+
     fn key_hash(&self) -> u32 {
         self.iter().fold(1, |hash, item| combine(hash, item.key_hash()))
     }

@@ -79,6 +79,10 @@ mod of_bytes {
     }
 
     impl Key for Bytes {
+        fn has_unique_encoding() -> bool {
+            true
+        }
+
         fn key_hash(&self) -> u32 {
             self.iter().fold(1, |hash, byte| combine(hash, byte.key_hash()))
         }
@@ -242,6 +246,10 @@ mod of_serde {
     }
 
     impl<T: Eq + Hash + Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Key for Serde<T> {
+        fn has_unique_encoding() -> bool {
+            true
+        }
+
         fn key_hash(&self) -> u32 {
             xxhash_rust::xxh3::xxh3_64(&packed(&self.0)) as u32
         }

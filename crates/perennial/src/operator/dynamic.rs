@@ -54,6 +54,10 @@ impl<const ID: u8> Record for DynamicRecord<ID> {
 }
 
 impl<const ID: u8> Key for DynamicRecord<ID> {
+    fn has_unique_encoding() -> bool {
+        true
+    }
+
     fn key_hash(&self) -> u32 {
         self.0.key_hash()
     }
