@@ -412,6 +412,11 @@
 # Takes a string.
 # resourcemanager.provider.kubernetes-deployment: ~
 
+# Silence of a TaskManager at a majority of JobManagers after which jobs with checkpoints move their tasks from there to
+# free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# resourcemanager.suspicion-timeout: ~
+
 # Time after which the leader releases an idle TaskManager. Applies only with a provider.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # resourcemanager.taskmanager-timeout: 30 s

@@ -336,7 +336,7 @@ impl ResourceManager {
             if session.is_superseded() || self.ledger.is_cordoned(taskmanager) {
                 return;
             }
-            session.broken.cancel();
+            session.close();
             self.sessions.remove(taskmanager, session.number);
         }
         self.ledger.lose(taskmanager);

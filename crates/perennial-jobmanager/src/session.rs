@@ -51,7 +51,8 @@ pub(crate) struct Session {
     pub(crate) hardware: Hardware,
     /// Cancelled when the stream must not be used any more.
     pub(crate) broken: CancellationToken,
-    to: mpsc::Sender<ToTaskManager>,
+    /// `None` once it is closed.
+    to: Mutex<Option<mpsc::Sender<ToTaskManager>>>,
     /// Commands without an answer, by their number.
     pending: Mutex<BTreeMap<u64, Pending>>,
     /// Who waits for what people want to know.
@@ -111,7 +112,7 @@ impl Session {
             pid: registration.pid,
             hardware: registration.hardware,
             broken: CancellationToken::new(),
-            to,
+            to: Mutex::new(Some(to)),
             pending: Mutex::default(),
             inquiries: Mutex::default(),
             started: Instant::now(),
@@ -125,10 +126,17 @@ impl Session {
     /// Sends without waiting. A TaskManager that does not read loses its stream, and everything is compared anew when
     /// it comes back.
     pub(crate) fn send(&self, message: ToTaskManager) {
-        if self.to.try_send(message).is_err() && !self.broken.is_cancelled() {
+        let to = self.to.lock().unwrap_or_else(PoisonError::into_inner);
+        if to.as_ref().is_some_and(|to| to.try_send(message).is_err()) && !self.broken.is_cancelled() {
             warn!(taskmanager = %self.taskmanager, "TaskManager does not read its stream, which is closed");
             self.broken.cancel();
         }
+    }
+
+    /// Ends the stream in both directions, although the session is still known. The TaskManager registers again when it notices.
+    pub(crate) fn close(&self) {
+        self.broken.cancel();
+        self.to.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
     /// Asks about its process; `None` when it will not answer. An answer that nobody waits for any more is dropped.
