@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use perennial_state::{Compactor, Freeze, Storage, Uploader};
 use perennial_types::{Declined, SnapshotKind, StateFile, error_chain};
@@ -27,6 +28,11 @@ const COMPACTED_BYTES_MIN: u64 = 1 << 20;
 
 /// If one delta replaces this part of the state, a new base costs little more than the deltas do, and less than their compaction.
 const HOT_PART: u64 = 8;
+
+/// Compacting more entries a second would take a noticeable part of a core from the tasks. The rate is measured over at least
+/// [`RATE_INTERVAL_MIN`], because checkpoints may follow each other at once.
+const COMPACTED_PER_SECOND_MAX: f64 = 250_000.0;
+const RATE_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// Files become a run when there are so many, or when they have so many bytes. A restore decodes them before its task starts.
 const FLUSHED_FILES: usize = 8;
@@ -57,11 +63,38 @@ struct Files {
     is_broken: bool,
     /// Whether the last snapshot went to a storage in which files can be compacted.
     can_compact: bool,
-    /// Whether the last snapshot was a base, and how many entries the state had then.
-    was_base: bool,
-    live_entries: u64,
-    /// Bytes of the newest delta that replace older entries. Those of new keys leave no garbage.
+    /// Bytes of the runs that a new base would replace.
+    flushed_bytes: u64,
+    rate: ChangeRate,
+}
+
+/// How fast the state changes, by its newest delta.
+#[derive(Default)]
+struct ChangeRate {
+    /// Bytes that replace older entries. Those of new keys leave no garbage.
     replaced_bytes: u64,
+    entries_per_second: f64,
+    previous: Option<Measured>,
+}
+
+/// What is known of a snapshot when it is written.
+#[derive(Clone, Copy)]
+struct Measured {
+    at: Instant,
+    is_base: bool,
+    live_entries: u64,
+}
+
+impl ChangeRate {
+    /// `bytes` and `entries` are those of the snapshot's file.
+    fn update(&mut self, snapshot: Measured, bytes: u64, entries: u64) {
+        // A base between deltas says nothing about the rate.
+        let previous = self.previous.replace(snapshot).filter(|previous| previous.is_base || !snapshot.is_base);
+        let Some(previous) = previous else { return };
+        let new_keys = snapshot.live_entries.saturating_sub(previous.live_entries);
+        self.replaced_bytes = bytes.div_ceil(entries.max(1)) * entries.saturating_sub(new_keys);
+        self.entries_per_second = entries as f64 / (snapshot.at - previous.at).max(RATE_INTERVAL_MIN).as_secs_f64();
+    }
 }
 
 fn bytes_of<'a>(files: impl IntoIterator<Item = &'a StateFile>) -> u64 {
@@ -73,7 +106,7 @@ impl Files {
     fn wants_base(&self) -> bool {
         let Some((base, changes)) = self.written.split_first() else { return self.taken == 0 || self.is_broken };
         let (files_max, below) = match self.is_large() {
-            true => (COMPACTED_FILES_MAX, base.bytes + bytes_of(self.runs.values())),
+            true => (COMPACTED_FILES_MAX, base.bytes + self.flushed_bytes),
             false => ((base.bytes / BYTES_FOR_A_FILE).clamp(*FILES.start(), *FILES.end()), base.bytes),
         };
         let has_many_changes = bytes_of(changes) > below / 2 && !self.is_worth_compacting();
@@ -89,18 +122,8 @@ impl Files {
     }
 
     fn is_worth_compacting(&self) -> bool {
-        self.is_large() && self.replaced_bytes * HOT_PART < self.bytes()
-    }
-
-    /// The newest file has so many entries, and the state so many.
-    fn measure_replaced(&mut self, entries: u64, live_entries: u64) {
-        let new = live_entries.saturating_sub(std::mem::replace(&mut self.live_entries, live_entries));
-        let is_base = self.written.len() == 1;
-        // A base between deltas says nothing about the rate of changes.
-        if std::mem::replace(&mut self.was_base, is_base) || !is_base {
-            let entry_bytes = self.written.last().map_or(0, |newest| newest.bytes.div_ceil(entries.max(1)));
-            self.replaced_bytes = entry_bytes * entries.saturating_sub(new);
-        }
+        let ChangeRate { replaced_bytes, entries_per_second, .. } = self.rate;
+        self.is_large() && replaced_bytes * HOT_PART < self.bytes() && entries_per_second <= COMPACTED_PER_SECOND_MAX
     }
 }
 
@@ -138,7 +161,13 @@ impl Lineage {
         let mut compactor = self.compactor();
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         files.can_compact = destination.is_some() && compactor.can_flush();
-        files.measure_replaced(entries, compactor.live_entries());
+        files.flushed_bytes = compactor.flushed_bytes();
+        let (is_base, bytes) = (files.written.len() == 1, files.written.last().map_or(0, |newest| newest.bytes));
+        files.rate.update(
+            Measured { at: Instant::now(), is_base, live_entries: compactor.live_entries() },
+            bytes,
+            entries,
+        );
         let is_due = files.written.len() > FLUSHED_FILES || bytes_of(&files.written) >= FLUSHED_BYTES;
         if let Some((storage, uploader)) = destination.filter(|_| is_due && files.is_worth_compacting()) {
             compactor.flush(storage, &files.written, uploader);
@@ -232,6 +261,26 @@ mod tests {
             digest: None,
             inline: None,
             packed: None,
+        }
+    }
+
+    #[test]
+    fn compaction_is_worthwhile_for_a_large_state_that_changes_slowly() {
+        // The newest delta of a base with ten million entries: its entries, how many of them are new, and its seconds.
+        let rows = [
+            (100_000, 0, 1, true),
+            (300_000, 0, 1, false),
+            (2_000_000, 0, 60, false),
+            (2_000_000, 2_000_000, 60, true),
+        ];
+        for (entries, new_keys, seconds, expected) in rows {
+            let written = vec![file(1, 100_000_000), file(2, 10 * entries)];
+            let mut files = Files { written, can_compact: true, ..Files::default() };
+            let base = Measured { at: Instant::now(), is_base: true, live_entries: 10_000_000 };
+            files.rate.update(base, 100_000_000, base.live_entries);
+            let (at, live_entries) = (base.at + Duration::from_secs(seconds), base.live_entries + new_keys);
+            files.rate.update(Measured { at, is_base: false, live_entries }, 10 * entries, entries);
+            assert_eq!(files.is_worth_compacting(), expected, "{entries} entries in {seconds} s");
         }
     }
 

@@ -117,6 +117,11 @@ impl Compactor {
         self.states.values().filter_map(Levels::live_entries).sum()
     }
 
+    /// Bytes of the runs that were made of files.
+    pub fn flushed_bytes(&self) -> u64 {
+        self.states.values().map(Levels::flushed_bytes).sum()
+    }
+
     /// Whether files may become runs. A run tells keys apart by their encodings, and a table by their equality.
     pub fn can_flush(&self) -> bool {
         self.states.values().all(Levels::has_unique_keys)

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use perennial_types::{DecodeError, Key, OperatorId, Record, StateFile, key_group};
 
 use super::levels::shape;
+use crate::memory::{MappedVec, Memory};
 use crate::run::{Entry, Rank, RunSizes, RunWriter};
 use crate::store::merge_runs;
 use crate::{Block, Run, StateFileError, StateFileReader, StateHome, Storage};
 
-/// Bounds of the memory for sorting, which is an eighth of the budget between them.
+/// Bounds of the memory for sorting, which is a sixteenth of the budget between them.
 const SORTED_BYTES_MIN: u64 = 1 << 20;
 const SORTED_BYTES_MAX: u64 = 32 << 20;
 
@@ -59,7 +60,8 @@ pub(super) fn flush(
             break;
         }
     }
-    let mut sorter = Sorter { home, codec, bytes: Vec::new(), entries: Vec::new(), runs: Vec::new() };
+    let mut sorter =
+        Sorter { home, codec, bytes: MappedVec::new_in(Memory), entries: MappedVec::new_in(Memory), runs: Vec::new() };
     for file in files.iter().rev() {
         let Some(state) = file.header().state(input.operator, &input.name) else { continue };
         let removed = file.removed(state, home.groups).map(|block| (block, false));
@@ -82,9 +84,9 @@ pub(super) fn flush(
 struct Sorter<'a> {
     home: &'a StateHome,
     codec: Codec,
-    bytes: Vec<u8>,
+    bytes: MappedVec<u8>,
     /// Oldest first.
-    entries: Vec<Position>,
+    entries: MappedVec<Position>,
     runs: Vec<Run>,
 }
 
@@ -109,7 +111,7 @@ impl Sorter<'_> {
         let (key_type, value_type) = self.codec.type_names;
         self.split(block, has_values).map_err(|error| block.undecodable(key_type, value_type, error))?;
         let used = self.bytes.len() + self.entries.len() * size_of::<Position>();
-        if used as u64 >= (self.home.budget.limit() / 8).clamp(SORTED_BYTES_MIN, SORTED_BYTES_MAX) {
+        if used as u64 >= (self.home.budget.limit() / 16).clamp(SORTED_BYTES_MIN, SORTED_BYTES_MAX) {
             self.write().map_err(StateFileError::Write)?;
         }
         Ok(())

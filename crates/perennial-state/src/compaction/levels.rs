@@ -125,6 +125,10 @@ impl Levels {
         if let Residence::InMemory { entries, .. } = self.origin.residence { entries } else { None }
     }
 
+    pub(super) fn flushed_bytes(&self) -> u64 {
+        self.flushed.iter().map(|level| level.run.bytes()).sum()
+    }
+
     /// The runs of the next checkpoint, oldest first.
     pub(super) fn runs(&self) -> Vec<Arc<Run>> {
         self.store_runs.iter().chain(self.flushed.iter().map(|level| &level.run)).cloned().collect()
