@@ -58,6 +58,12 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.run_cli(&["deployment", "get", "counter", "-o", "json"])?)?)
 }
 
+pub(crate) fn refused_claim(cluster: &Cluster, location: &str, reason: &str) -> Result<()> {
+    let artifact = cluster.artifact().display().to_string();
+    let run = ["run", "-d", "-s", location, "--claimMode", "CLAIM", "-c", "keyed_count", &artifact];
+    refused(cluster, &run, &[reason, "NO_CLAIM"])
+}
+
 /// Upgrades to a version that reaches the end of the input, and checks the output of all versions.
 fn finish(cluster: &mut Cluster, revision: u64) -> Result<()> {
     let job = deploy(cluster, &job_file(cluster, 2, 1_000_000), "upgrade", revision)?;
@@ -223,6 +229,11 @@ fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()>
     let locations = cluster.run_cli(&["savepoint", "list", "-o", "name"])?;
     let respelled = locations.lines().last().context("no checkpoint")?.replace("/chk-", "//chk-");
     refused(&cluster, &["savepoint", "--dispose", &respelled], &["needs"])?;
+    let link = cluster.dir().join("link");
+    std::os::unix::fs::symlink(&respelled, &link)?;
+    let link = link.display().to_string();
+    refused(&cluster, &["savepoint", "--dispose", &link], &["deployment counter needs"])?;
+    refused_claim(&cluster, &link, "deployment counter needs")?;
     cluster.run_cli(&["deployment", "delete", "counter"])?;
     wait_retained(&[])?;
     wait_for("the files to be deleted", LIMIT, || {

@@ -9,7 +9,8 @@ use crate::backup::RESTORE_FROM;
 use crate::bad_input::refused;
 use crate::checkpoint_files::files;
 use crate::checkpoints::more;
-use crate::deployments::{COUNT, deploy, job_file, job_in, status};
+use crate::deployments::{COUNT, deploy, job_file, job_in, refused_claim, status, write};
+use crate::savepoints::path_in;
 use crate::{LIMIT, cluster};
 
 const DRILL: &str = "jobmanager.backup.drill";
@@ -76,13 +77,16 @@ fn a_copy_waits_for_its_original_and_then_follows_a_later_upgrade() -> Result<()
     let backups = back_up(&original)?;
     let upgraded = deploy(&original, &job_file(&original, 2, 201), "upgrade", 2)?;
 
-    let provided = original.dir().join("provided");
+    let (provided, savepoints) =
+        (original.dir().join("provided"), original.dir().join("savepoints").display().to_string());
     let copy = with_checkpoints_in(shared.path()).config(RESTORE_FROM, &backups).config(DRILL, "true");
     let mut copy =
         copy.config("resourcemanager.provider.command", &format!("touch '{}'", provided.display())).start()?;
     copy.run_cli(&["status", "--wait-healthy", "60s"])?;
     wait_printed(&copy, "list", &format!("would resume from {}/{}", shared.path().display(), upgraded.job))?;
     refused(&copy, &["backup", "take-over"], &["this is a drill"])?;
+    let savepoint = path_in(&original.run_cli(&["savepoint", &upgraded.job, &savepoints])?)?;
+    refused_claim(&copy, &savepoint.display().to_string(), "a restore drill deletes nothing")?;
     ensure!(!provided.exists(), "the drill has run its provider");
 
     copy.set_config(DRILL, "false");
@@ -134,7 +138,11 @@ fn a_drill_names_a_job_that_cannot_resume_and_an_unreadable_record_stops_only_it
     restored.run_cli(&["backup", "take-over"])?;
     wait_printed(&restored, "status", "its newest state is unknown")?;
     wait_for("the other job to start", LIMIT, || restored.executors().pop().context("there is no executor"))?;
-    restored.wait_state(&idle, "RUNNING", LIMIT)
+    restored.wait_state(&idle, "RUNNING", LIMIT)?;
+    write(&restored, &job_file(&original, 1, 200))?;
+    refused(&restored, &["deploy", "job.yaml"], &["has no checkpoint"])?;
+    ensure!(restored.run_cli(&["savepoint", "list", "-o", "name"])?.contains("/chk-"), "no checkpoint is retained");
+    Ok(())
 }
 
 #[test]

@@ -14,7 +14,7 @@ use perennial_meta::{Command, CompletedCheckpoint, Outcome, ReadError, WriteErro
 use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError, Unavailable};
 use perennial_state::Places;
 use perennial_types::config::options;
-use perennial_types::{JobGraph, JobId, PlanRequest, RequestId, RestoreSettings, error_chain};
+use perennial_types::{ClaimMode, JobGraph, JobId, PlanRequest, RequestId, RestoreSettings, error_chain};
 use tracing::warn;
 
 use super::Leader;
@@ -77,7 +77,14 @@ impl Leader {
         let restored = match submit.restore.take() {
             // Said again, it finds its job, whatever has become of the files since.
             Some(_) if self.meta.state().request(submit.request).map_err(unreadable)?.is_some() => None,
-            Some(restore) => Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?),
+            Some(restore) => {
+                if restore.claim == ClaimMode::Claim
+                    && let Some(reason) = self.claim_refusal(&restore.path).await?
+                {
+                    return Err(SubmitJobError::CannotRestore { reason });
+                }
+                Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?)
+            }
             None => None,
         };
         self.drop_cluster_directory(&mut submit.plan);

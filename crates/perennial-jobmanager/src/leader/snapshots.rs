@@ -1,5 +1,6 @@
 //! Savepoints, stops and checkpoints that users ask for: recorded here, taken by the JobMaster.
 
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use perennial_base::unix_ms;
@@ -15,7 +16,7 @@ use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, r
 use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, SnapshotRequest, local_path};
 
 use super::Leader;
-use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
+use super::jobs::{STORAGE_DEADLINE, to_the_end, unexpected, unreadable, unwritten};
 use crate::checkpoints::{self, CannotClaim, open_requests, recovered};
 use crate::masters::Mail;
 
@@ -110,9 +111,7 @@ impl Leader {
             return Err(DisposeSavepointError::Refused { reason: "a restore drill deletes nothing".to_owned() });
         }
         let location = savepoint_at(&path);
-        let deployments = self.deployment_states().map_err(unreadable)?;
-        if let Some((name, _)) = deployments.iter().find(|(_, needed)| savepoint_at(needed) == location) {
-            let reason = format!("deployment {name} needs {location} to resume or roll back");
+        if let Some(reason) = self.deployment_need(&location).await? {
             return Err(DisposeSavepointError::Refused { reason });
         }
         let state = self.meta.state();
@@ -121,7 +120,9 @@ impl Leader {
         {
             let (record, _) = recovered(&self.settings.places, &state, head.job)
                 .map_err(|error| Unavailable::Store { reason: error.to_string() })?;
-            if record.completed.is_some_and(|newest| savepoint_at(&newest.location) == location) {
+            if let Some(newest) = record.completed
+                && is_same_snapshot(&newest.location, &location).await
+            {
                 let reason =
                     format!("job {} goes on from {location} if it fails; it takes a checkpoint first", head.job);
                 return Err(DisposeSavepointError::Refused { reason });
@@ -135,6 +136,25 @@ impl Leader {
         perennial_base::spawn_blocking(move || this.delete_external(&location))
             .await
             .map_err(|panic| refused(panic.to_string()))?
+    }
+
+    /// Says which deployment needs the snapshot at a location, if one does.
+    async fn deployment_need(&self, location: &str) -> Result<Option<String>, Unavailable> {
+        for (name, needed) in self.deployment_states().map_err(unreadable)? {
+            if is_same_snapshot(&needed, location).await {
+                return Ok(Some(format!("deployment {name} needs {location} to resume or roll back")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Says why no job may claim the snapshot at a location, and so delete it later.
+    pub(super) async fn claim_refusal(&self, location: &str) -> Result<Option<String>, Unavailable> {
+        let reason = match self.takeover.is_drill() {
+            true => Some("a restore drill deletes nothing".to_owned()),
+            false => self.deployment_need(location).await?,
+        };
+        Ok(reason.map(|reason| format!("{reason}; use the claim mode NO_CLAIM")))
     }
 
     /// Deletes a savepoint in external storage, or a checkpoint that a job of this cluster has retained there. Blocks.
@@ -270,6 +290,18 @@ fn probe(places: &Places, directory: &str) -> std::io::Result<()> {
 pub(super) fn savepoint_at(path: &str) -> String {
     let path = local_path(path).unwrap_or(path).trim_end_matches('/');
     path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned()
+}
+
+/// Whether two locations name one snapshot, also through a symbolic link or a second mount.
+async fn is_same_snapshot(first: &str, second: &str) -> bool {
+    let (first, second) = (savepoint_at(first), savepoint_at(second));
+    if first == second || !first.starts_with('/') || !second.starts_with('/') {
+        return first == second;
+    }
+    let identity = |path: String| std::fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
+    let comparing =
+        perennial_base::spawn_blocking(move || identity(first).is_some_and(|it| identity(second) == Some(it)));
+    matches!(tokio::time::timeout(STORAGE_DEADLINE, comparing).await, Ok(Ok(true)))
 }
 
 /// Deletes a savepoint, its metadata first: what is half gone is none any more. Blocks.

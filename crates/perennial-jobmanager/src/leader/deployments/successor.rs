@@ -356,7 +356,11 @@ impl Leader {
                     None => format!("its job ended before it resumed; deploy it to resume from {location}"),
                 }
             }
-            Err(error) => format!("its newest state is unknown, so deploy it with --from-savepoint: {error}"),
+            Err(error) => {
+                // The checkpoint in the backup may be outdated, so a plain deploy must not resume from it. It is retained.
+                (known.restore, known.has_run) = (None, true);
+                format!("its newest state is unknown, so deploy it with --from-savepoint: {error}")
+            }
         };
         let stored = || known.current.iter().chain(&interrupted).chain(&known.previous);
         let same = stored().find(|version| successor.is_ok_and(|it| Some(program(&version.spec)) == it.program));
