@@ -147,6 +147,7 @@ fn graph(random: &mut Random, has_large_state: bool) -> Vec<String> {
         words.push("large-state".to_owned());
     }
     words.extend(Graph::operators().filter(|_| random.percent(25)).map(str::to_owned));
+    words.extend(random.percent(10).then(|| "turns-slow".to_owned()));
     words
 }
 
@@ -220,7 +221,9 @@ mod tests {
     #[test]
     fn cases_include_suspicion_drains_and_large_state() {
         let texts = Vec::from_iter((0..200).map(|seed| case(seed, &space(false)).to_string()));
-        for part in ["suspicion-timeout: 400ms", "for 300ms..800ms", "tm drain", "large-state", "commit-pause: "] {
+        for part in
+            ["suspicion-timeout: 400ms", "for 300ms..800ms", "tm drain", "large-state", "turns-slow", "commit-pause: "]
+        {
             assert!(texts.iter().any(|text| text.contains(part)), "{part}");
         }
     }

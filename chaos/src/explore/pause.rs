@@ -1,12 +1,14 @@
 //! How long the commits of a case may pause while no fault lasts.
 
+use perennial_examples::verified_graph::LONG_BURST;
+
 use super::case::Part;
 
 /// For an election, a restart with its delay and a checkpoint, on a loaded machine with two cores.
 const BASE_S: u64 = 8;
 
 /// Seconds that a case gets on top if a step, a setting or a word of its graph contains one of these texts.
-const ALLOWANCES: [(&[&str], u64); 4] = [
+const ALLOWANCES: [(&[&str], u64); 5] = [
     // Some losses are noticed only after `heartbeat.timeout`, and connections are retried with a back-off.
     (&["kill ", "stop ", "power-off ", "cut ", "mute ", "reset "], 5),
     // Recovery may take several attempts, or a rollback.
@@ -15,6 +17,7 @@ const ALLOWANCES: [(&[&str], u64); 4] = [
     (&["large-state", "latency: "], 5),
     // The replayed input can contain bursts of slow records.
     (&["slow "], 3),
+    (&["turns-slow"], LONG_BURST.as_secs()),
 ];
 
 /// In seconds. The limit of a case also suffices for its subsets.
@@ -40,6 +43,7 @@ mod tests {
             ("map", "kill $leader for 2s,kill $machine,forget $machine", 13),
             ("large-state", "kill $machine", 18),
             ("slow 10", "deploy broken", 19),
+            ("turns-slow", "sleep 1s", 34),
         ] {
             let steps = Part::Steps(0, steps.split(',').map(str::to_owned).collect());
             assert_eq!(limit_s(&[Part::Graph(word.to_owned()), steps]), expected, "{word}");

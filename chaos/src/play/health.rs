@@ -39,7 +39,7 @@ impl Play<'_> {
             return Ok("no leader".to_owned());
         }
         let reasons = self.reasons(now)?;
-        let cause = reasons.iter().find(|reason| stops_job(reason, now.job));
+        let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause
             .map(describe)
             .with_context(|| format!("the verdict has {:?}", Vec::from_iter(reasons.iter().map(describe))))
@@ -60,10 +60,10 @@ impl Play<'_> {
 }
 
 /// A degraded group or another job's trouble is no reason for this job to stand still.
-fn stops_job(reason: &Reason, job: Option<JobId>) -> bool {
+fn stops_job(reason: &Reason, job: Option<JobId>, turns_slow: bool) -> bool {
     // Every stall makes a checkpoint slow, so accepting this reason would also excuse a lost barrier or a deadlock.
     if reason.kind == ReasonKind::Checkpoints && reason.problem == "has a slow checkpoint" {
-        return false;
+        return turns_slow && reason.job == job && reason.detail.contains("holds the barrier");
     }
     reason.verdict == Verdict::Unavailable
         || reason.kind == ReasonKind::FilesLost

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial::testing::wire::End;
+use perennial_examples::verified_graph::LONG_BURST;
 use perennial_types::JobStatus;
 
 use super::Play;
@@ -74,8 +75,8 @@ impl Play<'_> {
         what: &str,
         mut condition: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<T, Stop> {
-        let (start, limit) =
-            (Instant::now(), if matches!(self.backend, Backend::Processes(_)) { LIMIT } else { DRIVER_LIMIT });
+        let limit = if matches!(self.backend, Backend::Processes(_)) { LIMIT } else { DRIVER_LIMIT };
+        let (start, limit) = (Instant::now(), if self.turns_slow() { limit + LONG_BURST } else { limit });
         loop {
             let why = match condition(self) {
                 Ok(value) => return Ok(value),
@@ -101,6 +102,11 @@ impl Play<'_> {
             }
             self.tick()?;
         }
+    }
+
+    /// Whether the job has a burst of slow records, which a restart may replay.
+    pub(super) fn turns_slow(&self) -> bool {
+        matches!(self.plan.scenario.file.load.parse_graph(), Ok(Some(graph)) if graph.turns_slow())
     }
 
     /// The same for a condition on how things stand.

@@ -37,6 +37,11 @@ const IDLENESS: Duration = Duration::from_secs(1);
 const SLOW_MS: u64 = 1500;
 const SLOW_PERIOD_S: u64 = 5;
 
+/// With `turns-slow`, an operator runs at full speed for `SLOW_PERIOD_S` of input, and then once takes this long for the next
+/// records, summed over its subtasks. A barrier waits behind them.
+pub const LONG_BURST: Duration = Duration::from_secs(26);
+const LONG_BURST_RECORD_MS: u64 = 10;
+
 /// A result: operator, key, a count or a time, and a checksum of the records behind it.
 pub type Line = (String, u64, i64, u64);
 
@@ -104,6 +109,7 @@ pub struct Graph {
     rebalances: bool,
     /// Time for each slow record.
     slow_ms: Option<u64>,
+    turns_slow: bool,
     operators: Vec<Operator>,
 }
 
@@ -120,7 +126,7 @@ impl Graph {
             graph.add(word).ok_or_else(|| JobError::Argument {
                 name: "graph".to_owned(),
                 problem: format!(
-                    "has `{word}`: expected idle-input, rebalance, slow MS, hot-key PERCENT, or once each of cold-state, large-state, {}",
+                    "has `{word}`: expected idle-input, rebalance, slow MS, turns-slow, hot-key PERCENT, or once each of cold-state, large-state, {}",
                     Vec::from_iter(Self::operators()).join(", ")
                 ),
             })?;
@@ -137,6 +143,7 @@ impl Graph {
             ("idle-input", "") => self.has_idle_input = true,
             ("rebalance", "") => self.rebalances = true,
             ("slow", ms) => self.slow_ms = Some(up_to(ms, SLOW_MS)?),
+            ("turns-slow", "") => self.turns_slow = true,
             ("hot-key", percent) => self.keys.hot_percent = up_to(percent, 100)?,
             _ => {
                 let mut all = Operator::ACTIVE.into_iter().chain([Operator::ColdState, Operator::LargeState]);
@@ -145,6 +152,11 @@ impl Graph {
             }
         }
         Some(())
+    }
+
+    /// Whether the job has a [`LONG_BURST`].
+    pub fn turns_slow(&self) -> bool {
+        self.turns_slow
     }
 
     /// The results of so many records, computed without the engine.
@@ -175,6 +187,17 @@ impl Graph {
                 }
                 true
             });
+        }
+        if self.turns_slow {
+            let first = rate.saturating_mul(SLOW_PERIOD_S);
+            let burst = first..first.saturating_add(LONG_BURST.as_secs() * 1000 / LONG_BURST_RECORD_MS);
+            let sleep_in_burst = move |number: &u64| {
+                if burst.contains(number) {
+                    std::thread::sleep(Duration::from_millis(LONG_BURST_RECORD_MS));
+                }
+                true
+            };
+            numbers = numbers.filter(sleep_in_burst).name("turns slow");
         }
         let branches = self.operators.iter().map(|it| operators::apply(*it, &numbers, self.keys).uid(it.name()));
         branches.reduce(|all, branch| all.union([&branch]))

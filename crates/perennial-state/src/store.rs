@@ -67,6 +67,9 @@ const LOADING_STEPS_PER_LOOK: usize = 4;
 /// The keys of a batch may take an eighth of the share, and this much in any case.
 const BATCH_BYTES_MIN: u64 = 1 << 20;
 
+/// A store with so many entries in memory is freed in the background when it is dropped. A restart would wait seconds for gigabytes.
+const FREED_IN_BACKGROUND_MIN: usize = 1 << 18;
+
 /// Fewest records of a batch, and between two looks.
 const RECORDS_MIN: usize = 4;
 
@@ -114,6 +117,14 @@ pub struct KeyedStore<K, V> {
     has_new_keys: bool,
     sizes: Sizes<K>,
     account: Account,
+    /// `Drop` cannot have the bounds that this function needs.
+    on_drop: fn(&mut Self),
+}
+
+impl<K, V> Drop for KeyedStore<K, V> {
+    fn drop(&mut self) {
+        (self.on_drop)(self);
+    }
 }
 
 /// What a store has beside its table.
@@ -151,6 +162,17 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             has_new_keys: false,
             sizes,
             account,
+            on_drop: Self::retire_if_large,
+        }
+    }
+
+    fn retire_if_large(&mut self) {
+        let behind = match &self.behind {
+            Behind::Spilled(spilled) => spilled.old().map(|old| &old.table),
+            other => other.smaller(),
+        };
+        if self.table.len() + behind.map_or(0, KeyedTable::len) >= FREED_IN_BACKGROUND_MIN {
+            self.retire();
         }
     }
 

@@ -121,7 +121,7 @@ impl Leader {
             let (record, _) = recovered(&self.settings.places, &state, head.job)
                 .map_err(|error| Unavailable::Store { reason: error.to_string() })?;
             if let Some(newest) = record.completed
-                && is_same_snapshot(&newest.location, &location).await
+                && is_same_snapshot(&newest.location, &location).await?
             {
                 let reason =
                     format!("job {} goes on from {location} if it fails; it takes a checkpoint first", head.job);
@@ -141,7 +141,7 @@ impl Leader {
     /// Says which deployment needs the snapshot at a location, if one does.
     async fn deployment_need(&self, location: &str) -> Result<Option<String>, Unavailable> {
         for (name, needed) in self.deployment_states().map_err(unreadable)? {
-            if is_same_snapshot(&needed, location).await {
+            if is_same_snapshot(&needed, location).await? {
                 return Ok(Some(format!("deployment {name} needs {location} to resume or roll back")));
             }
         }
@@ -293,15 +293,17 @@ pub(super) fn savepoint_at(path: &str) -> String {
 }
 
 /// Whether two locations name one snapshot, also through a symbolic link or a second mount.
-async fn is_same_snapshot(first: &str, second: &str) -> bool {
+async fn is_same_snapshot(first: &str, second: &str) -> Result<bool, Unavailable> {
     let (first, second) = (savepoint_at(first), savepoint_at(second));
     if first == second || !first.starts_with('/') || !second.starts_with('/') {
-        return first == second;
+        return Ok(first == second);
     }
+    let reason = format!("the storage did not answer whether {first} and {second} are the same snapshot");
     let identity = |path: String| std::fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
     let comparing =
         perennial_base::spawn_blocking(move || identity(first).is_some_and(|it| identity(second) == Some(it)));
-    matches!(tokio::time::timeout(STORAGE_DEADLINE, comparing).await, Ok(Ok(true)))
+    let answer = tokio::time::timeout(STORAGE_DEADLINE, comparing).await;
+    answer.ok().and_then(Result::ok).ok_or(Unavailable::Store { reason })
 }
 
 /// Deletes a savepoint, its metadata first: what is half gone is none any more. Blocks.

@@ -217,7 +217,7 @@ impl StateContext {
         restored.map_err(|error| self.error(error))
     }
 
-    /// Decodes only what lies on top of the runs. Former subtasks have no key group in common, so their order does not matter.
+    /// Decodes only the files that are newer than the runs. Former subtasks have no key group in common, so their order does not matter.
     fn restore_lazily(
         &self,
         state: &OperatorState,

@@ -1,7 +1,7 @@
 //! The runs that the checkpoints of one state name, and the background work that replaces them.
 //!
 //! The flushed runs and the files above them hold every change since some snapshot. Any state of a spilled store's runs from that
-//! snapshot on may lie below them, because the last change of each key wins.
+//! snapshot on may be placed below them, because the last change of each key wins.
 
 use std::io;
 use std::sync::Arc;

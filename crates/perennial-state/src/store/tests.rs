@@ -378,3 +378,37 @@ fn a_store_for_pages_spills_within_a_quarter_of_the_budget() {
     (0..2048u64).for_each(|key| store.set(key, Some(vec![0u8; 1024])).unwrap());
     assert!(store.unspilled().is_none());
 }
+
+#[test]
+fn a_large_store_is_freed_by_another_thread_than_the_one_that_drops_it() {
+    thread_local!(static FREED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
+
+    #[derive(Clone)]
+    struct Counted;
+
+    impl Drop for Counted {
+        fn drop(&mut self) {
+            FREED.set(FREED.get() + 1);
+        }
+    }
+
+    impl Record for Counted {
+        const FIXED_BYTES: Option<usize> = None;
+
+        fn encode(&self, out: &mut Vec<u8>) {
+            out.push(0);
+        }
+
+        fn decode(input: &mut &[u8]) -> Result<Self, perennial_types::DecodeError> {
+            u8::decode(input).map(|_| Self)
+        }
+    }
+
+    for (entries, freed_here) in [(100, 100), (FREED_IN_BACKGROUND_MIN, 0)] {
+        let mut store = KeyedStore::new(&StateHome::alone(u64::MAX));
+        (0..entries).for_each(|key| store.set(key, Some(Counted)).unwrap());
+        FREED.set(0);
+        drop(store);
+        assert_eq!(FREED.get(), freed_here);
+    }
+}

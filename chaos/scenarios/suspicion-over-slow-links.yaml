@@ -1,0 +1,17 @@
+about: All round trips take 150 ms for 30 minutes, and at most two TaskManagers are suspected
+tier: long
+timeout: 40min
+needs: [processes]
+cluster:
+  taskmanagers: 3
+  slots: 1
+  latency: 75ms
+  options: {resourcemanager.suspicion-timeout: 400ms}
+load:
+  rate: 1000
+  clients: false
+  # A move uses no restart attempt, so the job needs none.
+  options: {restart-strategy.type: none, execution.checkpointing.interval: 1s}
+steps:
+  - sleep 30min
+expect: {restarts: 0..2}
