@@ -124,16 +124,31 @@ mod large_state {
         Ok(sizes.filter(|(id, _)| *id > checkpoint).collect())
     }
 
+    /// Deploys the script under this job name, and returns the job's id.
+    fn deploy(cluster: &Cluster, name: &str) -> Result<String> {
+        let file = cluster.dir().join("marks.yaml");
+        let fields = format!(
+            "name: marks\nartifact: {}\nentry: sql\nfiles: [marks.sql]\narguments: [--file, marks.sql]\n\
+             options: {{execution.checkpointing.interval: 100ms, pipeline.name: {name}}}\n",
+            stripped_binary()?.display()
+        );
+        fs::write(&file, fields)?;
+        cluster.run_cli(&["deploy", &file.to_string_lossy()])?;
+        let overview = cluster.rest("/jobs/overview")?;
+        let newest =
+            overview["jobs"].as_array().and_then(|jobs| jobs.iter().max_by_key(|it| it["start-time"].as_u64()));
+        Ok(newest.and_then(|job| job["jid"].as_str()).context("a job runs")?.to_owned())
+    }
+
     #[test]
-    fn a_task_that_moves_inherits_its_files_and_knows_every_key() -> Result<()> {
+    fn a_task_that_moves_or_is_upgraded_inherits_its_files_and_knows_every_key() -> Result<()> {
         let builder = ClusterBuilder::new(stripped_binary()?).taskmanagers(2, 1);
         let mut cluster = builder.config("web.checkpoints.history", "1000").start()?;
         let (input, out) = (cluster.dir().join("in"), cluster.dir().join("out"));
         fs::create_dir(&input)?;
         feed(&input, "0.csv", (0..KEYS).map(|key| (key, -1)).chain([(KEYS, 0)]))?;
         let script = format!(
-            "SET 'execution.checkpointing.interval' = '100ms';
-            CREATE TABLE i (k STRING, mark BIGINT, pt AS PROCTIME())
+            "CREATE TABLE i (k STRING, mark BIGINT, pt AS PROCTIME())
             WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'source.monitor-interval' = '100ms');
             CREATE TABLE o (mark BIGINT)
             WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'sink.rolling-policy.rollover-interval' = '1ms');
@@ -142,8 +157,8 @@ mod large_state {
             input.display(),
             out.display()
         );
-        cluster.run_cli(&["sql", "--execute", &script])?;
-        let job = cluster.rest("/jobs/overview")?["jobs"][0]["jid"].as_str().context("a job runs")?.to_owned();
+        fs::write(cluster.dir().join("marks.sql"), script)?;
+        let job = deploy(&cluster, "first")?;
         wait_marks(&out, &[0])?;
         let lost = working(&cluster)?;
         let home = cluster.dir().join(format!("tm-{}", lost + 1));
@@ -163,6 +178,10 @@ mod large_state {
         more(&mut cluster, 12)?;
         let written = written_after(&cluster, &job, before)?;
         ensure!(written.iter().all(|(_, bytes)| *bytes < 1 << 20), "{written:?}");
+
+        let upgraded = deploy(&cluster, "second")?;
+        let written = written_after(&cluster, &upgraded, 0)?;
+        ensure!(!written.is_empty() && written.iter().all(|(_, bytes)| *bytes < 1 << 20), "{written:?}");
         feed(&input, "2.csv", (0..KEYS).map(|key| (key, 9)).chain([(KEYS + 2, 2)]))?;
         wait_marks(&out, &[0, 1, 2])
     }

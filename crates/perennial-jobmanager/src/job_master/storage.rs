@@ -159,8 +159,10 @@ impl JobMaster {
         }
         let has_begun = self.job.checkpoints().counter() > CheckpointId(0);
         self.claim.left = has_begun.then(|| self.job_directory());
+        // A job that starts from another one's checkpoint continues its numbers, but has no files in the directory.
+        let may_have_files = has_begun && (self.about.is_found || self.claim.held.is_some());
         (self.claim.directory, self.claim.held) = (Home::CLUSTER.to_owned(), None);
-        has_begun.then(|| {
+        may_have_files.then(|| {
             info!("the cluster keeps the next checkpoint itself");
             Event::Directory(Directory::Moved)
         })
