@@ -370,8 +370,8 @@
 # Takes a string.
 # pipeline.name: ~
 
-# Address `s3://…` at which the job has files, such as those it reads. A job sets it itself. TaskManagers then give
-# their variables `AWS_…` to its executors.
+# An `s3://…` address that the job accesses, such as its input. The job sets it itself. TaskManagers then pass their
+# `AWS_…` variables to its executors.
 # Takes a string.
 # pipeline.object-store: ~
 
@@ -412,8 +412,8 @@
 # Takes a string.
 # resourcemanager.provider.kubernetes-deployment: ~
 
-# Silence of a TaskManager at a majority of JobManagers after which jobs with checkpoints move their tasks from there to
-# free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
+# Time that a TaskManager may be silent towards a majority of JobManagers before jobs with checkpoints move their tasks
+# from it to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # resourcemanager.suspicion-timeout: ~
 

@@ -63,7 +63,7 @@ fn a_job_finds_the_files_that_were_sent_with_it() -> Result<()> {
     let [artifact, skipped, out_text] = [cluster.artifact(), &skipped, &out].map(|path| path.display().to_string());
     let args = ["--", "--keys", "3", "--count", "30", "--skip", "skipped", "--out", &out_text];
     let run = [&["--job-classname", "exactly_once", &artifact][..], &args].concat();
-    refused(&cluster, &[&["run"][..], &run].concat(), &["no file `skipped` came with the job", "--files"])?;
+    refused(&cluster, &[&["run"][..], &run].concat(), &["no file `skipped` is attached to the job", "--files"])?;
     cluster.run_cli(&[&["run", "--files", &skipped][..], &run].concat())?;
     let counted = verify_exactly_once(&out)?;
     ensure!(counted.keys == [(0, 10), (2, 10)].into(), "{:?}", counted.keys);

@@ -105,7 +105,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
     let (ours, others) = (certificates()?, certificates()?);
     let mut cluster = cluster().taskmanagers(1, 1).config("security.ssl.dir", text(ours.path())).start()?;
     for (name, option, expect) in [
-        ("stranger", format!("security.ssl.dir={}", others.path().display()), "is of another CA"),
+        ("stranger", format!("security.ssl.dir={}", others.path().display()), "is signed by a different CA"),
         ("clear", "security.ssl.internal.enabled=false".to_owned(), "this port speaks TLS"),
     ] {
         let mut command = cluster.command("taskmanager", name)?;
@@ -116,7 +116,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
     let jobmanager = cluster.jobmanager(0)?;
     jobmanager.wait_said(&["a connection was refused", "it does not speak TLS"], LIMIT)?;
     let log = jobmanager.log();
-    ensure!(log.contains("it refused our certificate") || log.contains("is of another CA"), "{log}");
+    ensure!(log.contains("it refused our certificate") || log.contains("is signed by a different CA"), "{log}");
 
     let endpoint = cluster.endpoint(0)?;
     let client = |address: &str, dir: &Path| -> Result<String> {
@@ -126,7 +126,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
         Ok(all(&output))
     };
     let said = client(&format!("{endpoint}"), others.path())?;
-    ensure!(said.contains("its certificate is of another CA than ours"), "{said}");
+    ensure!(said.contains("its certificate is signed by a different CA than ours"), "{said}");
     let said = client(&format!("http://{endpoint}"), ours.path())?;
     ensure!(said.contains("this port speaks TLS: use https://"), "{said}");
     let clear = endpoint.clear();
@@ -183,7 +183,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
         Ok(())
     })?;
     for (token, args, expect) in [
-        ("", &list[..], "this cluster answers only who has a token"),
+        ("", &list[..], "this cluster requires a token"),
         ("prn_0", &list, "this token is not known here"),
         (&viewer, &list, ""),
         (&viewer, &run, "viewer has the role viewer"),

@@ -202,8 +202,8 @@ impl Loader {
                     }
                     let majority = hosts.len() / 2 + 1;
                     format!(
-                        "{place} asks for several JobManagers: the {} of {path} are one group, without ZooKeeper. It has a leader while {majority} of \
-                         them run",
+                        "{place} asks for several JobManagers: the {} of {path} form one Raft group, without \
+                         ZooKeeper. It has a leader while {majority} of them run",
                         hosts.len()
                     )
                 }
@@ -237,7 +237,7 @@ impl Loader {
         let entries = match yaml::entries(text) {
             Ok(entries) => entries,
             Err(_) if is_lenient => yaml::lines(text, |line| {
-                self.warnings.push(format!("{} is no `key: value`; ignored", origin(line)));
+                self.warnings.push(format!("{} is not a `key: value` line; ignored", origin(line)));
             }),
             Err(yaml::YamlError::Invalid { line, problem }) => {
                 self.errors.push(LoadError::Yaml { origin: origin(line), problem });
@@ -302,7 +302,7 @@ fn means_nothing(key: &str, origin: &Origin) -> String {
     // Whole families of keys are ignored, and with them the typos of the options among them.
     let meant = options::nearest(key).filter(|option| strsim::damerau_levenshtein(option, key) == 1);
     let hint = meant.map(|option| format!("; did you mean `{option}`?")).unwrap_or_default();
-    format!("`{key}` ({origin}) is an option of Flink that means nothing here; ignored{hint}")
+    format!("`{key}` ({origin}) is an option of Flink that has no effect here; ignored{hint}")
 }
 
 /// The option that a key of a job means here, and its value as it has to be: none where it is one of Flink's that means nothing.

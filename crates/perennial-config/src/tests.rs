@@ -123,7 +123,7 @@ fn properties_that_are_no_yaml_are_read_line_by_line() {
     assert_eq!(loaded.config.get(&options::REST_PORT), 7);
     assert!(loaded.config.get(&options::RESTART_STRATEGY).is_some());
     let [line, origin] = loaded.warnings.as_slice() else { panic!("{:?}", loaded.warnings) };
-    assert_eq!(line, "environment FLINK_PROPERTIES, line 3 is no `key: value`; ignored");
+    assert_eq!(line, "environment FLINK_PROPERTIES, line 3 is not a `key: value` line; ignored");
     assert!(origin.starts_with("`web.access-control-allow-origin`"), "{origin}");
 }
 
@@ -297,8 +297,8 @@ fn flinks_options_that_mean_nothing_here_are_told_and_ignored() {
     assert_eq!(
         loaded.warnings,
         [
-            "`jobmanager.memory.process.size` (config.yaml:1) is an option of Flink that means nothing here; ignored",
-            "`blob.server.port` (config.yaml:3) is an option of Flink that means nothing here; ignored",
+            "`jobmanager.memory.process.size` (config.yaml:1) is an option of Flink that has no effect here; ignored",
+            "`blob.server.port` (config.yaml:3) is an option of Flink that has no effect here; ignored",
         ]
     );
     assert_eq!(loaded.config.overrides().len(), 1);

@@ -120,7 +120,7 @@ impl Header {
         let [l0, l1, l2, l3, c0, c1, c2, c3, n0, n1, n2, n3, w0, w1, w2, w3, kind, magic @ ..] = *bytes;
         let payload_bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         if magic != *FRAME_MAGIC {
-            return Err("a frame does not begin like one".to_owned());
+            return Err("a frame does not begin with a valid header".to_owned());
         }
         if payload_bytes > PAYLOAD_BYTES_MAX {
             return Err(format!("a frame of {payload_bytes} bytes, at most {PAYLOAD_BYTES_MAX}"));

@@ -62,7 +62,7 @@ impl Inputs {
         } else if state.waiting.len() < WAITING_MAX {
             state.waiting.insert(key, Arc::clone(&channel));
         } else {
-            return Err(invalid(format!("{WAITING_MAX} channels wait for tasks that are not here")));
+            return Err(invalid(format!("{WAITING_MAX} channels wait for tasks that are not deployed here")));
         }
         Ok(channel)
     }
@@ -163,7 +163,7 @@ impl InChannel {
         control.append_to(&mut early);
         if early.len() > WAITING_CONTROLS_MAX {
             return Err(invalid(format!(
-                "more than {WAITING_CONTROLS_MAX} barriers and times on channel {}, which nobody reads yet",
+                "more than {WAITING_CONTROLS_MAX} barriers and watermarks on channel {}, which has no reader yet",
                 self.number
             )));
         }

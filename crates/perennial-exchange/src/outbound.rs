@@ -124,7 +124,8 @@ impl RemoteSender {
         let Some((header, payload)) = frame.split_first_chunk_mut::<HEADER_BYTES>() else { return };
         let payload_bytes = payload.len();
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            let reason = format!("a batch takes {payload_bytes} bytes encoded, at most {PAYLOAD_BYTES_MAX} travel");
+            let reason =
+                format!("an encoded batch has {payload_bytes} bytes, but at most {PAYLOAD_BYTES_MAX} can be sent");
             return self.outbound.fail(&io::Error::other(reason));
         }
         *header =

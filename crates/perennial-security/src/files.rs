@@ -129,7 +129,7 @@ impl Store {
         // Some of a system's are of forms that nobody uses any more.
         let (added, _) = roots.add_parsable_certificates(self.certificates()?);
         match added {
-            0 => Err(SecurityError::unusable(&self.path, "none of its certificates is one of a CA")),
+            0 => Err(SecurityError::unusable(&self.path, "it contains no CA certificate")),
             _ => Ok(roots),
         }
     }

@@ -54,7 +54,9 @@ impl<T> Watched<T> {
                     info!(files = ?self.paths, "changed files are read");
                     current.value = Arc::new(value);
                 }
-                Err(error) if has_changed => warn!(%error, "changed files cannot be used; what they said before holds"),
+                Err(error) if has_changed => {
+                    warn!(%error, "the changed files cannot be used; their previous contents stay in effect")
+                }
                 Err(_) => {}
             }
         }

@@ -50,7 +50,7 @@ pub fn attached_files(artifact: &mut (impl Read + Seek)) -> io::Result<Vec<Attac
     let Some((at, _)) = end.split_first_chunk().filter(|(_, magic)| **magic == MAGIC) else { return Ok(Vec::new()) };
     let at = u64::from_le_bytes(*at);
     let damaged = |why: String| {
-        let text = format!("the index of the files behind the program is damaged: {why}");
+        let text = format!("the index of the files attached to the program is damaged: {why}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     };
     artifact.seek(SeekFrom::Start(at)).map_err(|error| damaged(error.to_string()))?;
@@ -89,7 +89,7 @@ mod tests {
     fn a_damaged_index_is_an_error() {
         let refused = |artifact: &[u8], reason: &str| {
             let error = attached_files(&mut Cursor::new(artifact)).unwrap_err().to_string();
-            assert!(error.contains("behind the program is damaged") && error.contains(reason), "{error}");
+            assert!(error.contains("attached to the program is damaged") && error.contains(reason), "{error}");
         };
         let end = |at: u64| [&at.to_le_bytes()[..], &MAGIC].concat();
         refused(&end(0), "expected value");

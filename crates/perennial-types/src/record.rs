@@ -44,7 +44,7 @@ pub enum DecodeError {
 /// Implemented for numbers, text, times, addresses, options, collections, tuples and arrays; `#[derive(Record)]` implements it for
 /// structs and enums made of those.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a `Record`: it cannot travel between tasks or be kept in state",
+    message = "`{Self}` is not a `Record`: it cannot be sent between tasks or be kept in state",
     note = "for a type of your own, add `#[derive(Clone, Record)]`; its fields are then records too"
 )]
 pub trait Record: Clone + Send + Sync + 'static {

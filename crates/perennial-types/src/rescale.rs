@@ -22,15 +22,13 @@ pub enum Parallelism {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParallelismError {
     /// There is no such thing.
-    #[error("parallelism 0 is none; it must be 1 or more")]
+    #[error("parallelism 0 is invalid; it must be 1 or more")]
     Zero,
     /// The job has no such vertex.
     #[error("the job has no vertex {0}")]
     UnknownVertex(VertexId),
     /// The key groups are fewer.
-    #[error(
-        "parallelism {parallelism} is above the max parallelism {max} of `{vertex}`, which holds for the job's life"
-    )]
+    #[error("parallelism {parallelism} is above the max parallelism {max} of `{vertex}`, which cannot be changed")]
     AboveMax {
         /// Name of the vertex.
         vertex: String,
@@ -40,7 +38,7 @@ pub enum ParallelismError {
         max: u32,
     },
     /// Subtasks of equal number are connected.
-    #[error("`{from}` forwards to `{to}`: they have one parallelism, not {producers} and {consumers}")]
+    #[error("`{from}` forwards to `{to}`: they must have the same parallelism, not {producers} and {consumers}")]
     Forward {
         /// The producing vertex.
         from: String,
@@ -251,11 +249,11 @@ mod tests {
         assert_eq!(counts(job.at_parallelism(&Parallelism::Job(1))), Ok(vec![1, 1, 1, 1]));
         assert_eq!(
             counts(job.at_parallelism(&Parallelism::Job(0))).unwrap_err(),
-            "parallelism 0 is none; it must be 1 or more"
+            "parallelism 0 is invalid; it must be 1 or more"
         );
         assert_eq!(
             counts(job.at_parallelism(&Parallelism::Job(65))).unwrap_err(),
-            "parallelism 65 is above the max parallelism 64 of `v4`, which holds for the job's life"
+            "parallelism 65 is above the max parallelism 64 of `v4`, which cannot be changed"
         );
     }
 
@@ -268,8 +266,11 @@ mod tests {
         };
         assert_eq!(at(&[(3, 5)]), Ok(vec![2, 2, 5]));
         assert_eq!(at(&[(1, 3), (2, 3)]), Ok(vec![3, 3, 2]));
-        assert_eq!(at(&[(1, 3)]).unwrap_err(), "`v1` forwards to `v2`: they have one parallelism, not 3 and 2");
-        assert_eq!(at(&[(3, 0)]).unwrap_err(), "parallelism 0 is none; it must be 1 or more");
+        assert_eq!(
+            at(&[(1, 3)]).unwrap_err(),
+            "`v1` forwards to `v2`: they must have the same parallelism, not 3 and 2"
+        );
+        assert_eq!(at(&[(3, 0)]).unwrap_err(), "parallelism 0 is invalid; it must be 1 or more");
         assert_eq!(at(&[(9, 1)]).unwrap_err(), format!("the job has no vertex {}", id(9)));
     }
 

@@ -50,12 +50,13 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
             StatusCode::FORBIDDEN,
             format!("{} has the role {}; {method} {path}{remark} needs the role {needed}", entry.name, entry.role),
         ),
-        Some(None) => {
-            (StatusCode::UNAUTHORIZED, "this token is not known here; perennial token create makes one".to_owned())
-        }
+        Some(None) => (
+            StatusCode::UNAUTHORIZED,
+            "this token is not known here; create one with perennial token create".to_owned(),
+        ),
         None => {
             let how = "send the header `Authorization: Bearer TOKEN`; perennial takes the token from PERENNIAL_TOKEN";
-            (StatusCode::UNAUTHORIZED, format!("this cluster answers only who has a token: {how}"))
+            (StatusCode::UNAUTHORIZED, format!("this cluster requires a token: {how}"))
         }
     };
     if of_browser && status == StatusCode::UNAUTHORIZED {

@@ -52,8 +52,8 @@ impl IntoResponse for Refusal {
 }
 
 /// What can be done while there is no leader.
-const WITHOUT_LEADER: &str = "jobs and members as this JobManager last heard of them: add ?stale=true, or perennial list --stale, perennial \
-                              status --stale";
+const WITHOUT_LEADER: &str = "for the last known jobs and members on this JobManager, add ?stale=true, or use \
+                              perennial list --stale, perennial status --stale";
 
 /// Of a read.
 impl From<Unavailable> for Refusal {

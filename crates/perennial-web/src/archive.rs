@@ -50,7 +50,7 @@ struct Answered {
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnswered {
     /// REST refuses.
-    #[error("{path} is answered with {status}")]
+    #[error("{path} returned {status}")]
     Refused {
         /// The question.
         path: String,

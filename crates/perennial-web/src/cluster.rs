@@ -108,7 +108,7 @@ pub(crate) async fn ready(State(web): Shared) -> Result<&'static str, Refusal> {
     match (status.leader, status.cluster) {
         (Some(_), _) => Ok("ok"),
         // Kubernetes updates the next member when this one is ready, and that one may be missing because it has to be updated.
-        (None, None) => Ok("no cluster is founded yet"),
+        (None, None) => Ok("the cluster is not bootstrapped yet"),
         (None, Some(_)) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no leader is known".to_owned())),
     }
 }

@@ -31,7 +31,7 @@ fn entries_shown(parameters: &BTreeMap<String, String>) -> Result<usize, Refusal
     let Some(text) = parameters.get("maxExceptions") else { return Ok(ENTRIES_SHOWN) };
     // Flink declares a list of which it reads the first.
     text.split(',').next().unwrap_or_default().trim().parse().map_err(|_| {
-        let text = format!("maxExceptions `{text}` is not possible: expected a number such as 10");
+        let text = format!("maxExceptions `{text}` is invalid: expected a number such as 10");
         Refusal::new(StatusCode::BAD_REQUEST, text)
     })
 }
@@ -41,6 +41,6 @@ fn filters_by_label(parameters: &BTreeMap<String, String>) -> Result<bool, Refus
     if text.split(',').all(|label| label.split_once(':').is_some()) {
         return Ok(true);
     }
-    let text = format!("failureLabelFilter `{text}` is not possible: expected key:value pairs joined by commas");
+    let text = format!("failureLabelFilter `{text}` is invalid: expected key:value pairs joined by commas");
     Err(Refusal::new(StatusCode::BAD_REQUEST, text))
 }

@@ -70,7 +70,7 @@ impl FromRequestParts<Arc<Web>> for Uploads {
     type Rejection = Refusal;
 
     async fn from_request_parts(_: &mut Parts, web: &Arc<Web>) -> Result<Self, Refusal> {
-        let off = || Refusal::not_found("jobs are not submitted through REST here (web.submit.enable)");
+        let off = || Refusal::not_found("job submission through REST is disabled (web.submit.enable)");
         web.jars.clone().map(Self).ok_or_else(off)
     }
 }
@@ -220,7 +220,7 @@ impl Jars {
         let prepared = Prepared::by_server(&path, request, self.plan_timeout()).await;
         let prepared = prepared.map_err(|error| unusable(&error, &path))?;
         if prepared.artifact.digest() != upload.artifact {
-            let text = format!("the bytes of {} were damaged on the way; try again", upload.name);
+            let text = format!("{} was damaged in transit; try again", upload.name);
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         Ok(prepared)

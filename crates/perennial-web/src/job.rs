@@ -164,7 +164,7 @@ pub(crate) async fn cancel(
         return Err(Refusal::new(StatusCode::PERMANENT_REDIRECT, text));
     }
     if let Some(mode) = mode {
-        return Err(Refusal::bad_request(format!("mode `{mode}` is not possible: expected cancel")));
+        return Err(Refusal::bad_request(format!("mode `{mode}` is invalid: expected cancel")));
     }
     cancelled(&*web.gateway, job).await
 }
@@ -178,7 +178,7 @@ pub(crate) async fn cancel_by_button(
     if !web.features.web_cancel {
         return Err(Refusal::new(
             StatusCode::FORBIDDEN,
-            "jobs are not cancelled from the dashboard (web.cancel.enable)",
+            "cancelling jobs from the dashboard is disabled (web.cancel.enable)",
         ));
     }
     cancelled(&*web.gateway, job).await

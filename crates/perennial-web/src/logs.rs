@@ -80,7 +80,7 @@ async fn ask(web: &Web, whom: Whom, inquiry: Inquiry) -> Result<Finding, Refusal
 }
 
 fn failed(what: &str) -> Refusal {
-    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("the answer makes no sense: {what}"))
+    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("unexpected response: {what}"))
 }
 
 /// Flink's `LogListInfo`.

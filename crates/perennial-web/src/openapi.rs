@@ -7,11 +7,11 @@ use crate::operations::{Body, OPERATIONS, Of, Operation};
 
 /// What every operation may answer beside what was asked for.
 const REFUSALS: [(&str, &str); 5] = [
-    ("400", "the request cannot be understood"),
-    ("404", "there is no such thing"),
-    ("409", "it cannot be done as things stand"),
+    ("400", "the request is invalid"),
+    ("404", "the resource does not exist"),
+    ("409", "the request conflicts with the current state"),
     ("413", "the body is too large"),
-    ("503", "there is no leader now; ask again"),
+    ("503", "there is no leader now; retry"),
 ];
 
 pub(crate) async fn serve() -> Json<Value> {
@@ -34,7 +34,7 @@ fn document() -> Value {
         "openapi": "3.0.3",
         "info": {
             "title": "Perennial",
-            "description": "Flink's REST API, and what a group of JobManagers has to say of itself.",
+            "description": "Flink's REST API, with extensions for the JobManager group.",
             "version": perennial_base::version::NUMBER,
             "license": { "name": "Apache 2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0.html" },
         },

@@ -98,7 +98,7 @@ impl Operation {
 
 const JVM: &str = "there is no Java virtual machine whose stacks could be sampled; use perf on the executor's process";
 const DISABLED_UPSTREAM: &str = "disabled in Flink since 1.9, whatever the job; use resource-requirements";
-const DATA_SETS: &str = "no job leaves data sets behind, so there is none to delete";
+const DATA_SETS: &str = "jobs leave no cluster data sets, so there is none to delete";
 
 /// How old the answer to a read of jobs may be.
 const STALE: &[&str] = &["stale"];

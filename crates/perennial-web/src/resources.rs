@@ -66,7 +66,8 @@ pub(crate) async fn want(State(web): Shared, Path(id): Path<String>, body: Bytes
     let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
     let wanted: Requirements = serde_json::from_slice(&body).map_err(|error| {
         bad(format!(
-            "the body is not {{vertex: {{parallelism: {{lowerBound, upperBound}}}}}} with counts from 1: {error}"
+            "the body is not {{vertex: {{parallelism: {{lowerBound, upperBound}}}}}} with counts of at least 1: \
+             {error}"
         ))
     })?;
     let graph = web.gateway.ask(query::Job(job)).await?.ok_or_else(|| Refusal::no_such_job(job))?.graph;
@@ -78,12 +79,13 @@ pub(crate) async fn want(State(web): Shared, Path(id): Path<String>, body: Bytes
 /// The upper bounds, if every vertex has sensible ones. Flink's `JobResourceRequirements.validate`.
 fn upper_bounds(graph: &JobGraph, wanted: Requirements) -> Result<BTreeMap<VertexId, u32>, String> {
     if let Some(missing) = graph.vertices.iter().find(|vertex| !wanted.contains_key(&vertex.id)) {
-        return Err(format!("the body says nothing of vertex {} (`{}`)", missing.id, missing.name));
+        return Err(format!("the request body has no entry for vertex {} (`{}`)", missing.id, missing.name));
     }
     let bound = |(id, Vertex { parallelism: Bounds { lower_bound, upper_bound } }): (VertexId, Vertex)| {
         if lower_bound == 0 || lower_bound > upper_bound {
-            let text =
-                format!("vertex {id}: a lower bound of {lower_bound} and an upper one of {upper_bound} make no sense");
+            let text = format!(
+                "vertex {id}: the lower bound {lower_bound} and the upper bound {upper_bound} are not a valid range"
+            );
             return Err(text);
         }
         Ok((id, upper_bound))

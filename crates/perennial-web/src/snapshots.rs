@@ -154,7 +154,7 @@ pub(crate) async fn checkpoint(State(web): Shared, Path(id): Path<String>, body:
         None | Some("CONFIGURED") => SnapshotKind::Checkpoint,
         Some("FULL") => SnapshotKind::FullCheckpoint,
         Some(other) => {
-            let text = format!("checkpointType `{other}` is not possible: expected CONFIGURED or FULL");
+            let text = format!("checkpointType `{other}` is invalid: expected CONFIGURED or FULL");
             return Err(Refusal::bad_request(text));
         }
     };
@@ -237,7 +237,7 @@ impl Fields {
             return Ok(Self(Map::new()));
         }
         let fields: Map<String, Value> = serde_json::from_slice(body)
-            .map_err(|error| Refusal::bad_request(format!("the body is no JSON object: {error}")))?;
+            .map_err(|error| Refusal::bad_request(format!("the body is not a JSON object: {error}")))?;
         match fields.keys().find(|field| !known.contains(&field.as_str())) {
             Some(other) => Err(Refusal::bad_request(format!(
                 "the body has an unknown field `{other}`: expected {}",
@@ -256,7 +256,7 @@ impl Fields {
         match self.0.get(name) {
             None | Some(Value::Null) => Ok(None),
             Some(value) => {
-                let text = || Refusal::bad_request(format!("{name} `{value}` is not possible: expected {expected}"));
+                let text = || Refusal::bad_request(format!("{name} `{value}` is invalid: expected {expected}"));
                 read(value).map(Some).ok_or_else(text)
             }
         }
@@ -281,7 +281,7 @@ impl Fields {
         match self.text("formatType")? {
             None | Some("CANONICAL" | "NATIVE") => Ok(()),
             Some(other) => {
-                Err(Refusal::bad_request(format!("formatType `{other}` is not possible: expected CANONICAL or NATIVE")))
+                Err(Refusal::bad_request(format!("formatType `{other}` is invalid: expected CANONICAL or NATIVE")))
             }
         }
     }

@@ -540,7 +540,7 @@ async fn requests_are_refused_in_flinks_form() {
         ("PATCH", job(ENDED), true, 409, "has ended already: FAILED"),
         ("PATCH", job(JobId::from_bytes([5; 16])), true, 404, "not found"),
         ("PATCH", format!("/jobs/{RUNNING}?mode=stop"), true, 308, "/stop"),
-        ("PATCH", format!("/jobs/{RUNNING}?mode=end"), true, 400, "mode `end` is not possible"),
+        ("PATCH", format!("/jobs/{RUNNING}?mode=end"), true, 400, "mode `end` is invalid"),
         ("GET", "/overview".to_owned(), false, 503, "quorum is lost"),
         ("PATCH", job(RUNNING), false, 503, "quorum is lost"),
         ("GET", "/readyz".to_owned(), false, 503, "no leader"),
@@ -761,8 +761,8 @@ async fn a_job_is_rescaled_by_the_upper_bounds_of_all_its_vertices() {
     };
     assert_eq!(put(json!({ &source: bounds(1, 1), &sink: bounds(1, 4) })).await, (StatusCode::OK, "{}".to_owned()));
     for (body, text) in [
-        (json!({ &sink: bounds(1, 4) }), "says nothing of vertex 0707"),
-        (json!({ &source: bounds(1, 1), &sink: bounds(5, 4) }), "make no sense"),
+        (json!({ &sink: bounds(1, 4) }), "has no entry for vertex 0707"),
+        (json!({ &source: bounds(1, 1), &sink: bounds(5, 4) }), "are not a valid range"),
         (json!({ &source: bounds(1, 1), &sink: bounds(1, 129) }), "above the max parallelism"),
         (json!({ &source: { "parallelism": 4 } }), "the body is not"),
     ] {

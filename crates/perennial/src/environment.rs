@@ -211,8 +211,8 @@ impl StreamExecutionEnvironment {
         if path.is_file() {
             return Ok(path);
         }
-        let remedy = "name it: `perennial run --files FILE`, `perennial standalone-job --jars JOB,FILE`; without a cluster, run where it is";
-        Err(JobError::job(format!("no file `{name}` came with the job"), remedy))
+        let remedy = "attach it: `perennial run --files FILE`, `perennial standalone-job --jars JOB,FILE`; without a cluster, run the job in the file's directory";
+        Err(JobError::job(format!("no file `{name}` is attached to the job"), remedy))
     }
 
     /// Runs the job in this process and waits for its end.
@@ -223,7 +223,7 @@ impl StreamExecutionEnvironment {
         if self.builder.borrow().origin == EnvironmentOrigin::Registry {
             return Err(JobError::job(
                 "`execute` was called in a registered job",
-                "return from the builder: the job is run by whoever asked for it",
+                "return from the builder instead: its caller runs the job",
             ));
         }
         self.set_job_name(job_name);
@@ -280,7 +280,7 @@ impl StreamExecutionEnvironment {
             }
             Ok(local) => return local.to_owned(),
             Err(scheme) => {
-                format!("`{}`: files of scheme `{scheme}` are neither read nor written here", path.display())
+                format!("`{}`: files of scheme `{scheme}` are not supported", path.display())
             }
         };
         self.fail(JobError::operator(
@@ -391,8 +391,8 @@ impl StreamExecutionEnvironment {
     /// Notes a call that is about one operator, on a stream that is not directly the output of one.
     pub(crate) fn misplaced(&self, ports: &[Port], call: &str) {
         let name = ports.first().map(|port| self.name_of(port.node)).unwrap_or_default();
-        let problem = format!("`{call}` was called on a union, a side output or behind a partitioner");
-        let remedy = format!("call `{call}` right after the operator it is about");
+        let problem = format!("`{call}` was called on a union, a side output or after a partitioner");
+        let remedy = format!("call `{call}` right after the operator it applies to");
         self.fail(JobError::operator(&name, problem, remedy));
     }
 

@@ -256,6 +256,6 @@ fn millis(what: &str, time: Duration) -> Result<i64, String> {
     match i64::try_from(time.as_millis()) {
         Ok(0) => Err(format!("its {what} of {time:?} is less than a millisecond")),
         Ok(ms) => Ok(ms),
-        Err(_) => Err(format!("its {what} of {time:?} is longer than all time")),
+        Err(_) => Err(format!("its {what} of {time:?} is out of range")),
     }
 }

@@ -242,7 +242,7 @@ impl Connection {
         let reason = match self.state {
             State::Connecting(_) => "connection timed out".to_owned(),
             State::AwaitingWelcome(_) => "it does not answer".to_owned(),
-            State::AwaitingGreeting(_) => "it sent no greeting".to_owned(),
+            State::AwaitingGreeting(_) => "it sent no handshake".to_owned(),
             State::Sending(_) | State::Receiving { .. } => {
                 let timeout = perennial_types::format_duration(liveness.timeout);
                 format!("nothing was received for {timeout} (heartbeat.timeout)")

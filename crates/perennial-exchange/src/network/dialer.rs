@@ -108,7 +108,7 @@ impl Dialer {
         self.lookups -= 1;
         match addresses {
             Ok(addresses) if addresses.is_empty() => {
-                self.failed(dial, &io::Error::other("the name has no address"), now)
+                self.failed(dial, &io::Error::other("the host name does not resolve to an address"), now)
             }
             Ok(addresses) => self.scheduled.push(Dial { addresses, ..dial }),
             Err(error) => self.retry(dial, &error, self.liveness.timeout.max(RESOLVE_DEADLINE), now),

@@ -330,7 +330,7 @@ pub(super) fn certificate() -> Arc<Members> {
 fn strangers_are_refused_with_the_reason() {
     let job = JobId::random();
     let (_to, peer) = network_with(job, "to", 4, Some(certificate()));
-    for (members, expect) in [(Some(certificate()), "of another CA"), (None, "does not speak")] {
+    for (members, expect) in [(Some(certificate()), "signed by a different CA"), (None, "does not speak")] {
         let (from, _) = network_with(job, "from", 4, members);
         let room = Arc::new(Room::new(Arc::new(Signal::new())));
         let _sender = from.open(&peer, &key(0), Arc::clone(&room)).unwrap();

@@ -131,8 +131,9 @@ options! {
     HEARTBEAT_TIMEOUT: Duration = "heartbeat.timeout", "5 s",
         "Time without a heartbeat after which a process is considered lost.";
     SUSPICION_TIMEOUT: Option<Duration> = "resourcemanager.suspicion-timeout", "",
-        "Silence of a TaskManager at a majority of JobManagers after which jobs with checkpoints move their tasks \
-         from there to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.";
+        "Time that a TaskManager may be silent towards a majority of JobManagers before jobs with checkpoints move \
+         their tasks from it to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this \
+         off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
         "Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there \
          with it. 0 allows any time. A job may have its own value.";
@@ -198,8 +199,8 @@ options! {
         "Number of key groups of operators that do not set their own, which is also their highest parallelism. -1 \
          derives it from the parallelism.";
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
-        "Address `s3://…` at which the job has files, such as those it reads. A job sets it itself. TaskManagers then give \
-         their variables `AWS_…` to its executors.";
+        "An `s3://…` address that the job accesses, such as its input. The job sets it itself. TaskManagers then pass \
+         their `AWS_…` variables to its executors.";
     PIPELINE_SQL_SCRIPT: Option<String> = "pipeline.sql.script", "",
         "Statements of a SQL job without their passwords, for the web UI. The job sets it itself.";
     PIPELINE_SQL_SECRETS: Option<String> = "pipeline.sql.secrets", "",

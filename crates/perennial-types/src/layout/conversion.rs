@@ -97,8 +97,9 @@ impl Conversion {
             return Ok(None);
         }
         if let Some(name) = unknown(written) {
-            let problem =
-                format!("`{name}` has a `Record` of its own without a `shape`, so nothing around it may change");
+            let problem = format!(
+                "`{name}` implements `Record` manually without a `shape`, so the type that contains it must not change"
+            );
             return Err(Mismatch::new(problem));
         }
         let value = pairing.step(&written.shape, &now.shape)?;
@@ -232,14 +233,18 @@ impl Pairing<'_> {
     }
 
     fn refuse(&self, written: &Shape, now: &Shape) -> Mismatch {
-        Mismatch::new(format!("`{}` does not become `{}`", self.written.describe(written), self.now.describe(now)))
+        Mismatch::new(format!(
+            "`{}` cannot be converted to `{}`",
+            self.written.describe(written),
+            self.now.describe(now)
+        ))
     }
 
     /// Values that differ must go on doing so.
     fn distinct(&mut self, written: &Shape, now: &Shape) -> Result<Step, Mismatch> {
         match self.step(written, now)? {
             step @ (Step::Copy(_) | Step::Widen(..)) => Ok(step),
-            _ => Err(Mismatch::new("keys of maps and values of sets keep their type")),
+            _ => Err(Mismatch::new("the types of map keys and set elements cannot change")),
         }
     }
 
@@ -287,7 +292,7 @@ impl Pairing<'_> {
         // Where fields have no names, one more in front would shift all others.
         let by_place = written.iter().chain(now).any(Field::is_numbered);
         if by_place && (written.len() != now.len() || !written.iter().chain(now).all(Field::is_numbered)) {
-            return Err(Mismatch::new("fields without names keep their number and their order"));
+            return Err(Mismatch::new("the number and order of unnamed fields cannot change"));
         }
         let mut steps = Vec::new();
         for field in now {
@@ -299,7 +304,7 @@ impl Pairing<'_> {
                     FieldStep::Written(at, step.map_err(|mismatch| mismatch.within(&field.name))?)
                 }
                 None if field.required => {
-                    let problem = "is new and its type has no default; say `#[record(default = …)]`";
+                    let problem = "is new and its type has no default; add `#[record(default = …)]`";
                     return Err(Mismatch::new(problem).within(&field.name));
                 }
                 None => FieldStep::Default(field.default),
@@ -307,7 +312,7 @@ impl Pairing<'_> {
         }
         let has_common = steps.iter().any(|step| matches!(step, FieldStep::Written(..)));
         if !has_common && !written.is_empty() && !now.is_empty() {
-            return Err(Mismatch::new("no field is in both"));
+            return Err(Mismatch::new("the old and the new type have no field in common"));
         }
         Ok(Fields { written: written.iter().map(|field| field.shape.clone()).collect(), now: steps })
     }

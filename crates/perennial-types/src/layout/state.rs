@@ -84,22 +84,26 @@ impl fmt::Display for Why {
         match self {
             Self::Key { written, now } => write!(
                 f,
-                "its key was `{written}` and is `{now}` now, and keys keep their type; give the operator another uid to begin without the state"
+                "its key was `{written}` and is `{now}` now, but the key type cannot change; give the operator \
+                 another uid to start without the state"
             ),
             Self::Value { written, now, mismatch, version } => write!(
                 f,
-                "it was written as `{written}` and is `{now}` now; {mismatch}. Say how the one becomes the other with `state_version({})` and \
-                 `migrate_state_from({version}, |old| …)`, or give the operator another uid to begin without the state",
+                "it was written as `{written}` and is `{now}` now; {mismatch}. Define a migration with \
+                 `state_version({})` and `migrate_state_from({version}, |old| …)`, or give the operator another uid \
+                 to start without the state",
                 version.saturating_add(1)
             ),
             Self::Version { written, now } => write!(
                 f,
-                "it is of schema version {written}, and the operator has version {now}; add `migrate_state_from({written}, |old| …)`, start the job \
-                 with `state_version({written})`, or give the operator another uid to begin without the state"
+                "it has schema version {written}, and the operator has version {now}; add \
+                 `migrate_state_from({written}, |old| …)`, start the job with `state_version({written})`, or give the \
+                 operator another uid to start without the state"
             ),
             Self::NotKept { written } => write!(
                 f,
-                "it was written as `{written}`, and the operator keeps nothing of this name now; give it another uid to begin without the state"
+                "it was written as `{written}`, and the operator no longer has state of this name; give it another \
+                 uid to start without the state"
             ),
         }
     }
@@ -236,7 +240,7 @@ impl OperatorInfo {
                 }
                 None if short(value) != short(&now.types.1) => Err(wrong_value(
                     None,
-                    Mismatch::new("they have other names, and a savepoint of that release knows no more"),
+                    Mismatch::new("the type names differ, and a savepoint of that release stores only the names"),
                 )),
                 None => Ok(None),
             };

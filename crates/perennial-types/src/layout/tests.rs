@@ -367,20 +367,23 @@ fn what_might_be_another_value_is_refused() {
     };
     let refused = |from: &Layout, to: &Layout| Conversion::new(from, to, None).unwrap_err().to_string();
     let seen = of(&[("number", Shape::U64), ("last", Shape::F64)]);
-    assert_eq!(refused(&seen, &of(&[("number", Shape::F64)])), "`number`: `u64` does not become `f64`");
+    assert_eq!(refused(&seen, &of(&[("number", Shape::F64)])), "`number`: `u64` cannot be converted to `f64`");
     assert!(refused(&seen, &of(&[("number", Shape::U64), ("new", Shape::U64)])).starts_with("`new`: is new"));
     assert_eq!(
         refused(&seen, &of(&[("other", Shape::U64)])),
-        "`other`: is new and its type has no default; say `#[record(default = …)]`"
+        "`other`: is new and its type has no default; add `#[record(default = …)]`"
     );
     let pair = of(&[("0", Shape::U64), ("1", Shape::U64)]);
-    assert!(refused(&pair, &of(&[("0", Shape::U64), ("1", Shape::U64), ("2", Shape::U64)])).contains("their order"));
+    assert!(
+        refused(&pair, &of(&[("0", Shape::U64), ("1", Shape::U64), ("2", Shape::U64)]))
+            .contains("order of unnamed fields")
+    );
     let map = |key| Layout { shape: Shape::Map(Box::new((key, Shape::U8))), types: seen.types.clone() };
-    assert!(refused(&map(Shape::Type(0)), &map(Shape::Text)).contains("does not become"));
+    assert!(refused(&map(Shape::Type(0)), &map(Shape::Text)).contains("cannot be converted to"));
     let hidden = Layout { shape: Shape::Tuple(vec![Shape::Unknown("Own".to_owned()), Shape::U8]), types: Vec::new() };
     let changed = Layout { shape: Shape::Tuple(vec![Shape::Unknown("Own".to_owned()), Shape::U16]), types: Vec::new() };
     assert!(Conversion::new(&hidden, &hidden, None).unwrap().is_none());
-    assert!(refused(&hidden, &changed).contains("`Own` has a `Record` of its own"));
+    assert!(refused(&hidden, &changed).contains("`Own` implements `Record` manually"));
 }
 
 /// One value without a name is that value, whatever it is called.

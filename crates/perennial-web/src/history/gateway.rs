@@ -15,7 +15,9 @@ use super::History;
 use crate::archive::JobRecord;
 
 fn refused() -> Unavailable {
-    Unavailable::NoLeader { reason: "a history server has archives of jobs that have ended, and no cluster".to_owned() }
+    Unavailable::NoLeader {
+        reason: "a history server serves only archives of ended jobs, and has no cluster".to_owned(),
+    }
 }
 
 impl History {

@@ -45,7 +45,7 @@ impl Wanted {
             // An object first: a list would be taken for the fields in their order.
             false => serde_json::from_slice(body)
                 .and_then(|fields: Map<String, Value>| serde_json::from_value(Value::Object(fields)))
-                .map_err(|error| Refusal::bad_request(format!("the body is not what it should be: {error}")))?,
+                .map_err(|error| Refusal::bad_request(format!("invalid request body: {error}")))?,
         };
         let given = |name: &str| parameters.get(name).filter(|text| !text.is_empty()).cloned();
         let mut overrides = cluster.of_jobs();
@@ -60,10 +60,12 @@ impl Wanted {
         }
         let parallelism = match body.parallelism {
             Some(parallelism) => Some(parallelism),
-            None => given("parallelism").map(|text| parse("parallelism", &text, "a number from 1")).transpose()?,
+            None => {
+                given("parallelism").map(|text| parse("parallelism", &text, "a number of at least 1")).transpose()?
+            }
         };
         match parallelism {
-            Some(0) => return Err(Refusal::bad_request("parallelism 0 is not possible: expected a number from 1")),
+            Some(0) => return Err(Refusal::bad_request("parallelism 0 is invalid: expected a number of at least 1")),
             Some(parallelism) => {
                 _ = overrides.insert(options::PARALLELISM_DEFAULT.key.to_owned(), parallelism.to_string());
             }
@@ -103,7 +105,7 @@ impl Wanted {
 }
 
 fn parse<T: std::str::FromStr>(name: &str, text: &str, expected: &str) -> Result<T, Refusal> {
-    text.parse().map_err(|_| Refusal::bad_request(format!("{name} `{text}` is not possible: expected {expected}")))
+    text.parse().map_err(|_| Refusal::bad_request(format!("{name} `{text}` is invalid: expected {expected}")))
 }
 
 /// A value of an option, which may be given without quotes.
@@ -111,7 +113,7 @@ fn scalar(key: &str, value: Value) -> Result<String, Refusal> {
     match value {
         Value::String(text) => Ok(text),
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-        _ => Err(Refusal::bad_request(format!("flinkConfiguration: the value of {key} is no text"))),
+        _ => Err(Refusal::bad_request(format!("flinkConfiguration: the value of {key} is not a string"))),
     }
 }
 

@@ -125,7 +125,7 @@ async fn next<T>(part: impl Future<Output = T>) -> Result<T, Refusal> {
 fn file_name(given: &str) -> Result<String, Refusal> {
     let name = Path::new(given).file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        return Err(Refusal::bad_request(format!("`{}` is no name of a file", given.escape_debug())));
+        return Err(Refusal::bad_request(format!("`{}` is not a valid file name", given.escape_debug())));
     }
     Ok(name.to_owned())
 }

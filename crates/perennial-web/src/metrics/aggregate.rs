@@ -60,7 +60,7 @@ fn chosen(parameters: &BTreeMap<String, String>) -> Result<Vec<Aggregation>, Ref
     let parse = |name: &str| {
         let known = Aggregation::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
         known.ok_or_else(|| {
-            Refusal::bad_request(format!("agg `{name}` is not possible: expected min, max, avg, sum or skew"))
+            Refusal::bad_request(format!("agg `{name}` is invalid: expected min, max, avg, sum or skew"))
         })
     };
     names.split(',').filter(|name| !name.is_empty()).map(parse).collect()

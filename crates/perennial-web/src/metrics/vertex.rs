@@ -94,7 +94,7 @@ fn ranges(text: &str) -> Result<Vec<RangeInclusive<u32>>, Refusal> {
         Some(first.trim().parse().ok()?..=last.trim().parse().ok()?)
     };
     let refused = |part: &str| {
-        Refusal::bad_request(format!("subtasks `{part}` is not possible: expected numbers and ranges such as 0,2-4"))
+        Refusal::bad_request(format!("subtasks `{part}` is invalid: expected numbers and ranges such as 0,2-4"))
     };
     let parts = text.split(',').filter(|part| !part.is_empty());
     parts.map(|part| parse(part).ok_or_else(|| refused(part))).collect()

@@ -101,7 +101,7 @@ async fn uploads_that_are_no_artifacts_are_refused_with_the_reason() {
         (&[("a.jar", 100)][..], "a.jar is not a Linux executable"),
         (&[], "Exactly 1 file must be sent, received 0"),
         (&[("a", 10), ("b", 10)], "Exactly 1 file must be sent, received 2"),
-        (&[("..", 10)], "`..` is no name of a file"),
+        (&[("..", 10)], "`..` is not a valid file name"),
     ] {
         let (status, error) = upload(&[], files).await;
         assert!(status == StatusCode::BAD_REQUEST && error.contains(text), "{status}: {error}");

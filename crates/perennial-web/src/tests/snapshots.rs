@@ -127,7 +127,7 @@ async fn wishes_that_make_no_sense_are_refused_with_what_would() {
         (format!("{running}/savepoints"), json!({ "formatType": "XML" }), 400, "CANONICAL or NATIVE"),
         (format!("{running}/savepoints"), json!({ "target-directory": 7 }), 400, "a string"),
         (format!("{running}/savepoints"), json!({ "triggerId": "7" }), 400, "triggerId"),
-        (format!("{running}/savepoints"), json!([]), 400, "no JSON object"),
+        (format!("{running}/savepoints"), json!([]), 400, "not a JSON object"),
         (format!("{running}/stop"), json!({}), 400, "execution.checkpointing.savepoint-dir"),
         (format!("{running}/stop"), json!({ "targetDirectory": "/s", "drain": 1 }), 400, "true or false"),
         (format!("{running}/checkpoints"), json!({ "checkpointType": "INCREMENTAL" }), 400, "CONFIGURED or FULL"),

@@ -98,8 +98,8 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
         return Err(JobError::operator(name, "parallelism 0", "`set_parallelism` takes 1 or more"));
     }
     if !node.parallel && node.parallelism != 1 {
-        let problem = format!("parallelism {} for what only one subtask can read", node.parallelism);
-        return Err(JobError::operator(name, problem, "spread its records with `rebalance` behind it"));
+        let problem = format!("parallelism {} for a source that only one subtask can read", node.parallelism);
+        return Err(JobError::operator(name, problem, "distribute its records with `rebalance` after it"));
     }
     if node.parallelism > MaxParallelism::UPPER_BOUND {
         let problem = format!("parallelism {} is above {}", node.parallelism, MaxParallelism::UPPER_BOUND);
@@ -118,7 +118,7 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
     };
     if node.parallelism > max_parallelism.get() {
         let problem = format!("parallelism {} is above its max parallelism {max_parallelism}", node.parallelism);
-        return Err(JobError::operator(name, problem, "lower the one or raise the other"));
+        return Err(JobError::operator(name, problem, "lower the parallelism or raise the max parallelism"));
     }
     Ok(max_parallelism)
 }

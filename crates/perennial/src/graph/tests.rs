@@ -329,7 +329,7 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.max_parallelism = Some(1))),
-        "operator `B`: parallelism 2 is above its max parallelism 1; lower the one or raise the other"
+        "operator `B`: parallelism 2 is above its max parallelism 1; lower the parallelism or raise the max parallelism"
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.max_parallelism = Some(40_000))),
@@ -341,7 +341,7 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(0, |node| node.parallel = false)),
-        "operator `A`: parallelism 2 for what only one subtask can read; spread its records with `rebalance` behind it"
+        "operator `A`: parallelism 2 for a source that only one subtask can read; distribute its records with `rebalance` after it"
     );
     let forward = |sketch: &mut Sketch| {
         sketch.with(1, |node| node.parallelism = 3);

@@ -67,7 +67,7 @@ impl<T: Record> Generated<T> {
         if records_per_second > 0.0 && records_per_second.is_finite() {
             self.settings.rate.store(records_per_second.to_bits(), Ordering::Relaxed);
         } else {
-            let problem = format!("{records_per_second} records per second is no rate");
+            let problem = format!("{records_per_second} records per second is not a valid rate");
             let error = JobError::operator("Data Generator", problem, "give a rate above zero, or none for full speed");
             self.stream.environment().fail(error);
         }

@@ -89,7 +89,7 @@ impl StreamExecutionEnvironment {
 }
 
 /// The splits of a source, as its enumerator gives them out.
-#[must_use = "nobody reads these splits"]
+#[must_use = "no source reads these splits"]
 pub struct Splits<S> {
     env: StreamExecutionEnvironment,
     name: String,

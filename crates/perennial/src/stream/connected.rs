@@ -25,8 +25,8 @@ pub(crate) fn two_inputs<A: Record, B: Record, U: Record, O: TwoInputs<A, B> + '
 ) -> DataStream<U> {
     let env = first.environment();
     if !second.environment().is_same(env) {
-        let problem = "two connected streams are of different environments";
-        env.fail(JobError::job(problem, "make all streams of a job in one environment"));
+        let problem = "two connected streams belong to different environments";
+        env.fail(JobError::job(problem, "create all streams of a job in one environment"));
     }
     let first_edges = first.ports().len();
     let code = NodeCode::Head(Arc::new(move |context, outputs| {

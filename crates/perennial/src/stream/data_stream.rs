@@ -266,7 +266,7 @@ impl<T: Record> DataStream<T> {
                 ports.extend_from_slice(&other.ports);
             } else {
                 let problem = "a union of streams of different environments";
-                self.env.fail(JobError::job(problem, "make all streams of a job in one environment"));
+                self.env.fail(JobError::job(problem, "create all streams of a job in one environment"));
             }
         }
         let union = DataStream::new(self.env.clone(), ports);

@@ -22,7 +22,7 @@ impl<T: Record> DataStream<T> {
         let WatermarkStrategy { out_of_orderness, timestamps, idleness, generator, alignment } = strategy;
         let Some(timestamps) = timestamps.or_else(|| self.timestamps().cloned()) else {
             let problem = "a watermark strategy for records without timestamps";
-            let remedy = "say where they lie: `.with_timestamp_assigner(|record| record.time_ms)`";
+            let remedy = "assign them: `.with_timestamp_assigner(|record| record.time_ms)`";
             self.environment().fail(JobError::operator("Timestamps/Watermarks", problem, remedy));
             return self.clone();
         };

@@ -257,8 +257,8 @@ impl<A: Record, S: KeySelector<A> + Clone + Sync> KeyedStream<A, S> {
         let (left, right) = (unpartitioned(self.stream()), unpartitioned(other.stream()));
         let both = sided(&left, &right);
         if both.timestamps().is_none() {
-            let problem = "an interval join of streams that do not know their timestamps";
-            let remedy = "call `assign_timestamps_and_watermarks` on both, or `with_timestamps` behind the call that \
+            let problem = "an interval join of streams without timestamps";
+            let remedy = "call `assign_timestamps_and_watermarks` on both, or `with_timestamps` after the call that \
                           changed their records";
             left.environment().fail(JobError::operator("Interval Join", problem, remedy));
         }
@@ -293,7 +293,7 @@ impl<A: Record, B: Record, K: Key> IntervalJoined<A, B, K> {
     #[must_use]
     pub fn between(self, lower_ms: i64, upper_ms: i64) -> Self {
         if lower_ms > upper_ms {
-            let problem = format!("an interval from {lower_ms} to {upper_ms} ms has nothing in it");
+            let problem = format!("an interval from {lower_ms} to {upper_ms} ms is empty");
             let error = JobError::operator("Interval Join", problem, "give the lower bound first");
             self.both.stream().environment().fail(error);
         }

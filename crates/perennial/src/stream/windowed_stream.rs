@@ -58,7 +58,7 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
     /// ```
     pub fn window(&self, assigner: impl WindowAssigner<T>) -> WindowedStream<T, S> {
         let assigned = assigner.assigned().unwrap_or_else(|problem| {
-            let error = JobError::operator("Window", problem, "give a window times of a millisecond or more");
+            let error = JobError::operator("Window", problem, "use window durations of at least one millisecond");
             self.stream().environment().fail(error);
             Assigned::any()
         });
@@ -354,9 +354,9 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync, Tr: Firing<T>> WindowedStream<
         let Self { stream, selector, assigned, trigger, allowed_lateness, late, .. } = self.clone();
         let (is_event_time, timestamps) = (assigned.is_event_time, stream.timestamps().cloned());
         if is_event_time && timestamps.is_none() {
-            let problem = "windows of event time over a stream that does not know its timestamps";
-            let remedy = "call `assign_timestamps_and_watermarks` on the stream, or `with_timestamps` behind the call that \
-                          changed its records";
+            let problem = "event-time windows over a stream without timestamps";
+            let remedy = "call `assign_timestamps_and_watermarks` on the stream, or `with_timestamps` after the call \
+                          that changed its records";
             stream.environment().fail(JobError::operator(assigned.name, problem, remedy));
         }
         // A global window is of event time for a trigger that asks for it, if there is any.

@@ -42,7 +42,7 @@ impl Savepoint {
     fn take(take: impl FnOnce(&str) -> Result<Snapshot, ClientError>) -> Result<Self, ClientError> {
         let directory = TemporaryDirectory::new();
         let directory =
-            directory.map_err(|error| ClientError::Refused(format!("no directory can be made: {error}")))?;
+            directory.map_err(|error| ClientError::Refused(format!("cannot create a directory: {error}")))?;
         let location = take(&directory.path().display().to_string())?.location;
         Ok(Self { location, _directory: Arc::new(directory) })
     }
@@ -56,8 +56,8 @@ impl Savepoint {
 /// Why a test did not get what it has asked a job for.
 fn refused(error: ClientError) -> JobError {
     let remedy = match &error {
-        ClientError::Ended => "give it a source that goes on, or look at `wait`",
-        ClientError::TimedOut(_) => "see which of its tasks does not come back from the job's code",
+        ClientError::Ended => "give it an unbounded source, or use `wait`",
+        ClientError::TimedOut(_) => "check which of its tasks does not return from the job's code",
         ClientError::Refused(_) => "see what it has printed",
     };
     JobError::job(error.to_string(), remedy)

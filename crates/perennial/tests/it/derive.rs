@@ -224,6 +224,6 @@ fn a_type_that_has_changed_reads_what_it_wrote_before() {
     let seen = vec![Page::Home, Page::Text { title: String::new(), number: 7 }];
     assert_eq!(read, Visit { referrer: "none".to_owned(), score: 0.0, seen, user: 3, extra: None });
     let refused = Conversion::new(&old, &Layout::of::<WithoutDefault>(), None).unwrap_err().to_string();
-    assert_eq!(refused, "`page`: is new and its type has no default; say `#[record(default = …)]`");
+    assert_eq!(refused, "`page`: is new and its type has no default; add `#[record(default = …)]`");
     assert!(Conversion::new(&Layout::of::<Outer>(), &Layout::of::<Outer>(), None).unwrap().is_none());
 }

@@ -133,5 +133,5 @@ fn joins_that_cannot_be_are_refused_with_advice() {
     let (_, orders, payments) = streams(1);
     let keyed = payments.key_by(|payment| payment.0);
     let text = refused(orders.key_by(|order| order.0).interval_join(&keyed).between(1, 0).process(pair));
-    assert!(text.contains("nothing in it"), "{text}");
+    assert!(text.contains("is empty"), "{text}");
 }

@@ -403,10 +403,10 @@ fn mistakes_in_the_builder_name_the_operator_and_the_remedy() {
         ("operator `Map`: `forward` from `Sequence Source` with parallelism 2 to parallelism 3", |env| {
             env.from_sequence(0..1).forward().map(|n| n).set_parallelism(3).discard();
         }),
-        ("operator `Socket`: parallelism 2 for what only one subtask can read", |env| {
+        ("operator `Socket`: parallelism 2 for a source that only one subtask can read", |env| {
             env.from_collection([1]).name("Socket").set_parallelism(2).discard();
         }),
-        ("`name` was called on a union, a side output or behind a partitioner", |env| {
+        ("`name` was called on a union, a side output or after a partitioner", |env| {
             env.from_sequence(0..1).rebalance().name("x").discard();
         }),
         ("side output `late` is read as", |env| {
@@ -414,7 +414,7 @@ fn mistakes_in_the_builder_name_the_operator_and_the_remedy() {
             stream.get_side_output(&OutputTag::<u8>::new("late")).discard();
             stream.get_side_output(&OutputTag::<u16>::new("late")).discard();
         }),
-        ("-1 records per second is no rate", |env| {
+        ("-1 records per second is not a valid rate", |env| {
             env.generate(|n| n).rate(-1.0).discard();
         }),
         ("unknown key `parallelism.defualt`", |env| {

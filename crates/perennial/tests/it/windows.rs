@@ -275,7 +275,7 @@ fn windows_that_cannot_be_are_refused_with_advice() {
         let sliding = SlidingEventTimeWindows::of(ms(10), Duration::MAX);
         s.with_timestamps(|r| r.1).key_by(|r| r.0).window(sliding).count()
     });
-    assert!(text.contains("slide") && text.contains("longer than all time"), "{text}");
+    assert!(text.contains("slide") && text.contains("is out of range"), "{text}");
 }
 
 /// Sessions of keys, by definition: sorted times cut where the gap is longer.

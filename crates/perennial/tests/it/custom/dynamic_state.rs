@@ -98,7 +98,10 @@ fn fields_are_restored_by_name() {
 fn incompatible_and_invalid_declarations_are_refused() {
     let savepoint = savepoint();
     for (setup, reason) in [
-        (setup("user", RecordLayout::new().with_field::<String>("SUM(price)")), "`i32` does not become `String`"),
+        (
+            setup("user", RecordLayout::new().with_field::<String>("SUM(price)")),
+            "`i32` cannot be converted to `String`",
+        ),
         (setup("country", original()), "its key was `DynamicRecord { user: u64 }`"),
         (setup("user", original().with_field::<u8>("MIN(age)")), "`MIN(age)` is used twice"),
         (OperatorSetup::new("Store").with_layout::<0>(original()), "has no layout"),
