@@ -38,7 +38,7 @@ pub enum SocketError {
         source: io::Error,
     },
     /// What arrived has another framing.
-    #[error("cannot read on from {address}: {problem}")]
+    #[error("cannot continue reading from {address}: {problem}")]
     Line {
         /// The address as it was given.
         address: String,

@@ -127,9 +127,8 @@ impl Start {
 
     /// Why output may be lost, beyond what the sink itself knows, for people.
     pub(crate) fn cause_of_loss(&self) -> Option<&'static str> {
-        (self.output() == PreparedOutput::Doubtful).then_some(
-            "The job may have gone back behind this savepoint, which was taken beside its checkpoints, and have dropped them",
-        )
+        (self.output() == PreparedOutput::Doubtful)
+            .then_some("The job may have restarted from a checkpoint older than this savepoint, and discarded them")
     }
 
     /// What to do when the output has more than is restored, for people.

@@ -26,10 +26,10 @@ pub enum FramingError {
     #[error("a message is longer than {MESSAGE_BYTES_MAX} bytes; is this another kind of data?")]
     TooLong,
     /// Nothing follows, and a message is not complete.
-    #[error("the last message is cut off")]
+    #[error("the last message is truncated")]
     CutOff,
     /// A line break in a message that is to be a line.
-    #[error("a message with a line break is no line")]
+    #[error("a message that contains a line break cannot be written as a line")]
     LineBreak,
 }
 

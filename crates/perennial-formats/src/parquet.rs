@@ -48,7 +48,7 @@ pub struct Parquet<T> {
 
 /// A format that cannot write.
 #[derive(Debug, thiserror::Error)]
-#[error("nobody has said which columns a Parquet file has: say `with_schema`")]
+#[error("no schema is set for the Parquet file: use `with_schema`")]
 struct NoSchema;
 
 impl<T> Parquet<T> {

@@ -57,7 +57,9 @@ pub enum Failure {
         detail: Option<String>,
     },
     /// Broker and client have no version of this request in common.
-    #[error("the Kafka broker {broker} does not know {request:?} in a version of this client; brokers from 2.1 on do")]
+    #[error(
+        "the Kafka broker {broker} does not support {request:?} in a version that this client uses; Kafka 2.1 or later is required"
+    )]
     Unsupported {
         /// Its address.
         broker: String,
@@ -88,7 +90,8 @@ pub enum Failure {
     },
     /// It is not known where to begin, or to go on.
     #[error(
-        "the partition {partition} has no record at the offset that is wanted, or the group has committed none; auto.offset.reset can say where to go on"
+        "the partition {partition} has no record at the requested offset, or the group has committed none; set \
+         auto.offset.reset to choose where to resume"
     )]
     NoOffset {
         /// The partition.
@@ -96,7 +99,7 @@ pub enum Failure {
     },
     /// A partition cannot be read on where it was left.
     #[error(
-        "{0}; with `auto.offset.reset` reading goes on all the same: `earliest` at the oldest record that was not read, `latest` after the newest"
+        "{0}; with `auto.offset.reset` reading continues anyway: `earliest` at the oldest record that was not read, `latest` after the newest"
     )]
     Gap(Box<Gap>),
     /// No broker knows a topic that is to be read.
@@ -108,7 +111,7 @@ pub enum Failure {
         similar: Option<String>,
     },
     /// A topic that was read is gone, and did not come back.
-    #[error("the Kafka topic {topic} was deleted, and has not been made anew for {} minutes", waited.as_secs() / 60)]
+    #[error("the Kafka topic {topic} was deleted, and has not been recreated for {} minutes", waited.as_secs() / 60)]
     TopicDeleted {
         /// Its name.
         topic: String,

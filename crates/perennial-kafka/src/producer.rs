@@ -55,7 +55,7 @@ pub struct Producer {
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// There is no room, or the partitions of the topic are not known yet. The same record is taken a little later.
-    #[error("the Kafka producer is full")]
+    #[error("the Kafka producer's buffer is full")]
     Full,
     /// The record is larger than `max.request.size`.
     #[error("a record of {bytes} bytes is larger than max.request.size, {bytes_max}")]
@@ -66,7 +66,7 @@ pub enum SendError {
         bytes_max: usize,
     },
     /// The topic has fewer partitions.
-    #[error("the Kafka topic {topic} has {count} partitions, and none with number {partition}")]
+    #[error("the Kafka topic {topic} has no partition {partition} (partitions: {count})")]
     NoPartition {
         /// The topic.
         topic: String,
@@ -96,7 +96,7 @@ pub enum FlushError {
 
 /// The end of a section, for which any thread can wait.
 #[derive(Debug)]
-#[must_use = "records may still be on their way"]
+#[must_use = "records may still be in flight"]
 pub struct Flush {
     flushed: Receiver<Option<PreparedTransaction>>,
     shared: Arc<Shared>,

@@ -34,7 +34,7 @@ pub struct Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     /// The key is unknown, or belongs to a part of Kafka's Java client that is missing here.
-    #[error("this client of Kafka has no option {key}; did you mean {nearest}?")]
+    #[error("this Kafka client has no option {key}; did you mean {nearest}?")]
     Unknown {
         /// The key.
         key: String,
@@ -169,7 +169,7 @@ impl Settings {
         }
         let Draft { bootstrap, mut dial, mut consumer, producer, security, commits_by_time, commit_interval } = draft;
         if bootstrap.is_empty() {
-            return Err(SettingsError::Missing { key: "bootstrap.servers", because: "every client of Kafka" });
+            return Err(SettingsError::Missing { key: "bootstrap.servers", because: "every Kafka client" });
         }
         consumer.commit_interval = commits_by_time.then(|| commit_interval.unwrap_or(COMMIT_INTERVAL));
         (dial.tls, dial.sasl) = security.finish()?;

@@ -91,7 +91,7 @@ impl<T> Clone for Buckets<T> {
 fn refuse(bucket: &str) -> Result<(), String> {
     match bucket.split('/').find(|name| name.is_empty() || name.starts_with('.') || name.contains('\0')) {
         _ if bucket.is_empty() => Ok(()),
-        Some(name) => Err(format!("`{bucket}` is no bucket: `{name}` is no name of a directory in it")),
+        Some(name) => Err(format!("`{bucket}` is not a valid bucket: `{name}` is not a valid directory name")),
         None => Ok(()),
     }
 }
@@ -128,13 +128,15 @@ impl DateTimePattern {
                     }
                     if digits != if next == 'y' { 4 } else { 2 } {
                         let field: String = std::iter::repeat_n(next, digits).collect();
-                        return Err(format!("`{pattern}` has `{field}`, where yyyy, MM, dd, HH, mm and ss are known"));
+                        return Err(format!(
+                            "`{pattern}` has `{field}`, but only yyyy, MM, dd, HH, mm and ss are supported"
+                        ));
                     }
                     pieces.push(Piece::Field(next, digits));
                 }
                 letter if letter.is_ascii_alphabetic() => {
                     return Err(format!(
-                        "`{pattern}` has `{letter}`, where yyyy, MM, dd, HH, mm, ss and 'text' are known"
+                        "`{pattern}` has `{letter}`, but only yyyy, MM, dd, HH, mm, ss and 'text' are supported"
                     ));
                 }
                 text => pieces.push(Piece::Text(text)),

@@ -73,8 +73,8 @@ pub enum FileError {
     },
     /// The job went on after the checkpoint that is restored, and what it has written since would be written again.
     #[error(
-        "{} has records from after checkpoint {checkpoint}, which would be written again; go on from a later checkpoint or savepoint, \
-         or write into another directory", path.display()
+        "{} has records from after checkpoint {checkpoint}, which would be written again; resume from a later \
+         checkpoint or savepoint, or write into another directory", path.display()
     )]
     WrittenSince {
         /// The file.
@@ -85,8 +85,8 @@ pub enum FileError {
     /// A part in S3 that a checkpoint counts on.
     #[cfg(feature = "s3")]
     #[error(
-        "the checkpoint has {}, which is not there, and its upload is gone: the bucket removes uploads that nobody finishes for long; \
-         go on from a later checkpoint or savepoint", path.display()
+        "the checkpoint refers to {}, which does not exist, and its upload is gone: the bucket removes uploads that \
+         stay incomplete for too long; resume from a later checkpoint or savepoint", path.display()
     )]
     UploadLost {
         /// Where it would be by now.
@@ -94,7 +94,8 @@ pub enum FileError {
     },
     /// A part that a checkpoint counts on.
     #[error(
-        "the checkpoint has a part that is neither {} nor {}. Have the directory as the job left it, on every TaskManager",
+        "the checkpoint refers to a part file that exists neither as {} nor as {}. Every TaskManager must see the \
+         directory as the job left it",
         pending.display(), finished.display()
     )]
     PartLost {

@@ -62,7 +62,7 @@ pub(super) fn files(named: &Path, changing: Changing) -> Result<Vec<FoundFile>, 
     for path in paths {
         let metadata = fs::metadata(&path).map_err(FileError::io("read", &path))?;
         if path == named && !metadata.is_dir() && !metadata.is_file() {
-            let problem = "is neither a file nor a directory: how much there is to read cannot be told".to_owned();
+            let problem = "is neither a file nor a directory: its size cannot be determined".to_owned();
             return Err(FileError::Content { path, problem });
         }
         // What a pattern finds may be a link to the directory it lies in, whose files are found anyway.

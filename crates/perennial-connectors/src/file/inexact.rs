@@ -22,15 +22,16 @@ impl Start {
         let of_job = job.map(|job| format!(" of job {job}")).unwrap_or_default();
         if since.is_end {
             return self.refuse(&format!(
-                "records between the checkpoints {} and {checkpoint}{of_job} may be missing in {}: another job has gone on from the first of the two, and \
-                 has dropped them uncounted. Write into another directory, or {}",
+                "records between the checkpoints {} and {checkpoint}{of_job} may be missing in {}: another job has \
+                 resumed from the first of the two, and has discarded an unknown number of them. Write into another \
+                 directory, or {}",
                 since.checkpoint,
                 directory.display(),
                 self.where_to_start(),
             ));
         }
         let count = match later {
-            0 => "the directory does not say how many".to_owned(),
+            0 => "their number is unknown".to_owned(),
             _ => format!("it has {} of later checkpoints", parts(later)),
         };
         self.refuse(&format!(

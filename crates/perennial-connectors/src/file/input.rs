@@ -81,7 +81,7 @@ impl Input {
         {
             let name = encoding.name();
             return Err(refused(format!(
-                "seems to be {name} text without a byte-order mark: say `with_charset(\"{name}\")`"
+                "seems to be {name} text without a byte-order mark: use `with_charset(\"{name}\")`"
             )));
         }
         let transcoded = (encoding != UTF_8).then_some(encoding);

@@ -50,15 +50,12 @@ impl Packing {
 /// Why a file that begins with `head` has no lines to read, if it is known to have none.
 pub(super) fn refusal(head: &[u8]) -> Option<&'static str> {
     const BY_HEAD: [(&[u8], &str); 11] = [
-        (
-            b"PK\x03\x04",
-            "is a ZIP archive, as workbooks of spreadsheets are; save the table as CSV, or unpack the archive",
-        ),
-        (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "is a workbook of a spreadsheet; save the table as CSV"),
-        (b"\xfd7zXZ\0", "is packed with xz; unpack it, or pack it with gzip, zstd or bzip2"),
-        (b"\x04\x22\x4d\x18", "is packed with lz4; unpack it, or pack it with gzip, zstd or bzip2"),
-        (b"\xff\x06\0\0sNaPpY", "is packed with snappy; unpack it, or pack it with gzip, zstd or bzip2"),
-        (b"\x1f\x9d", "is packed with compress; unpack it, or pack it with gzip, zstd or bzip2"),
+        (b"PK\x03\x04", "is a ZIP archive, possibly a spreadsheet; save the table as CSV, or unpack the archive"),
+        (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "is a spreadsheet; save the table as CSV"),
+        (b"\xfd7zXZ\0", "is compressed with xz; decompress it, or compress it with gzip, zstd or bzip2"),
+        (b"\x04\x22\x4d\x18", "is compressed with lz4; decompress it, or compress it with gzip, zstd or bzip2"),
+        (b"\xff\x06\0\0sNaPpY", "is compressed with snappy; decompress it, or compress it with gzip, zstd or bzip2"),
+        (b"\x1f\x9d", "is compressed with compress; decompress it, or compress it with gzip, zstd or bzip2"),
         (b"7z\xbc\xaf\x27\x1c", "is a 7z archive; unpack it"),
         (b"PAR1\x15", "is a Parquet file, not text: read it with the format `Parquet`"),
         (b"Obj\x01", "is an Avro file, not text: read it with the format `AvroFile`"),

@@ -31,8 +31,9 @@ const WHOLE: u64 = u64::MAX;
 /// Longest piece in front of a bad line whose lines are counted for its number.
 const COUNTED_BYTES_MAX: u64 = 1 << 30;
 
-const NOT_UTF_8: &str = "is not UTF-8 text; say which encoding it has, such as `with_charset(\"windows-1252\")` for files of older Windows \
-                         programs (in SQL, 'source.charset'), or read any bytes with `read_lines_as_bytes`";
+const NOT_UTF_8: &str = "is not UTF-8 text; specify its encoding, such as `with_charset(\"windows-1252\")` for files \
+                         of older Windows programs (in SQL, 'source.charset'), or read any bytes with \
+                         `read_lines_as_bytes`";
 
 /// Follows the error for a first line that is the beginning of a JSON value.
 const SEVERAL_LINES: &str = "; if the file has one value on several lines, use `with_framing(Framing::Whole)`";

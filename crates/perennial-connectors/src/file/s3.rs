@@ -28,7 +28,7 @@ pub(super) struct Address<'a> {
 impl<'a> Address<'a> {
     pub(super) fn parse(path: &'a Path) -> Result<Self, &'static str> {
         let text = path.to_str().ok_or("is not UTF-8")?;
-        let (_, place) = text.split_once("://").ok_or("is no address")?;
+        let (_, place) = text.split_once("://").ok_or("is not a valid address")?;
         let (bucket, key) = place.split_once('/').unwrap_or((place, ""));
         if bucket.is_empty() {
             return Err("names no bucket");

@@ -173,7 +173,7 @@ impl<T: 'static> FileSink<T> {
         names.suffix.push_str(compression.map_or("", Compression::suffix));
         if file.is_some() {
             if compression.is_some() {
-                return Err("the format packs its files itself".to_owned());
+                return Err("the format compresses its files itself".to_owned());
             }
             policy = policy.of_files();
         }
@@ -209,7 +209,7 @@ impl Place {
             return Err(format!("parts that begin with `{}` would be hidden from readers", names.prefix));
         }
         if names.prefix.contains(['/', '\0']) || names.suffix.contains(['/', '\0']) {
-            return Err(format!("`{}…{}` is no name of a file", names.prefix, names.suffix));
+            return Err(format!("`{}…{}` is not a valid file name", names.prefix, names.suffix));
         }
         if directory.to_str().is_none() {
             return Err(format!("the name of {} is not UTF-8", directory.display()));

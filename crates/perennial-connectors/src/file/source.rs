@@ -202,7 +202,7 @@ impl<T: CsvRow + 'static> FileSource<T> {
             Ok(byte) if byte.is_ascii() && !b"\r\n".contains(&byte) => self.with_format(|format| change(format, byte)),
             _ => {
                 self.problem =
-                    Some(format!("{character:?} cannot separate, quote or mark fields: take an ASCII character"));
+                    Some(format!("{character:?} cannot be a delimiter, quote or marker: use an ASCII character"));
                 self
             }
         }
@@ -231,7 +231,7 @@ impl<T> FileSource<T> {
     pub fn with_charset(mut self, name: &str) -> Self {
         match Encoding::for_label(name.as_bytes()) {
             Some(encoding) => self.form.content = Content::Text(encoding),
-            None => self.problem = Some(format!("no encoding is called `{name}`")),
+            None => self.problem = Some(format!("unknown encoding `{name}`")),
         }
         self
     }

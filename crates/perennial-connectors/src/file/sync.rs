@@ -84,7 +84,7 @@ impl Unsynced {
         let (parts, closed, buckets, rooted) = {
             let mut left = self.left();
             if left.lost {
-                let source = io::Error::other("an earlier sync failed, and what it held may be lost");
+                let source = io::Error::other("an earlier sync failed, and its data may be lost");
                 return Err(FileError::Io { action: "sync", path: directory.to_owned(), source });
             }
             // Until it is known to be otherwise.

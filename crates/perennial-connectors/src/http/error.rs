@@ -6,7 +6,7 @@ use perennial::{SuppressRestarts, UserError};
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The server was not reached, or was in trouble, for as long as the sink tries. The next attempt of the task may find it.
-    #[error("{server} does not take records")]
+    #[error("{server} does not accept records")]
     Unavailable {
         /// The address without what may be secret in it.
         server: String,

@@ -156,7 +156,7 @@ impl<T: 'static> HttpSink<T> {
         let uri = address.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let uri = uri.ok_or("the address is not of the form https://HOST/PATH")?;
         if batch_size == 0 {
-            return Err("a batch needs a record".to_owned());
+            return Err("a batch must hold at least one record".to_owned());
         }
         let mut headers = HeaderMap::new();
         for (name, value) in given {

@@ -62,8 +62,8 @@ impl Ages {
         let is_old = age > timeout / 2;
         if is_old && !self.has_warned {
             tracing::warn!(
-                "a transaction for the topic {topic} has waited for a checkpoint for {} s, and Kafka aborts it after {} s: checkpoints have to \
-                 come sooner, or `transaction.timeout.ms` has to be longer",
+                "a transaction for the topic {topic} has waited for a checkpoint for {} s, and Kafka aborts it after \
+                 {} s: take checkpoints more often, or increase `transaction.timeout.ms`",
                 age.as_secs(),
                 timeout.as_secs()
             );

@@ -29,7 +29,8 @@ pub enum KafkaError {
     },
     /// A bounded source has not read all that was there, and cannot any more.
     #[error(
-        "the Kafka topic {topic} was deleted and made anew, and {count} of its records that this job was to read are gone"
+        "the Kafka topic {topic} was deleted and recreated, and {count} of its records that this job had not read yet \
+         are gone"
     )]
     Unread {
         /// The topic.
@@ -81,8 +82,8 @@ pub enum KafkaError {
     },
     /// Records of a completed checkpoint are lost: the broker has aborted their transaction.
     #[error(
-        "records for the topic {topic} are LOST: they belong to a checkpoint that is complete, and Kafka has aborted their transaction. A longer \
-         `transaction.timeout.ms` bridges a longer time without the job"
+        "records for the topic {topic} are LOST: they belong to a checkpoint that is complete, and Kafka has aborted \
+         their transaction. A longer `transaction.timeout.ms` allows a longer downtime of the job"
     )]
     Lost {
         /// The topic.
@@ -114,8 +115,9 @@ pub enum KafkaError {
     },
     /// No checkpoint has been completed for so long that Kafka would abort records of the next one.
     #[error(
-        "a transaction for the topic {topic} is open for {} s, and Kafka aborts it after {} s: no checkpoint may rely on it any more; its records are \
-         written again, from the last checkpoint; checkpoints have to come sooner, or `transaction.timeout.ms` has to be longer",
+        "a transaction for the topic {topic} is open for {} s, and Kafka aborts it after {} s: no checkpoint may rely \
+         on it any more; its records are written again, from the last checkpoint; take checkpoints more often, or \
+         increase `transaction.timeout.ms`",
         age.as_secs(), timeout.as_secs()
     )]
     TooOld {

@@ -276,7 +276,7 @@ impl<S> ExactlyOnceSink<S> {
             return self.refuse_doubled(records.unwrap_or_default().max(least), since.turn.job());
         }
         if is_start && records.is_none() {
-            let why = unread.as_deref().unwrap_or("Kafka has kept no notes of that job");
+            let why = unread.as_deref().unwrap_or("Kafka no longer has the commit history of that job");
             tracing::warn!("{}", self.output().maybe_doubled(why));
         }
         Ok(())
@@ -346,8 +346,9 @@ impl<S> ExactlyOnceSink<S> {
             Err(error) => {
                 self.has_notes = !matches!(error, perennial_kafka::Error::GiveUp(_));
                 tracing::warn!(
-                    "Kafka does not note how many records are written to the topic {}: a start from an older savepoint may write records twice, and \
-                     does not say so; the sink needs the right READ on the topic and on groups that begin with {}: {}",
+                    "Kafka does not note how many records are written to the topic {}: a start from an older \
+                     savepoint may write duplicates without a warning; the sink needs the READ permission on the \
+                     topic and on groups that begin with {}: {}",
                     self.plan.topic,
                     place.group,
                     error_chain(&error)
@@ -380,7 +381,7 @@ impl<S> ExactlyOnceSink<S> {
             Verdict::Doubtful => self.output().maybe_lost(records, &answer),
         };
         if self.plan.accepts_loss {
-            tracing::error!("{problem}. The job goes on all the same: its sink accepts lost transactions");
+            tracing::error!("{problem}. The job continues anyway: its sink accepts lost transactions");
             return Ok(());
         }
         self.start.refuse(&problem)

@@ -44,7 +44,7 @@ impl Hidden {
         }
         if let Err(error) = &completed {
             let hint = match error {
-                Error::GiveUp(_) => "; the sink needs the right ALTER on the cluster to help that",
+                Error::GiveUp(_) => "; the sink needs the ALTER permission on the cluster to fix that",
                 _ => "",
             };
             tracing::warn!(

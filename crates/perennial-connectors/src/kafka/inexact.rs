@@ -32,7 +32,7 @@ impl Output<'_> {
             false => ("at least ", format!(", some of them of job {writer}")),
         };
         let (count, uncounted) = match records {
-            0 => (String::new(), "; Kafka does not say how many"),
+            0 => (String::new(), "; their number is unknown"),
             _ => (format!("{least}{records} "), ""),
         };
         format!(
@@ -44,7 +44,7 @@ impl Output<'_> {
     /// Nobody knows whether the topic has such records.
     pub(super) fn maybe_doubled(&self, why: &str) -> String {
         format!(
-            "records that the topic {} may have from after {self} are written again, and nobody can say how many there are: {why}",
+            "records that the topic {} may have from after {self} are written again, and their number is unknown: {why}",
             self.topic
         )
     }
@@ -60,7 +60,7 @@ impl Output<'_> {
     pub(super) fn maybe_lost(&self, records: Option<u64>, answer: &EndError) -> String {
         let (count, uncounted) = counted(records);
         format!(
-            "{count}records of {self}{uncounted} may be missing in the topic {}, and nobody can say whether they are there: {}",
+            "{count}records of {self}{uncounted} may be missing in the topic {}, and this cannot be verified: {}",
             self.topic,
             error_chain(answer)
         )

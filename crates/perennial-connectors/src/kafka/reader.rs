@@ -175,12 +175,13 @@ impl<D, S> KafkaReader<D, S> {
             tracing::error!(
                 topic = &**topic,
                 lost = count,
-                "the Kafka topic was deleted, and at least {count} of its records were not read before; a new one of its name is read from its beginning"
+                "the Kafka topic was deleted, and at least {count} of its records had not been read; a new topic with \
+                 the same name is read from its beginning"
             );
         } else if self.readings.len() < before {
             tracing::warn!(
                 topic = &**topic,
-                "the Kafka topic was deleted; a new one of its name is read from its beginning"
+                "the Kafka topic was deleted; a new topic with the same name is read from its beginning"
             );
         }
         Ok(())
@@ -199,7 +200,7 @@ impl<D, S> KafkaReader<D, S> {
                 None => break,
             }
         }
-        Err(format!("no broker has named the partitions of {:?}", self.plan.topics).into())
+        Err(format!("no broker has reported the partitions of {:?}", self.plan.topics).into())
     }
 
     fn offsets(&self) -> BTreeMap<TopicPartition, i64> {

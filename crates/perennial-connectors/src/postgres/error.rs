@@ -38,7 +38,7 @@ pub enum PostgresError {
         checkpoint: i64,
     },
     /// A job that starts from a savepoint would write rows a second time.
-    #[error("the job went on after checkpoint {checkpoint} and wrote rows, which would be there twice")]
+    #[error("the job continued after checkpoint {checkpoint} and wrote rows, which would be duplicated")]
     LaterRows {
         /// The checkpoint that the job starts from.
         checkpoint: i64,

@@ -151,7 +151,7 @@ impl<T> ExactlyOnceSink<T> {
                 format!("{} (job {job})", PostgresError::LaterRows { checkpoint: checkpoint.try_into()? })
             }
             job => format!(
-                "job {job} has written rows since checkpoint {checkpoint} of job {of}, which would be there twice"
+                "job {job} has written rows since checkpoint {checkpoint} of job {of}, which would be duplicated"
             ),
         };
         let known = |writer| self.known.get(writer).copied().unwrap_or_default();

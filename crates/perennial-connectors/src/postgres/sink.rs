@@ -155,11 +155,11 @@ impl<T> PostgresSink<T> {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
         if batch_size == 0 {
-            return Err("a batch needs a record".to_owned());
+            return Err("a batch must hold at least one record".to_owned());
         }
         let (name, declared) = match target {
             Target::Statement(_) if deletes.is_some() => {
-                return Err("a statement deletes by itself".to_owned());
+                return Err("a custom statement must handle deletes itself".to_owned());
             }
             Target::Statement(statement) => {
                 let output = Output { statements: vec![statement], key: Vec::new() };
@@ -168,7 +168,7 @@ impl<T> PostgresSink<T> {
             Target::Table(table) => {
                 table.check()?;
                 if deletes.is_some() && table.key.is_empty() {
-                    return Err("rows are deleted by their key, and there is none".to_owned());
+                    return Err("deleting rows needs a key, and none is set".to_owned());
                 }
                 (table.name.clone(), Statements::of(table, deletes.is_some()))
             }

@@ -37,7 +37,7 @@ impl Table {
             return Err(format!("`{column}` is not a column name: it needs 1 to {NAME_BYTES_MAX} bytes, and no NUL"));
         }
         if self.columns.is_empty() {
-            return Err(format!("no columns of {} are named", self.name));
+            return Err(format!("no columns of {} are specified", self.name));
         }
         match self.key.iter().find(|column| !self.columns.contains(column)) {
             Some(column) => Err(format!("the column `{column}` of the key is not among those that are written")),

@@ -77,7 +77,7 @@ fn read(address: &str, tell: &impl Fn(Heard) -> bool, failures: &mut u32) -> io:
 }
 
 fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(ErrorKind::InvalidInput, "the name has no address");
+    let mut failure = io::Error::new(ErrorKind::InvalidInput, "the host name does not resolve to an address");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),

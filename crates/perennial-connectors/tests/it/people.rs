@@ -153,9 +153,9 @@ fn a_refusal_names_the_cause() {
         (text("cut", &[&b"\xff\xfe"[..], &[0, 0xd8, b'a', 0]].concat()), &["line 1 of /cut is not UTF-16LE text"]),
         (text("a.gz", &gzip(&b"many words ".repeat(99))[..30]), &["/a.gz is damaged or cut off"]),
         (text("a.zst", &zstd(&b"many words ".repeat(99))[..30]), &["/a.zst is damaged or cut off"]),
-        (text("a.xz", b"\xfd7zXZ\0\0"), &["/a.xz is packed with xz; unpack it"]),
+        (text("a.xz", b"\xfd7zXZ\0\0"), &["/a.xz is compressed with xz; decompress it"]),
         (text("a.tar.gz", &gzip(&tar)), &["/a.tar.gz is a tar archive"]),
-        (csv(b"PK\x03\x04..."), &["/rows.csv is a ZIP archive, as workbooks"]),
+        (csv(b"PK\x03\x04..."), &["/rows.csv is a ZIP archive, possibly a spreadsheet"]),
         (
             csv(b"name,count,price\napple,3,1.5\n"),
             &["line 1 of /rows.csv is not a row: field 2 `count`", "with_header()"],
@@ -209,8 +209,8 @@ fn options_say_how_rows_are_written() {
     let expect = vec![("5\" pipe,\nC:\\temp".to_owned(), 3), ("C:\\temp".to_owned(), 4)];
     assert_eq!(read("spark.csv", text.as_bytes(), escaped), Ok(expect));
     for (source, problem) in [
-        (FileSource::<Fruit>::csv("/a").with_delimiter('→'), "'→' cannot separate"),
-        (FileSource::csv("/a").with_charset("klingon"), "no encoding is called `klingon`"),
+        (FileSource::<Fruit>::csv("/a").with_delimiter('→'), "'→' cannot be a delimiter"),
+        (FileSource::csv("/a").with_charset("klingon"), "unknown encoding `klingon`"),
     ] {
         let error = text_of(env(1).read_files(source).execute_and_collect().unwrap_err());
         assert!(error.contains(problem), "{error}");

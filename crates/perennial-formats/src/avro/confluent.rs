@@ -98,7 +98,7 @@ impl<T> AvroConfluent<T> {
 
 /// A message without the header of a registry.
 #[derive(Debug, thiserror::Error)]
-#[error("has no id of a schema: it does not begin with a zero and four bytes")]
+#[error("has no schema id: it does not begin with a zero byte and a four-byte id")]
 struct NoSchemaId;
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroConfluent<T> {
@@ -150,5 +150,5 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroConfluent<T>
 
 /// A format that cannot write yet.
 #[derive(Debug, thiserror::Error)]
-#[error("the schema of the messages is not registered: say `with_subject`, and call `open` first")]
+#[error("the schema of the messages is not registered: use `with_subject`, and call `open` first")]
 struct NotOpen;

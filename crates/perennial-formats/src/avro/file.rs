@@ -48,9 +48,9 @@ pub struct AvroFile<T> {
 /// What is wrong with a file as a whole.
 #[derive(Debug, thiserror::Error)]
 enum Damage {
-    #[error("is no Avro file")]
+    #[error("is not an Avro file")]
     NoHeader,
-    #[error("is packed with `{0}`, which cannot be read")]
+    #[error("is compressed with `{0}`, which cannot be read")]
     Codec(String),
     #[error("a block of the Avro file is damaged")]
     Block,
@@ -58,7 +58,7 @@ enum Damage {
 
 /// A format that cannot write.
 #[derive(Debug, thiserror::Error)]
-#[error("nobody has said which schema an Avro file has: say `with_schema`")]
+#[error("no schema is set for the Avro file: use `with_schema`")]
 struct NoSchema;
 
 impl<T> AvroFile<T> {

@@ -158,7 +158,7 @@ mod with_a_registry {
         let without_price = Order { price: None, ..pear() };
         assert_eq!(out, [without_price.clone(), pear(), pear(), without_price]);
         assert_eq!(fake.requests(), 2);
-        assert!(reading.deserialize(b"{}", &mut out).unwrap_err().to_string().starts_with("has no id of a schema"));
+        assert!(reading.deserialize(b"{}", &mut out).unwrap_err().to_string().starts_with("has no schema id"));
     }
 
     /// Confluent's serializers write no length there.
@@ -230,5 +230,5 @@ fn values_may_be_within_each_other() {
     for format in [format(), format().with_reader_schema(schema).unwrap()] {
         assert_eq!(read(format, b"\x03\x04\0\0\x02\0\0"), Ok(tree.clone()));
     }
-    assert!(read(format(), &[2; 1000]).unwrap_err().ends_with("too many values are within each other"));
+    assert!(read(format(), &[2; 1000]).unwrap_err().ends_with("values are nested too deeply"));
 }

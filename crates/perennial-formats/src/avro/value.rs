@@ -31,7 +31,7 @@ pub(super) const RUST: &str = "org.apache.avro.rust";
 #[error("is damaged, or has another schema: {0}")]
 pub(super) struct Malformed(&'static str);
 
-const CUT_OFF: Malformed = Malformed("it ends within a value");
+const CUT_OFF: Malformed = Malformed("it ends in the middle of a value");
 
 impl Types {
     /// Takes a value of this schema, or of a part of it, off the front of `data`.
@@ -66,7 +66,7 @@ struct Reader<'s, 'd> {
 
 impl<'s, 'd> Reader<'s, 'd> {
     fn value(&mut self, schema: &'s Schema, depth: u8) -> Result<Value<'s>, Malformed> {
-        let depth = depth.checked_sub(1).ok_or(Malformed("too many values are within each other"))?;
+        let depth = depth.checked_sub(1).ok_or(Malformed("values are nested too deeply"))?;
         self.values_left = self.values_left.checked_sub(1).ok_or(Malformed("it has too many values"))?;
         let time = |number, text: fn(i64) -> String| Value::Logical(Box::new(Time { number, text }));
         Ok(match schema {
@@ -121,7 +121,7 @@ impl<'s, 'd> Reader<'s, 'd> {
                     UuidSchema::Bytes => Uuid::from_slice(self.bytes()?),
                     UuidSchema::Fixed(fixed) => Uuid::from_slice(self.take(fixed.size)?),
                 };
-                Value::Logical(Box::new(uuid.map_err(|_| Malformed("a uuid has another form"))?))
+                Value::Logical(Box::new(uuid.map_err(|_| Malformed("a uuid is malformed"))?))
             }
             Schema::Date => time(self.int()?, date),
             Schema::TimeMillis => time(self.int()?, |millis| of_day(millis, 3)),
@@ -136,7 +136,7 @@ impl<'s, 'd> Reader<'s, 'd> {
     }
 
     fn long(&mut self) -> Result<i64, Malformed> {
-        read_long(&mut self.rest).map_err(|_| Malformed("a number has no end"))
+        read_long(&mut self.rest).map_err(|_| Malformed("a variable-length number is not terminated"))
     }
 
     fn int(&mut self) -> Result<i64, Malformed> {
@@ -153,7 +153,7 @@ impl<'s, 'd> Reader<'s, 'd> {
 
     /// Bytes behind their length.
     fn bytes(&mut self) -> Result<&'d [u8], Malformed> {
-        let length = usize::try_from(self.long()?).map_err(|_| Malformed("a length is below zero"))?;
+        let length = usize::try_from(self.long()?).map_err(|_| Malformed("a length is negative"))?;
         self.take(length)
     }
 
@@ -164,7 +164,7 @@ impl<'s, 'd> Reader<'s, 'd> {
     /// A symbol of an enum or a branch of a union, with its index.
     fn choice<C>(&mut self, choices: &'s [C]) -> Result<(usize, &'s C), Malformed> {
         let index = usize::try_from(self.long()?).unwrap_or(usize::MAX);
-        Ok((index, choices.get(index).ok_or(Malformed("an enum or a union has no such choice"))?))
+        Ok((index, choices.get(index).ok_or(Malformed("an enum or union index is out of range"))?))
     }
 
     /// The items of an array or a map. They come in blocks, the last of which is empty.

@@ -52,7 +52,7 @@ macro_rules! containers {
 }
 
 fn no_field<F>(_: &mut Fields<'_>) -> Result<F, Error> {
-    Err(Error::custom("a map, or a variant with several values, is no field of a row"))
+    Err(Error::custom("a map, or a variant with several values, cannot be a CSV field"))
 }
 
 impl Serializer for &mut Fields<'_> {

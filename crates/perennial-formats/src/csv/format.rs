@@ -143,18 +143,18 @@ impl CsvFormat {
             |text: &str| text.contains(',') && text.bytes().all(|byte| byte.is_ascii_digit() || b" ,-".contains(&byte));
         match (error, other.map(char::from)) {
             (CsvRowError::Missing { .. }, Some(other)) if has_one_field => {
-                format!("; its fields seem to be separated by {other:?}: say `with_delimiter({other:?})`")
+                format!("; its fields seem to be separated by {other:?}: use `with_delimiter({other:?})`")
             }
             (CsvRowError::Quote { .. }, _) if self.escape.is_none() && row.contains("\\\"") => {
-                "; if a quote within a field has a backslash in front of it: say `with_escape('\\\\')`".to_owned()
+                "; if a quote within a field has a backslash in front of it: use `with_escape('\\\\')`".to_owned()
             }
             (CsvRowError::Field { text, .. }, _) if text.trim().is_empty() => {
                 "; a field that may be empty is an `Option`".to_owned()
             }
             (CsvRowError::Field { text, .. }, _) if !self.decimal_comma && is_number(text) => {
-                "; if its fraction stands behind the comma: say `with_decimal_comma()`".to_owned()
+                "; if it has a decimal comma: use `with_decimal_comma()`".to_owned()
             }
-            _ if is_first && !self.header => "; if it is the header: say `with_header()`".to_owned(),
+            _ if is_first && !self.header => "; if it is the header: use `with_header()`".to_owned(),
             _ => String::new(),
         }
     }

@@ -37,12 +37,12 @@ pub struct CsvError {
 
 /// A record that cannot be written as a row.
 #[derive(Debug, thiserror::Error)]
-#[error("a field has a delimiter or a line break, or all are empty, and there are no quotes to say so")]
+#[error("a field contains a delimiter or a line break, or all fields are empty, and quoting is disabled")]
 struct NeedsQuotes;
 
 /// A record of which no header can be made.
 #[derive(Debug, thiserror::Error)]
-#[error("a header needs a struct with one value in each field: take such a struct, or write without `with_header()`")]
+#[error("a header needs a struct with one value in each field: use such a struct, or write without `with_header()`")]
 struct NoNames;
 
 impl<T> Csv<T> {

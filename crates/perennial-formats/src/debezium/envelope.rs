@@ -44,7 +44,7 @@ impl<T> TryFrom<Message<T>> for Debezium<T> {
         let change = match (payload, op) {
             (Some(change), _) => change,
             (None, Some(op)) => Change { before, after, op, source, ts_ms },
-            (None, None) => return Err("is no change of Debezium: there is neither `op` nor `payload`".to_owned()),
+            (None, None) => return Err("is not a Debezium change event: it has neither `op` nor `payload`".to_owned()),
         };
         let Change { before, after, op, source, ts_ms } = change;
         let is_whole = match op {

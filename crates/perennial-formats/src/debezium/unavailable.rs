@@ -15,8 +15,8 @@ static IS_TOLD: AtomicBool = AtomicBool::new(false);
 pub(crate) fn look_for_unavailable<T>(message: &[u8]) {
     if !IS_TOLD.load(Ordering::Relaxed) && has_unavailable::<T>(message) && !IS_TOLD.swap(true, Ordering::Relaxed) {
         tracing::warn!(
-            "a changed row has `__debezium_unavailable_value` in place of a long value that its update has left alone; PostgreSQL tells these \
-             values with `ALTER TABLE … REPLICA IDENTITY FULL`"
+            "a changed row has `__debezium_unavailable_value` in place of a long value that the update did not \
+             change; PostgreSQL includes these values with `ALTER TABLE … REPLICA IDENTITY FULL`"
         );
     }
 }

@@ -69,7 +69,7 @@ impl PageReader for Decompressed {
 /// The first bytes as they are, and the others unpacked.
 fn unpack(packed: &Bytes, levels: usize, codec: Codec) -> Result<Bytes> {
     let (levels, values) =
-        packed.split_at_checked(levels).ok_or_else(|| ParquetError::EOF("a page is cut off".to_owned()))?;
+        packed.split_at_checked(levels).ok_or_else(|| ParquetError::EOF("a page is truncated".to_owned()))?;
     let mut unpacked = levels.to_vec();
     // A page without values has none to unpack.
     if !values.is_empty() {

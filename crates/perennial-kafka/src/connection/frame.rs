@@ -82,7 +82,7 @@ impl Incoming {
 /// The length of an answer.
 fn checked(bytes: [u8; 4]) -> io::Result<usize> {
     let hint = match bytes {
-        [b'H', b'T', b'T', b'P'] => "an HTTP server listens there, and no Kafka broker",
+        [b'H', b'T', b'T', b'P'] => "an HTTP server listens there, not a Kafka broker",
         [0x15, 0x03, ..] => "the broker speaks TLS there: set security.protocol to SSL or SASL_SSL",
         _ => match usize::try_from(i32::from_be_bytes(bytes)) {
             Ok(length @ 1..=ANSWER_BYTES_MAX) => return Ok(length),

@@ -69,7 +69,7 @@ impl Inbox {
                 let now = Instant::now();
                 if now >= warn_at {
                     let error = error as &dyn std::error::Error;
-                    tracing::warn!(error, group, "Kafka does not take the offsets of the consumer group");
+                    tracing::warn!(error, group, "cannot commit the offsets of the consumer group to Kafka");
                     warn_at = now + WARNING_INTERVAL;
                 }
             }

@@ -138,10 +138,10 @@ impl Fetcher {
         let now = Instant::now();
         let error = &error as &dyn std::error::Error;
         if now >= self.warn_at {
-            tracing::warn!(error, "reading from Kafka is held up, and is tried again");
+            tracing::warn!(error, "reading from Kafka is stalled; retrying");
             self.warn_at = now + WARNING_INTERVAL;
         } else {
-            tracing::debug!(error, "reading from Kafka is held up, and is tried again");
+            tracing::debug!(error, "reading from Kafka is stalled; retrying");
         }
         self.retry_at = now + PAUSE;
         Ok(())

@@ -40,9 +40,9 @@ impl Gap {
         let Range { start, end } = self.log;
         match (reset, self.cause) {
             (Reset::Latest, Cause::Rewritten(Some(common))) => {
-                format!("up to {} records of the log are left out", (end - common.offset.max(start)).max(0))
+                format!("up to {} records of the log are skipped", (end - common.offset.max(start)).max(0))
             }
-            (Reset::Latest, _) => format!("up to {} records of the log are left out", end - start),
+            (Reset::Latest, _) => format!("up to {} records of the log are skipped", end - start),
             (_, Cause::Rewritten(None)) => {
                 format!("up to {} records are read a second time", self.offset.min(end) - start)
             }
@@ -82,7 +82,7 @@ impl fmt::Display for Gap {
                     Some(common) => write!(f, "has other records from {} on", common.offset)?,
                     None => f.write_str("does not have these records")?,
                 }
-                write!(f, " (it ends at {}): it was cut off, or restored from an older copy", log.end)
+                write!(f, " (it ends at {}): it was truncated, or restored from an older copy", log.end)
             }
         }
     }
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn records_that_are_left_out_or_read_twice_are_counted() {
         for (offset, common, earliest, latest) in [
-            (10, None, "read once", "up to 70 records of the log are left out"),
-            (80, Some(Position::new(50)), "read once", "up to 40 records of the log are left out"),
-            (80, None, "up to 60 records are read a second time", "up to 70 records of the log are left out"),
+            (10, None, "read once", "up to 70 records of the log are skipped"),
+            (80, Some(Position::new(50)), "read once", "up to 40 records of the log are skipped"),
+            (80, None, "up to 60 records are read a second time", "up to 70 records of the log are skipped"),
         ] {
             let gap = Gap::new(TopicPartition { topic: "orders".into(), partition: 1 }, offset, common, 20..90);
             assert!(gap.price(Reset::Earliest).contains(earliest), "{gap}");

@@ -69,7 +69,7 @@ pub fn complete_markers(
                 tracing::warn!(
                     topic,
                     partition = open.partition,
-                    "Kafka had left out the marker of an ended transaction"
+                    "Kafka had not written the end marker of a finished transaction"
                 );
             }
         }

@@ -103,7 +103,7 @@ fn read_bounded(from: impl Read, to: &mut Vec<u8>) -> io::Result<()> {
 }
 
 fn too_large() -> io::Error {
-    io::Error::other(format!("more than {} MiB when unpacked", UNPACKED_BYTES_MAX >> 20))
+    io::Error::other(format!("more than {} MiB when decompressed", UNPACKED_BYTES_MAX >> 20))
 }
 
 /// What the Java client writes in front of its snappy blocks, each with its length. Two version numbers follow. Clients in
@@ -144,7 +144,7 @@ mod tests {
         let endless = read_bounded(io::repeat(0), &mut Vec::new());
         let claimed = Compression::Snappy.unpack(&[0x81, 0x80, 0x80, 0x80, 1], &mut Vec::new());
         for refused in [endless, claimed] {
-            assert_eq!(refused.unwrap_err().to_string(), "more than 256 MiB when unpacked");
+            assert_eq!(refused.unwrap_err().to_string(), "more than 256 MiB when decompressed");
         }
     }
 }

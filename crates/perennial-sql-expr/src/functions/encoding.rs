@@ -112,7 +112,7 @@ fn uuid(_: &Arguments) -> Evaluated {
     let mut bytes = [0; 16];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| EvalError::argument("function", "UUID", "the system gives no random numbers"))?;
+        .map_err(|_| EvalError::argument("function", "UUID", "the system's random number generator failed"))?;
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     let mut text = hex(&bytes);

@@ -168,6 +168,6 @@ fn sign(a: &Arguments) -> Evaluated {
 fn random_integer(a: &Arguments) -> Evaluated {
     match a.int(0) {
         bound @ 1.. => Ok(Value::Int(fastrand::i64(0..bound))),
-        bound => Err(EvalError::argument("bound", &bound.to_string(), "`RAND_INTEGER` needs a positive one")),
+        bound => Err(EvalError::argument("bound", &bound.to_string(), "`RAND_INTEGER` needs a positive bound")),
     }
 }

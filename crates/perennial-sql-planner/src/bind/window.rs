@@ -183,7 +183,7 @@ impl Binder<'_> {
             _ => Err(self
                 .at_expr(expr)
                 .error("the length of a window must be positive")
-                .hint("the least is INTERVAL '0.001' SECOND")),
+                .hint("the minimum is INTERVAL '0.001' SECOND")),
         };
         let binder = self.at_expr(size);
         let size = positive(size)?;

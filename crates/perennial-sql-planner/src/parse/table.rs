@@ -174,7 +174,7 @@ impl Declaration {
         cursor.refuse(
             "the constraint",
             "UNIQUE, FOREIGN KEY, CHECK",
-            "remove it; to name a column so, use backticks",
+            "remove it; to use this word as a column name, use backticks",
         )?;
         if name.is_none() && !cursor.peek("PRIMARY KEY") {
             return Ok(false);

@@ -314,7 +314,7 @@ fn a_savepoint_behind_which_its_job_went_back_is_refused() {
         parts.open(1, &[checkpoint]);
         let problem = compare(PreparedOutput::Doubtful).unwrap_err().to_string();
         assert!(problem.starts_with("the records of a part would be missing: "), "{problem}");
-        assert!(problem.contains("gone back behind this savepoint"), "{problem}");
+        assert!(problem.contains("a checkpoint older than this savepoint"), "{problem}");
     }
 }
 

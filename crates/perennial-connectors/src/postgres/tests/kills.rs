@@ -171,7 +171,7 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     job.checkpoint();
     job.commit();
     let error = reopen(&transactions).err().unwrap().to_string();
-    assert!(error.starts_with("the job went on after checkpoint 1 and wrote rows"), "{error}");
+    assert!(error.starts_with("the job continued after checkpoint 1 and wrote rows"), "{error}");
     let parts = [": numbers in ", " has 5 of them", "accept-inexact-output=true"];
     assert!(parts.iter().all(|part| error.contains(part)), "{error}");
 

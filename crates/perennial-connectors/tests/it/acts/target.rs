@@ -15,7 +15,7 @@ impl Cause {
     /// Whether a message tells a user of this cause.
     pub(crate) fn is_in(self, message: &str) -> bool {
         let words: &[&str] = match self {
-            Self::WrittenSince => &["would write again", "would be written again", "would be there twice"],
+            Self::WrittenSince => &["would write again", "would be written again", "would be duplicated"],
             Self::GivenUp => &["are LOST", "may be missing", "would be missing"],
         };
         words.iter().any(|words| message.contains(words))

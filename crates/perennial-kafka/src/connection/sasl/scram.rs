@@ -66,7 +66,7 @@ pub(super) struct Scram<'p> {
 impl<'p> Scram<'p> {
     pub(super) fn new(hash: ScramHash, username: &str, password: &'p str) -> Result<Self, &'static str> {
         let mut nonce = [0; NONCE_BYTES];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| "the system has no random numbers")?;
+        SystemRandom::new().fill(&mut nonce).map_err(|_| "the system's random number generator failed")?;
         Ok(Self::with_nonce(hash, username, password, BASE64_STANDARD.encode(nonce)))
     }
 
@@ -87,12 +87,12 @@ impl<'p> Scram<'p> {
         let field = |name: &str| challenge.split(',').find_map(|field| field.strip_prefix(name)).ok_or(MALFORMED);
         let nonce = field("r=")?;
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err("its challenge is for somebody else");
+            return Err("its challenge does not match this client's nonce");
         }
         let salt = BASE64_STANDARD.decode(field("s=")?).map_err(|_| MALFORMED)?;
         let rounds: u32 = field("i=")?.parse().map_err(|_| MALFORMED)?;
         let rounds = NonZeroU32::new(rounds).filter(|rounds| (ROUNDS_MIN..=ROUNDS_MAX).contains(&rounds.get()));
-        let rounds = rounds.ok_or("its challenge has too few or too many rounds")?;
+        let rounds = rounds.ok_or("its challenge has too few or too many iterations")?;
 
         let mut salted = vec![0; self.hash.digest().output_len()];
         pbkdf2::derive(self.hash.pbkdf2(), rounds, &salt, self.password.as_bytes(), &mut salted);

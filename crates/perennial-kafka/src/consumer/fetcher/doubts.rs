@@ -22,10 +22,7 @@ impl Fetcher {
             match self.questions.judge(&topic, past, survey, Instant::now()) {
                 Verdict::Wait { warns: false } => continue,
                 Verdict::Wait { warns: true } => {
-                    tracing::warn!(
-                        topic = &*topic,
-                        "the brokers do not know this Kafka topic, or not all of them; it is waited for"
-                    );
+                    tracing::warn!(topic = &*topic, "some or all brokers do not know this Kafka topic; waiting for it");
                     continue;
                 }
                 Verdict::GiveUp if !self.topics.is_pattern() => return Err(Error::GiveUp(self.missing(&topic, past)?)),
@@ -64,7 +61,7 @@ impl Fetcher {
             let gap = Gap::new(partition.clone(), refusal.position.offset, refusal.common, log);
             let (warning, price) = (gap.to_string(), gap.price(self.options.reset));
             let start = gap.bridge(self.options.reset)?;
-            tracing::warn!(%partition, "{warning}; reading goes on as `auto.offset.reset` says: {price}");
+            tracing::warn!(%partition, "{warning}; reading continues according to `auto.offset.reset`: {price}");
             self.assignment.reset(&partition, start);
         }
         Ok(())
