@@ -146,7 +146,8 @@ fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
     more(&mut cluster, 4)?;
     let shared = directory.join(&job.job).join("shared");
     let finished = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "state");
-    let is_warned = |log: &str| log.lines().any(|line| line.contains("WARN") && line.contains("somebody has removed"));
+    let is_warned =
+        |log: &str| log.lines().any(|line| line.contains("WARN") && line.contains("was deleted externally"));
     // A checkpoint that has all state anyhow misses none of them.
     for _ in 0..20 {
         // One that is gone already was not needed any more.
@@ -180,7 +181,7 @@ fn a_store_that_is_not_there_is_named_and_ends_the_job_after_what_it_tolerates()
     let job = submit(&cluster, &out, nowhere, &strict)?;
     cluster.wait_state(&job, "FAILED", LIMIT)?;
     let said = cluster.run_cli(&["exceptions", &job.job])?;
-    ensure!(said.contains("/proc/nowhere") && said.contains("no more than 2 in a row may"), "{said}");
+    ensure!(said.contains("/proc/nowhere") && said.contains("exceeds the limit of 2 consecutive failures"), "{said}");
     Ok(())
 }
 

@@ -39,7 +39,7 @@ fn however_code_dies_its_cause_is_told_and_the_job_beside_it_does_not_notice() -
         ("commit", "TaskFailed", &["panicked: transaction 1 cannot be committed"]),
         ("thread", "TaskFailed", &["the reading thread is gone", "nothing to read at number 100"]),
         ("abort", "ExecutorFailed", &["killed by signal 6 (SIGABRT: its code aborted"]),
-        ("exit", "ExecutorFailed", &["exited with code 7 without being asked to"]),
+        ("exit", "ExecutorFailed", &["exited with code 7 unexpectedly"]),
         ("overflow", "ExecutorFailed", &["(SIGABRT: ", "has overflowed its stack"]),
         ("allocate", "ExecutorFailed", &["(SIGABRT: ", "memory allocation of 4611686018427387904 bytes failed"]),
     ] {
@@ -78,8 +78,7 @@ fn a_kill_from_outside_is_told_apart_from_a_fault_of_the_code() -> Result<()> {
     wait_for("the loss to be told", LIMIT, || {
         let entries = history(&cluster, &job)?;
         let newest = entries.first().context("nothing yet")?;
-        let cause =
-            "killed by signal 9 (SIGKILL, from outside: the kernel's OOM killer has ended no process meanwhile)";
+        let cause = "killed by signal 9 (SIGKILL, from outside: the kernel's OOM killer has not killed any process in this time)";
         ensure!(text(newest, "exceptionName") == "ExecutorLost", "{newest}");
         ensure!(text(newest, "stacktrace").contains(cause), "{newest}");
         Ok(())

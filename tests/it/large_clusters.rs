@@ -20,9 +20,9 @@ fn a_raised_heartbeat_timeout_keeps_silent_connections() -> Result<()> {
     cluster.wait_ready()?;
 
     cluster.jobmanager(0)?.signal(Signal::STOP)?;
-    cluster.taskmanager(0)?.wait_said(&["dialling again", "no answer within 2 s"], LIMIT)?;
+    cluster.taskmanager(0)?.wait_said(&["reconnecting", "no answer within 2 s"], LIMIT)?;
     let log = cluster.taskmanager(1)?.log();
-    ensure!(!log.contains("dialling again"), "{log}");
+    ensure!(!log.contains("reconnecting"), "{log}");
     Ok(())
 }
 

@@ -197,7 +197,7 @@ fn a_server_that_is_away_fails_checkpoints_and_not_the_job() -> Result<()> {
     more(&mut cluster, 2)?;
 
     server.signal(Signal::STOP);
-    wait_failed(&mut cluster, &["on TaskManager tm-1", "the storage did not take its snapshot within 8 s"])?;
+    wait_failed(&mut cluster, &["on TaskManager tm-1", "its snapshot was not written to storage within 8 s"])?;
     server.signal(Signal::CONT);
     more(&mut cluster, 2)?;
     never_restarted(&cluster, &job)?;

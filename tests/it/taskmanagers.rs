@@ -93,7 +93,7 @@ fn tasks_of_a_drained_taskmanager_go_on_elsewhere() -> Result<()> {
     let stubborn = cluster.submit("stubborn", 1, &[])?;
     cluster.wait_state(&stubborn, "RUNNING", LIMIT)?;
     let (taskmanager, ..) = subtasks(&cluster, &stubborn)?.swap_remove(0);
-    refused(&cluster, &taskmanager, "would begin anew")?;
+    refused(&cluster, &taskmanager, "would restart without state")?;
     // It takes a second to end, and is waited for.
     cluster.run_cli(&["cancel", &stubborn.job])?;
     cluster.run_cli(&["tm", "drain", &taskmanager])?;

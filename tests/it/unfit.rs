@@ -54,7 +54,7 @@ fn an_executor_that_stands_still_is_ended() -> Result<()> {
         Ok(())
     })?;
     let exceptions = cluster.exceptions(&job)?.to_string();
-    ensure!(exceptions.contains("it stood still"), "{exceptions}");
+    ensure!(exceptions.contains("it was unresponsive"), "{exceptions}");
     Ok(())
 }
 
@@ -174,7 +174,7 @@ fn two_taskmanagers_of_one_name_do_not_take_it_from_each_other() -> Result<()> {
         Ok(())
     })?;
     machine.iter().try_for_each(|pid| send_signal(*pid, Signal::CONT))?;
-    cluster.taskmanager(0)?.wait_said(&["another has taken its name tm-1"], LIMIT)?;
+    cluster.taskmanager(0)?.wait_said(&["another process has taken its name tm-1"], LIMIT)?;
     std::thread::sleep(Duration::from_millis(100));
     ensure!(cluster.restarts(&job)? == 1 && cluster.job_state(&job)? == "RUNNING");
     Ok(())

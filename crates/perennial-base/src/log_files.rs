@@ -48,7 +48,7 @@ impl LogFiles {
         let (name, lock) = claim(dir, &wanted)?;
         let rolling = |end: &str| Rolling::open(dir.join(format!("{name}.{end}")), kept, FILE_BYTES_MAX);
         let (mut log, mut output) = (rolling("log")?, rolling("out")?);
-        let lines = LineQueue::start("log-files", "the disk could not take them", move |kind, line| match kind {
+        let lines = LineQueue::start("log-files", "they could not be written to disk", move |kind, line| match kind {
             Kind::Log => log.write(line),
             Kind::Output => output.write(line),
         })?;

@@ -60,7 +60,7 @@ pub enum InitError {
         format: String,
     },
     /// It was set up before.
-    #[error("logging is set up already")]
+    #[error("logging is already initialized")]
     Repeated,
     /// Nothing can be written to standard error.
     #[error("the log cannot go to standard error")]

@@ -82,10 +82,10 @@ use relocate::Relocation;
 use rescale::Rescaling;
 
 /// What a job waits for after a change of leader, for people.
-const RECONCILING: &str = "the TaskManagers that run it to come to the new leader";
+const RECONCILING: &str = "its TaskManagers to register with the new leader";
 
 /// What it waits for when nothing else is in its way, for people.
-const SOUGHT: &str = "a look at the directory of its checkpoints";
+const SOUGHT: &str = "a check of its checkpoint directory";
 
 /// How long a job waits for things.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -59,7 +59,7 @@ pub enum GraphError {
         consumers: u32,
     },
     /// More tasks than a job may have.
-    #[error("it has {tasks} tasks, at most {TASKS_MAX} are possible")]
+    #[error("it has {tasks} tasks, at most {TASKS_MAX} are allowed")]
     TooManyTasks {
         /// Number of tasks.
         tasks: u64,

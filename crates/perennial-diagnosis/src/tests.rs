@@ -307,9 +307,9 @@ const CASES: [Case; 34] = [
     ),
     (
         "it waits for something else",
-        |job| job.summary.waiting_for = "a look at the directory of its checkpoints".to_owned(),
+        |job| job.summary.waiting_for = "a check of its checkpoint directory".to_owned(),
         "wait",
-        "The job waits for a look at the directory of its checkpoints.",
+        "The job waits for a check of its checkpoint directory.",
     ),
     (
         "checkpoints fail",

@@ -139,7 +139,7 @@ impl ArtifactHandle {
                 Some(Err(error)) => failures.push(error.to_string()),
                 None => {
                     let reason = format!(
-                        "the artifact reached {} of the {needed} JobManagers it has to be on: {}",
+                        "the artifact was copied to only {} of the {needed} required JobManagers: {}",
                         holders.len(),
                         failures.join("; ")
                     );
@@ -206,7 +206,7 @@ impl ArtifactHandle {
         if reasons.is_empty() {
             return Err(GetArtifactError::NotFound { digest });
         }
-        let reason = format!("no JobManager that holds it gives it: {}", reasons.join("; "));
+        let reason = format!("cannot download it from any JobManager that stores it: {}", reasons.join("; "));
         Err(Unavailable::Unreachable { reason }.into())
     }
 }
@@ -217,8 +217,8 @@ async fn record_late_copies(meta: MetaStore, mut copies: JoinSet<Result<JobManag
     while let Some(copied) = copies.join_next().await {
         match copied {
             Ok(Ok(holder)) => more.push(holder),
-            Ok(Err(failure)) => warn!(failure, "artifact not copied; a majority has it"),
-            Err(error) => warn!(%error, "artifact not copied; a majority has it"),
+            Ok(Err(failure)) => warn!(failure, "cannot copy an artifact to a JobManager; a majority already stores it"),
+            Err(error) => warn!(%error, "cannot copy an artifact to a JobManager; a majority already stores it"),
         }
     }
     if let Command::AddArtifact { digest, name, size, .. } = late

@@ -244,7 +244,7 @@ impl BlobHandle {
         if reasons.is_empty() {
             return Err(GetBlobError::NotFound { digest });
         }
-        let reason = format!("file {digest} is at no JobManager that answers; {}", reasons.join("; "));
+        let reason = format!("file {digest} is not on any reachable JobManager; {}", reasons.join("; "));
         Err(Unavailable::Unreachable { reason }.into())
     }
 
@@ -342,7 +342,7 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: Bl
                         unknown => {
                             let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
                             if !std::mem::replace(&mut is_unknown, true) {
-                                warn!(error, "no file of a checkpoint is removed until it is known which are needed");
+                                warn!(error, "cleanup of checkpoint files is paused until it is known which files are still needed");
                             }
                             continue;
                         }

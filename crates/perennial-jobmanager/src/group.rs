@@ -145,9 +145,9 @@ impl GroupHandle {
         if member.id != self.meta.this() {
             return match self.forwards {
                 true => client(&member.address)?.instruct(Node::JobManager(member.name), instruction).await,
-                false => {
-                    Err(GroupError::Refused(format!("{who} is not the member at the address that the group has of it")))
-                }
+                false => Err(GroupError::Refused(format!(
+                    "the JobManager at the registered address of {who} is a different member"
+                ))),
             };
         }
         let on = match instruction {
@@ -270,8 +270,10 @@ impl GroupGateway for GroupHandle {
                 match told.await {
                     Ok(Ok(())) => {}
                     // It may be down already, and whoever ends a cluster does not wait for one that cannot be asked.
-                    Ok(Err(error)) => warn!(jobmanager = name, %error, "a member was not told to end"),
-                    Err(error) => warn!(jobmanager = name, %error, "a member was not told to end"),
+                    Ok(Err(error)) => {
+                        warn!(jobmanager = name, %error, "cannot send the shutdown request to a JobManager")
+                    }
+                    Err(error) => warn!(jobmanager = name, %error, "cannot send the shutdown request to a JobManager"),
                 }
             }
         }

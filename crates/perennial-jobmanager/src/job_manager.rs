@@ -107,8 +107,8 @@ impl JobManager {
                 let address = &meta_config.address;
                 warn!(
                     address,
-                    "jobmanager.raft.peers names another port than {told}, where this JobManager listens: set \
-                     jobmanager.rpc.port, unless that port leads here"
+                    "jobmanager.raft.peers has a different port than {told}, on which this JobManager listens: set \
+                     jobmanager.rpc.port, unless that port is forwarded to this one"
                 );
             }
             let started = Instant::now();
@@ -270,7 +270,7 @@ async fn play_roles(
                             leading = Some(leader);
                         }
                         // The store says itself that it has failed, and the process ends.
-                        Err(error) => error!(%error, "this member cannot lead"),
+                        Err(error) => error!(%error, "this JobManager cannot act as the leader"),
                     }
                 }
             }

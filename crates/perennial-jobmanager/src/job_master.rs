@@ -420,7 +420,7 @@ impl JobMaster {
             }
             Err(reason) => {
                 // Nobody is told, and the job takes it as if the TaskManager had refused.
-                warn!(%taskmanager, command = ?command_kind, reason, "command cannot be given");
+                warn!(%taskmanager, command = ?command_kind, reason, "cannot send a command to a TaskManager");
                 let failed = Event::CommandFailed { taskmanager: taskmanager.clone(), command: command_kind, reason };
                 self.tasks.spawn(boxed(async move { failed }));
             }

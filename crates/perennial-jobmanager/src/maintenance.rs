@@ -47,7 +47,7 @@ impl Maintenance {
                     && leads
                     && let Err(error) = meta.transfer_leader(None).await
                 {
-                    warn!(%error, "in maintenance, and leading as long as nobody else does");
+                    warn!(%error, "this JobManager is in maintenance, but stays the leader until another one can take over");
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }
@@ -72,7 +72,9 @@ pub(crate) async fn may_begin(member: &Member, members: &[Member]) -> Result<(),
     let others = || members.iter().filter(|other| other.voter && other.id != member.id);
     if others().next().is_none() {
         let name = &member.name;
-        return Err(GroupError::Refused(format!("nobody else could lead: {name} is the only member that votes")));
+        return Err(GroupError::Refused(format!(
+            "no other JobManager could become the leader: {name} is the only voting member"
+        )));
     }
     for Member { name, address, .. } in others() {
         let channel = transport::member(address).map_err(|error| GroupError::Refused(error.to_string()))?;
@@ -80,10 +82,12 @@ pub(crate) async fn may_begin(member: &Member, members: &[Member]) -> Result<(),
         let why = match tokio::time::timeout(STATUS_DEADLINE, asked.ask(query::Cluster)).await {
             Ok(Ok(status)) if !status.own.maintenance => continue,
             Ok(Ok(_)) => format!("{name} is in maintenance; end that first: perennial maintenance disable {name}"),
-            Ok(Err(error)) => format!("{name} is away, start it first: {error}"),
-            Err(_) => format!("{name} is away, start it first: no answer within {} s", STATUS_DEADLINE.as_secs()),
+            Ok(Err(error)) => format!("{name} is unreachable, start it first: {error}"),
+            Err(_) => {
+                format!("{name} is unreachable, start it first: no answer within {} s", STATUS_DEADLINE.as_secs())
+            }
         };
-        return Err(GroupError::Refused(format!("one member at a time: {why}")));
+        return Err(GroupError::Refused(format!("only one member can be in maintenance at a time: {why}")));
     }
     Ok(())
 }

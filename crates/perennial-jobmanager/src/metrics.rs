@@ -92,14 +92,14 @@ impl JobManagerMetrics {
         all.add_own("artifacts_damaged_total", help, Kind::Counter, &none, damaged);
         let stored = self.local.repair.copies().map(|stored| stored.short.values().sum());
         let gauges = [
-            ("stored_files", "Files of checkpoints that this JobManager keeps.", Some(files)),
-            ("stored_bytes", "Bytes of the files of checkpoints that this JobManager keeps.", Some(bytes)),
+            ("stored_files", "Checkpoint files that this JobManager stores.", Some(files)),
+            ("stored_bytes", "Bytes of the checkpoint files that this JobManager stores.", Some(bytes)),
             (
                 "stored_files_quarantined",
                 "Damaged replicas that this JobManager keeps in quarantine.",
                 Some(quarantined),
             ),
-            ("stored_files_short", "Files of checkpoints with too few copies, as the leader counts them.", stored),
+            ("stored_files_short", "Checkpoint files with too few copies, as the leader counts them.", stored),
         ];
         for (name, help, value) in gauges {
             if let Some(value) = value {
@@ -133,19 +133,19 @@ impl JobManagerMetrics {
             (RaftRole::Learner, "learner"),
         ] {
             let is_it = MetricValue::Flag(standing.role == role);
-            let help = "1 for what this JobManager is in the group, 0 for the others.";
+            let help = "1 for this JobManager's current role in the group, 0 for the other roles.";
             all.add_own("raft_role", help, Kind::Gauge, &none.with("role", name), is_it);
         }
         let LeadershipView { epoch, serving, .. } = *self.meta.leadership().borrow();
         let help = "1 while this JobManager leads and a majority answers it.";
         all.add_own("raft_serving", help, Kind::Gauge, &none, MetricValue::Flag(serving.is_some()));
         let gauges = [
-            ("raft_term", "Term that this JobManager is in: the leader's epoch.", epoch.0),
-            ("raft_last_log_index", "Index of the last entry of its log.", standing.last_log),
-            ("raft_commit_index", "Index of the last entry it knows to be on a majority.", standing.committed),
-            ("raft_applied_index", "Index of the last entry it has applied.", self.meta.state().applied()),
-            ("raft_snapshot_index", "Index of the last entry in its newest snapshot.", standing.snapshot),
-            ("raft_log_bytes", "Size of the files of its log.", self.meta.log_bytes().await),
+            ("raft_term", "Current Raft term of this JobManager: the leader's epoch.", epoch.0),
+            ("raft_last_log_index", "Index of the last entry in this JobManager's metadata log.", standing.last_log),
+            ("raft_commit_index", "Index of the last committed entry of the metadata log.", standing.committed),
+            ("raft_applied_index", "Index of the last applied entry of the metadata log.", self.meta.state().applied()),
+            ("raft_snapshot_index", "Index of the last log entry in the newest metadata snapshot.", standing.snapshot),
+            ("raft_log_bytes", "Size of the metadata log's files.", self.meta.log_bytes().await),
         ];
         for (name, help, value) in gauges {
             all.add_own(name, help, Kind::Gauge, &none, MetricValue::count(value));
@@ -158,10 +158,10 @@ impl JobManagerMetrics {
                 all.add_own("raft_round_trip_seconds", help, Kind::Gauge, &labels, seconds);
             }
         }
-        let help = "Leaders that it has seen begin since it was started.";
+        let help = "Leader changes that this JobManager has seen since it started.";
         let changes = MetricValue::count(counts.leader_changes);
         all.add_own("raft_leader_changes_total", help, Kind::Counter, &none, changes);
-        let help = "Seconds from the proposal of an entry here until it was on a majority and applied.";
+        let help = "Seconds from proposing a log entry on this JobManager until it was committed and applied.";
         let proposals = counts.proposals;
         let (up_to, total) = (&proposals.up_to, proposals.total.as_secs_f64());
         all.add_histogram("raft_proposal_duration_seconds", help, up_to, proposals.count, total);
@@ -184,10 +184,10 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
     }
     for setpoint in &health.setpoints {
         let labels = none.with_exact("kind", &setpoint.kind).with_exact("deployment", &setpoint.subject);
-        let help = "The target of a value that the leader controls.";
+        let help = "Target value of a setting that the leader reconciles.";
         all.add_own("desired", help, Kind::Gauge, &labels, MetricValue::count(setpoint.desired));
         if let Some(actual) = setpoint.actual {
-            let help = "The current value of what the leader controls.";
+            let help = "Current value of a setting that the leader reconciles.";
             all.add_own("actual", help, Kind::Gauge, &labels, MetricValue::count(actual));
         }
     }

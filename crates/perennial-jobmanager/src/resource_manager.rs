@@ -346,7 +346,7 @@ impl ResourceManager {
             with_checkpoints.map(|master| (master.about.submitted_ms, master.about.job)).collect();
         let moving = self.ledger.movable(taskmanager, by_age.into_iter().map(|(_, job)| job).collect());
         let silent_ms = silence.as_millis() as u64;
-        warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager suspected");
+        warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager is silent and suspected to have failed");
         for job in moving {
             // A job whose inbox is full waits for heartbeat.timeout instead.
             self.masters
@@ -370,7 +370,7 @@ impl ResourceManager {
         }
         if let Some(old) = self.sessions.insert(Arc::clone(&session)) {
             if old.incarnation != session.incarnation {
-                warn!(taskmanager = %id, old_pid = old.pid, new_pid = session.pid, "TaskManager has a new process");
+                warn!(taskmanager = %id, old_pid = old.pid, new_pid = session.pid, "TaskManager registered again from a new process");
             }
             old.broken.cancel();
         }
@@ -392,7 +392,9 @@ impl ResourceManager {
             AllocationId::numbered(self.epoch, self.promises)
         });
         match moves.len() {
-            0 => warn!(job_id = %job, ?faults, "too few free slots to avoid a fault; the job restarts in its slots"),
+            0 => {
+                warn!(job_id = %job, ?faults, "too few free slots to move the job away from a fault; it restarts in its current slots")
+            }
             slots => info!(job_id = %job, ?faults, slots, "slots of a job move to other TaskManagers to avoid a fault"),
         }
         moves.into_iter().filter_map(|(old, new)| Some((old, self.granted(new)?))).collect()

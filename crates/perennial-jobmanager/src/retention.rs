@@ -92,7 +92,7 @@ async fn forget(leader: &Leader, ended: &mut Ended) {
 /// somebody disposes of that.
 fn keeps_checkpoints(state: &StateReader, job: JobId) -> bool {
     let completed = state.checkpoints(job).unwrap_or_else(|error| {
-        warn!(%error, "checkpoints of a job that has ended cannot be read");
+        warn!(%error, "cannot read the checkpoints of an ended job");
         Vec::new()
     });
     completed.iter().any(|completed| Home::job_at(&completed.location) == Some(job))

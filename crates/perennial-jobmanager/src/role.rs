@@ -70,7 +70,7 @@ pub(crate) async fn route(role: &RoleWatch) -> Result<Route, Unavailable> {
             Role::Leader(leader) => return Ok(Route::Here(Arc::clone(leader))),
             Role::Standby(standby) => match standby.leader_address() {
                 Some(address) => return Ok(Route::There(address.to_owned())),
-                None => "the leader has just gone".to_owned(),
+                None => "the leader has just been lost".to_owned(),
             },
         },
         Ok(Err(_)) => "this JobManager is shutting down".to_owned(),
@@ -107,7 +107,9 @@ impl Route {
 pub(crate) async fn lead_here(role: &RoleWatch) -> Result<Arc<Leader>, Unavailable> {
     match route(role).await? {
         Route::Here(leader) => Ok(leader),
-        Route::There(address) => Err(Unavailable::NoLeader { reason: format!("not here; {address} leads") }),
+        Route::There(address) => Err(Unavailable::NoLeader {
+            reason: format!("this JobManager is not the leader; the leader is at {address}"),
+        }),
     }
 }
 
@@ -132,7 +134,7 @@ pub(crate) async fn at_leader<T, E: MaybeUnavailable, F: Future<Output = Result<
         let reason = match error.unavailable() {
             Some(Unavailable::NoLeader { reason }) => reason.clone(),
             // The client has reached this member, so for the client it is the leader that is missing.
-            Some(Unavailable::Unreachable { reason }) => format!("the one before is not reached, {reason}"),
+            Some(Unavailable::Unreachable { reason }) => format!("the previous leader is unreachable, {reason}"),
             _ => return Err(error),
         };
         if attempts == ATTEMPTS {

@@ -45,7 +45,7 @@ impl Room {
                         changed
                     });
                     match &seen {
-                        Some(shortage) if changed => warn!(shortage, "new work is refused"),
+                        Some(shortage) if changed => warn!(shortage, "new jobs and artifacts are refused"),
                         None if changed => info!("there is room for new work again"),
                         _ => {}
                     }

@@ -128,7 +128,7 @@ impl Session {
     pub(crate) fn send(&self, message: ToTaskManager) {
         let to = self.to.lock().unwrap_or_else(PoisonError::into_inner);
         if to.as_ref().is_some_and(|to| to.try_send(message).is_err()) && !self.broken.is_cancelled() {
-            warn!(taskmanager = %self.taskmanager, "TaskManager does not read its stream, which is closed");
+            warn!(taskmanager = %self.taskmanager, "TaskManager does not read its messages; closing its connection");
             self.broken.cancel();
         }
     }

@@ -139,7 +139,7 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
 pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<KnownMember, String> {
     match known {
         Some(known) if known.directory != greeting.directory => {
-            Err("it is known with another data directory: that one was removed or replaced".to_owned())
+            Err("it was registered with a different data directory, which was removed or replaced".to_owned())
         }
         Some(known) => Ok(known),
         None => Ok(KnownMember { directory: greeting.directory, floor: Floor::default() }),
@@ -151,8 +151,8 @@ pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<K
 fn forgotten(seen: Seen, now: Floor) -> Option<String> {
     let lost = |floor: Floor| {
         format!(
-            "its data directory stands at term {} and index {}, but has been at term {} and index {}: an older copy was \
-             restored or files were lost",
+            "its data directory is at term {} and index {}, but was already at term {} and index {}: an older copy \
+             was restored or files were lost",
             now.term, now.index, floor.term, floor.index
         )
     };
@@ -228,7 +228,7 @@ async fn greet(
             match remember(marker, peer, directory).await {
                 Ok(()) => Greeted::Welcome { empty },
                 Err(reason) => {
-                    identity.complain(peer, &format!("{name} does not count: {reason}"));
+                    identity.complain(peer, &format!("{name} is not accepted as a peer: {reason}"));
                     Greeted::Unreached(format!("{name}: {reason}"))
                 }
             }
@@ -243,7 +243,7 @@ async fn greet(
 async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 16]) -> Result<(), String> {
     match marker.get().members.get(&peer.0) {
         Some(known) if known.directory == directory => Ok(()),
-        Some(_) => Err("it is known with another data directory".to_owned()),
+        Some(_) => Err("it was registered with a different data directory".to_owned()),
         None => {
             let marker = marker.clone();
             let written = ground::spawn_blocking(move || {
@@ -253,7 +253,7 @@ async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 
                 })
             });
             let written = written.await.map_err(|error| error.to_string())?;
-            written.map_err(|error| format!("it could not be remembered: {error}"))
+            written.map_err(|error| format!("its identity could not be saved: {error}"))
         }
     }
 }
@@ -322,7 +322,7 @@ mod tests {
         let greeting = |directory: u8| Greeting { directory: [directory; 16] };
         assert_eq!(judge(None, &greeting(1)).unwrap().directory, [1; 16]);
         assert_eq!(judge(Some(known), &greeting(1)), Ok(known));
-        assert!(judge(Some(known), &greeting(2)).unwrap_err().contains("another data directory"));
+        assert!(judge(Some(known), &greeting(2)).unwrap_err().contains("a different data directory"));
         let seen = |acknowledged| Seen { floor: known.floor, acknowledged };
         assert_eq!(forgotten(seen(None), floor(3, 100)), None);
         assert!(forgotten(seen(None), floor(3, 99)).unwrap().contains("index 100"));

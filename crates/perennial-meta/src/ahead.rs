@@ -30,7 +30,7 @@ impl MetaStore {
             tracing::warn!(
                 term,
                 seen = epoch.0,
-                "TaskManagers have followed a later epoch: the data directory of this JobManager went back in time"
+                "TaskManagers have seen a later leader epoch: the data directory of this JobManager is outdated"
             );
             let last_log_id = Some(log_id(epoch.0, 0));
             let request =
@@ -41,7 +41,7 @@ impl MetaStore {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = elected {
-                tracing::warn!(error, "this JobManager cannot go on in a later epoch");
+                tracing::warn!(error, "this JobManager cannot start an election for a later epoch");
             }
         })
     }

@@ -59,8 +59,8 @@ impl Seen {
 
     fn silent_for(&self) -> String {
         match self.silence {
-            Some(silence) => format!("was last heard of {} ms ago", silence.as_millis()),
-            None => "was not heard of by this leader".to_owned(),
+            Some(silence) => format!("last answered {} ms ago", silence.as_millis()),
+            None => "has never answered this leader".to_owned(),
         }
     }
 
@@ -91,7 +91,7 @@ fn may_lead(members: &[Seen], to: Option<&str>) -> Result<Seen, GroupError> {
         // The one that is furthest, and the first of those.
         let best = others.min_by_key(|member| (member.lag.unwrap_or(u64::MAX), member.id));
         return best.cloned().ok_or_else(|| {
-            GroupError::Refused("no other member that votes is reached; start one, or promote a learner".to_owned())
+            GroupError::Refused("no other voting member is reachable; start one, or promote a learner".to_owned())
         });
     };
     let member = find(members, who)?;
@@ -122,8 +122,8 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
         lag => {
             let lag = lag.map_or_else(|| "all".to_owned(), |lag| lag.to_string());
             Err(GroupError::Refused(format!(
-                "{name} lacks {lag} entries of the log, {PROMOTION_LAG_MAX} are allowed; promote it when perennial member list \
-                 shows less"
+                "{name} is {lag} log entries behind, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
+                 perennial member list shows less"
             )))
         }
     }
@@ -137,7 +137,7 @@ fn may_remove(members: &[Seen], member: &Seen) -> Result<(), GroupError> {
     let left: Vec<&Seen> = members.iter().filter(|other| other.voter && other.id != member.id).collect();
     if left.is_empty() {
         return Err(GroupError::Refused(format!(
-            "{} is the only member that votes; add and promote another one before it is removed",
+            "{} is the only voting member; add and promote another one before it is removed",
             member.name
         )));
     }
@@ -150,8 +150,8 @@ fn may_remove(members: &[Seen], member: &Seen) -> Result<(), GroupError> {
     let reached = left.len() - away.len();
     if reached < quorum {
         return Err(GroupError::Refused(format!(
-            "without {} the group would have no quorum: {reached} of its {} members would be reached, and {quorum} are needed; \
-             {}; start it, or remove it first",
+            "without {} the group would have no quorum: {reached} of its {} members would be reachable, and {quorum} \
+             are needed; {}; start it, or remove it first",
             member.name,
             left.len(),
             away.join("; ")
@@ -165,12 +165,14 @@ fn may_add(members: &[Seen], name: &str, address: &str) -> Result<Option<GroupMe
     let bad = |character: char| character.is_whitespace() || "=,".contains(character);
     if name.is_empty() || name.contains(bad) {
         return Err(GroupError::Refused(format!(
-            "`{name}` is no name: it must not be empty, nor have spaces, `=` or `,`"
+            "`{name}` is not a valid name: it must not be empty or contain spaces, `=` or `,`"
         )));
     }
     let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(bad));
     if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-        return Err(GroupError::Refused(format!("`{address}` is no address: expected host:port of its RPC port")));
+        return Err(GroupError::Refused(format!(
+            "`{address}` is not a valid address: expected host:port of its RPC port"
+        )));
     }
     if let Some(member) = members.iter().find(|member| member.name == name) {
         return match member.address == address {
@@ -214,7 +216,10 @@ impl MetaStore {
             let gap_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
             if leader != to.id {
                 let leads = seen.iter().find(|member| member.id == leader).map_or("another member", |it| &it.name);
-                return Err(GroupError::Refused(format!("{} did not take over in time; {leads} leads now", to.name)));
+                return Err(GroupError::Refused(format!(
+                    "{} did not take over in time; {leads} is the leader now",
+                    to.name
+                )));
             }
             Ok(LeaderTransfer { from, to: to.member(), old_epoch, new_epoch: epoch, gap_ms })
         })
@@ -267,7 +272,7 @@ impl MetaStore {
             let old = find(&seen, who)?;
             if old.this || self.answers(old.id).await {
                 return Err(GroupError::Refused(format!(
-                    "{} is there and has its data; only a member whose data directory is lost is replaced",
+                    "{} is running and has its data; only a member whose data directory is lost can be replaced",
                     old.name
                 )));
             }
@@ -376,7 +381,9 @@ impl MetaStore {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
-            return Err(Unavailable::NoLeader { reason: format!("{} does not lead", self.inner.config.name) }.into());
+            return Err(
+                Unavailable::NoLeader { reason: format!("{} is not the leader", self.inner.config.name) }.into()
+            );
         }
         let last = metrics.last_log_index.unwrap_or(0);
         let members = Members::read(&metrics.membership_config, &self.inner.config.peers);
@@ -426,7 +433,7 @@ impl MetaStore {
             Ok(Err(error)) => Err(Unavailable::NoLeader { reason: error.to_string() }.into()),
             Err(_) => Err(Unavailable::Store {
                 reason: format!(
-                    "no quorum took the change within {} s, it may still happen; say it again",
+                    "no quorum confirmed the change within {} s, but it may still take effect; repeat the command",
                     WRITE_DEADLINE.as_secs()
                 ),
             }
@@ -443,7 +450,8 @@ impl MetaStore {
         raft.trigger().transfer_leader(next.0).await.map_err(|_| stopped())?;
         let led = tokio::time::timeout(TRANSFER_DEADLINE, self.leader_after(term)).await;
         let next = self.inner.identity.name(next);
-        let nobody = || Unavailable::NoLeader { reason: format!("{next} did not take over, and nobody else did") };
+        let nobody =
+            || Unavailable::NoLeader { reason: format!("{next} did not take over, and neither did another member") };
         led.map_err(|_| nobody())?.ok_or_else(stopped)
     }
 
@@ -464,7 +472,7 @@ impl MetaStore {
 }
 
 fn under_way() -> GroupError {
-    GroupError::Refused("another change of the group is under way; try again when it has ended".to_owned())
+    GroupError::Refused("another change of the group is in progress; try again when it has ended".to_owned())
 }
 
 fn unavailable(error: WriteError) -> GroupError {

@@ -48,8 +48,8 @@ pub struct MetaConfig {
 pub enum ConfigError {
     /// No peer is this process.
     #[error(
-        "this JobManager is none of the members in `jobmanager.raft.peers` ({peers}): no member has the address {address}; \
-         set `jobmanager.resource-id` to one of the names"
+        "this JobManager is not one of the members in `jobmanager.raft.peers` ({peers}): no member has the address \
+         {address}; set `jobmanager.resource-id` to one of the names"
     )]
     NotAPeer {
         /// The members, `name=host:port`.

@@ -24,7 +24,7 @@ pub(crate) enum InvalidValue {
     VoteWithoutMember,
     #[error("voter {0} of a membership has no address")]
     VoterWithoutAddress(u64),
-    #[error("an append has entry {found} where {expected} is due")]
+    #[error("an append has entry {found} where {expected} is expected")]
     EntryOutOfOrder { found: u64, expected: u64 },
     #[error("an append without a previous entry has a conflict")]
     ConflictWithoutEntry,

@@ -216,8 +216,9 @@ impl Identity {
             (Some(_), None) if from.group != self.group => {
                 let members: Vec<String> = self.members().nodes.values().map(|node| node.name.clone()).collect();
                 return Some(format!(
-                    "{this} and the caller have different lists of members: {this} has founded a group of {}, and a list founds one once. \
-                     Add the caller to the group, and start it again: perennial member add NAME=HOST:PORT",
+                    "{this} and the caller have different lists of members: {this} has already bootstrapped a group \
+                     of {}, and a changed list does not change that group. Add the caller to the group, and start it \
+                     again: perennial member add NAME=HOST:PORT",
                     members.join(", ")
                 ));
             }
@@ -233,17 +234,15 @@ impl Identity {
         if from.to != self.this {
             // With numbers: a replaced member has the name of its predecessor.
             return Some(format!(
-                "this is {this} (number {}), {} (number {}) is meant; check the addresses in `jobmanager.raft.peers`",
+                "this is {this} (number {}), but the request was for {} (number {}); check the addresses in \
+                 `jobmanager.raft.peers`",
                 self.this.0,
                 self.name(from.to),
                 from.to.0
             ));
         }
         if from.from == self.this || !known {
-            return Some(format!(
-                "{} is no other member of this group; check `jobmanager.resource-id`",
-                self.caller(from)
-            ));
+            return Some(format!("{} is not a peer in this group; check `jobmanager.resource-id`", self.caller(from)));
         }
         None
     }

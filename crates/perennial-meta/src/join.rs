@@ -41,7 +41,7 @@ pub(crate) async fn find_place(config: &MetaConfig) -> Place {
                 format!("the group has no member {name} yet; add it: perennial member add {name}={address}")
             }
             Round::NoGroup(reasons) => format!(
-                "no JobManager of {} knows a group: {reasons}; trying again every second",
+                "no JobManager of {} belongs to a group yet: {reasons}; retrying every second",
                 peer_list(&config.peers)
             ),
         };
@@ -101,7 +101,7 @@ async fn ask(peer: &Peer, name: &str) -> Round {
     match answer {
         Some(Ok(Some(place))) => Round::Found(place),
         Some(Err(GroupError::UnknownMember(_))) => Round::NotAdded,
-        Some(Ok(None)) => Round::NoGroup(format!("{} knows none", peer.address)),
+        Some(Ok(None)) => Round::NoGroup(format!("{} belongs to no group", peer.address)),
         Some(Err(error)) => Round::NoGroup(error.to_string()),
         None => Round::NoGroup(format!("{}: no answer in time", peer.address)),
     }

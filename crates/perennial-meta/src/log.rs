@@ -316,7 +316,7 @@ impl Drop for Inner {
         if let Some(wal) = state.wal.take() {
             let closing = std::thread::Builder::new().name("meta-log-close".to_owned()).spawn(move || drop(wal));
             if let Err(error) = closing {
-                tracing::warn!(%error, "the log was not closed in an orderly way");
+                tracing::warn!(%error, "the metadata log was not closed cleanly");
             }
         }
     }

@@ -134,7 +134,7 @@ impl Marker {
         if crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
             return Err("its checksum is wrong".to_owned());
         }
-        let body = body.strip_prefix(MAGIC).ok_or("it is no marker")?;
+        let body = body.strip_prefix(MAGIC).ok_or("it is not a marker file")?;
         match body {
             [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|error| error.to_string()),
             [2, body @ ..] => postcard::from_bytes::<MarkerV2>(body).map(Self::from).map_err(|error| error.to_string()),

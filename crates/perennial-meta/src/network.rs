@@ -337,7 +337,9 @@ fn file_chunks(file: std::fs::File) -> impl Stream<Item = Bytes> + Send + 'stati
 }
 
 fn silent() -> RPCError<TypeConfig> {
-    rpc_error(RaftRpcError::NotReady("no quorum answers, so that the others may elect".to_owned()))
+    rpc_error(RaftRpcError::NotReady(
+        "heartbeats are paused because no quorum answers, so that the other members can elect a leader".to_owned(),
+    ))
 }
 
 fn rpc_error(error: RaftRpcError) -> RPCError<TypeConfig> {

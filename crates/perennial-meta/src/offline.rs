@@ -106,7 +106,7 @@ fn filed(members: Members) -> Vec<FiledMember> {
 fn damaged(path: &Path) -> impl Fn(std::io::Error) -> OpenError {
     move |error| match error.kind() {
         std::io::ErrorKind::InvalidData => {
-            OpenError::Refused(format!("{} is no whole snapshot: {error}", path.display()))
+            OpenError::Refused(format!("{} is not a complete snapshot: {error}", path.display()))
         }
         _ => OpenError::io("read", path, error),
     }
@@ -171,7 +171,7 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
         }
         let Some(this) = config.founder() else {
             let peers = peer_list(&config.peers);
-            return Err(OpenError::Refused(format!("{} is none of the members {peers}", config.name)));
+            return Err(OpenError::Refused(format!("{} is not one of the members {peers}", config.name)));
         };
         let source = SnapshotFile::open(path.to_owned()).map_err(damaged(path))?;
         let snapshot = summary(path, &source)?;

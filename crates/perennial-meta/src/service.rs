@@ -136,7 +136,7 @@ impl Service {
                 self.identity.check(&from)?;
                 // Only one who belongs to this cluster and says so is believed.
                 if from.cluster.is_none() || from.cluster != self.marker.cluster() {
-                    return Err(RaftRpcError::Refused("the cluster is not the same".to_owned()));
+                    return Err(RaftRpcError::Refused("the cluster ids differ".to_owned()));
                 }
                 let reason: String = wire::decode(&payload)?;
                 self.identity.farewell(&reason);
@@ -185,8 +185,10 @@ impl Service {
         let greeting: Greeting = wire::decode(payload)?;
         let known = self.marker.get().members.get(&from.from.0).copied();
         let remember = judge(known, &greeting).map_err(|reason| {
-            self.identity
-                .complain(from.from, &format!("{} may not take part: {reason}", self.identity.name(from.from)));
+            self.identity.complain(
+                from.from,
+                &format!("{} may not participate in the group: {reason}", self.identity.name(from.from)),
+            );
             RaftRpcError::Refused(reason)
         })?;
         self.identity.greet(&from);
@@ -196,8 +198,9 @@ impl Service {
                 marker.members.insert(from.from.0, remember);
             })
         });
-        let io =
-            |error: &dyn std::fmt::Display| RaftRpcError::NotReady(format!("could not remember the caller: {error}"));
+        let io = |error: &dyn std::fmt::Display| {
+            RaftRpcError::NotReady(format!("could not save the caller's identity: {error}"))
+        };
         remembered.await.map_err(|error| io(&error))?.map_err(|error| io(&error))?;
         let members = {
             let metrics = self.raft.metrics();

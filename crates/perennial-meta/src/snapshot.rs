@@ -236,7 +236,7 @@ impl<R: Read> SnapshotReader<R> {
     pub(crate) fn over(input: R) -> io::Result<Self> {
         let mut input = Checked::new(input);
         if input.bytes::<5>()? != MAGIC {
-            return Err(damaged("it is no snapshot of a version this build reads"));
+            return Err(damaged("it is not a snapshot in a format that this version reads"));
         }
         let header = input.part()?.ok_or_else(|| damaged("its header is empty"))?;
         let invalid = |error: &dyn std::fmt::Display| damaged(format!("its header: {error}"));
@@ -294,7 +294,7 @@ impl<R: Read> Checked<R> {
     fn read_part(&mut self, length: u32) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity((length as usize).min(PREALLOCATED_BYTES_MAX));
         if self.inner.by_ref().take(length.into()).read_to_end(&mut bytes)? < length as usize {
-            return Err(damaged("it ends early"));
+            return Err(damaged("it is truncated"));
         }
         self.crc.update(&bytes);
         Ok(bytes)
@@ -310,7 +310,7 @@ fn damaged(what: impl Into<String>) -> io::Error {
 }
 
 fn cut_short(error: io::Error) -> io::Error {
-    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("it ends early") } else { error }
+    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("it is truncated") } else { error }
 }
 
 impl From<StateError> for io::Error {

@@ -66,7 +66,7 @@ impl Storage {
         let path = dir.join("marker");
         let nobodys = || {
             OpenError::Refused(format!(
-                "{} is no JobManager's data directory: there is no {}",
+                "{} is not a JobManager's data directory: there is no {}",
                 data_dir.display(),
                 path.display()
             ))
@@ -89,7 +89,7 @@ impl Storage {
         let floor = marker.get().floor;
         if !floor.admits(now) {
             let what = format!(
-                "it stands at term {} and index {}, its marker says it has been at term {} and index {}",
+                "it is at term {} and index {}, but its marker file shows that it was already at term {} and index {}",
                 now.term, now.index, floor.term, floor.index
             );
             return Err(OpenError::Behind { path: dir, what });
@@ -158,7 +158,7 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
             (None, Some(founder)) => (None, founder.id, group_hash(&config.peers)),
             (None, None) => {
                 let (name, peers) = (&config.name, peer_list(&config.peers));
-                return Err(OpenError::Refused(format!("{name} is none of the members {peers}")));
+                return Err(OpenError::Refused(format!("{name} is not one of the members {peers}")));
             }
         };
         let marker = Marker {
@@ -233,7 +233,7 @@ fn open_state(dir: &Path, marker: &MarkerFile, now: Floor) -> Result<StateDb, Op
         return Err(OpenError::Behind { path: dir.with_file_name("log"), what });
     }
     if foreign || applied > now.index {
-        tracing::warn!(dir = %dir.display(), applied, "the state is not that of this log; it is rebuilt");
+        tracing::warn!(dir = %dir.display(), applied, "the metadata state does not match the log; it is rebuilt");
         return state.reset();
     }
     if cluster.is_some() && marker.cluster().is_none() {

@@ -195,7 +195,7 @@ impl MetaStore {
                 .thread_name("meta-raft")
                 .enable_all()
                 .build()
-                .map_err(|error| OpenError::Start(format!("no threads: {error}")))?;
+                .map_err(|error| OpenError::Start(format!("cannot start threads: {error}")))?;
             let started = runtime.spawn(start(config, storage, known)).await;
             let started = started.map_err(|error| OpenError::Start(error.to_string())).and_then(|started| started);
             match started {
@@ -461,13 +461,13 @@ impl MetaStore {
             inner.stop.cancel();
             match tokio::time::timeout(STOP_DEADLINE, inner.raft.shutdown()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "the Raft engine ended badly"),
+                Ok(Err(error)) => tracing::warn!(%error, "the Raft engine stopped with an error"),
                 Err(_) => tracing::warn!("the Raft engine did not stop in time"),
             }
             let (log, state) = (inner.log.clone(), inner.state.clone());
             let closed = ground::spawn_blocking(move || {
                 if let Err(error) = log.close() {
-                    tracing::warn!(%error, "how far the log has come was not noted");
+                    tracing::warn!(%error, "cannot save the position of the metadata log at shutdown");
                 }
                 state.flush()
             });
@@ -783,12 +783,12 @@ impl Joining {
                 let (dir, name) = (self.config.data_dir.display(), &self.config.name);
                 let reason = match self.marker.get().is_blank() {
                     true => format!(
-                        "{reason}. The data directory {dir} is new; if the one before is lost, replace this JobManager: perennial member \
-                         replace {name}. It joins at its next start"
+                        "{reason}. The data directory {dir} is new; if the previous one is lost, replace this \
+                         JobManager: perennial member replace {name}. It joins at its next start"
                     ),
                     false => format!(
-                        "{reason}; this JobManager must not take part with the data directory {dir}: remove it and \
-                         replace this JobManager: perennial member replace {name}"
+                        "{reason}; this JobManager must not join the group with the data directory {dir}: remove it \
+                         and replace this JobManager: perennial member replace {name}"
                     ),
                 };
                 self.fatal.send_replace(Some(reason));
@@ -826,7 +826,7 @@ impl Joining {
         match self.raft.initialize(members).await {
             // Founded by another member meanwhile, with the same list.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(format!("the group could not be founded: {error}")),
+            Err(error) => Err(format!("the group could not be bootstrapped: {error}")),
         }
     }
 }

@@ -86,13 +86,13 @@ pub async fn persist<T, E, F: Future<Output = Result<T, E>>>(
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PutBlobError {
     /// The bytes are not those that were announced.
-    #[error("the bytes that arrived have digest {actual}; the file changed, or was damaged on the way")]
+    #[error("the bytes that arrived have digest {actual}; the file changed, or was damaged in transit")]
     DigestMismatch {
         /// The digest they have.
         actual: FileDigest,
     },
     /// The asked member has too little room on its disk.
-    #[error("{member} has {} free and keeps {keeps}", ByteSize(free.0 >> 20 << 20))]
+    #[error("{member} has {} free and reserves {keeps}", ByteSize(free.0 >> 20 << 20))]
     NoRoom {
         /// Its name.
         member: String,

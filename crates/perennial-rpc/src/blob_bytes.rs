@@ -24,7 +24,7 @@ pub async fn read(from: &dyn BlobGateway, digest: FileDigest, range: Option<Rang
     }
     match wanted.unwrap_or(content.size) == read.len() as u64 {
         true => Ok(read),
-        false => Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("file {digest} is not whole"))),
+        false => Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("file {digest} is incomplete"))),
     }
 }
 

@@ -289,7 +289,7 @@ pub enum Unavailable {
         reason: String,
     },
     /// A disk is nearly full: new work is refused, everything else goes on.
-    #[error("no room for new work: {reason}")]
+    #[error("not enough disk space for new jobs and artifacts: {reason}")]
     NoRoom {
         /// Which directory, how much is free, and the option.
         reason: String,

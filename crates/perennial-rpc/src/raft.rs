@@ -59,7 +59,7 @@ pub enum RaftCall {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaftRpcError {
     /// It was not reached, or its answer was lost.
-    #[error("member {} is not reached: {reason}", peer.0)]
+    #[error("member {} is unreachable: {reason}", peer.0)]
     Unreachable {
         /// The peer.
         peer: JobManagerId,
@@ -73,7 +73,7 @@ pub enum RaftRpcError {
         peer: JobManagerId,
     },
     /// It does not take part now; ask again later.
-    #[error("not taking part yet: {0}")]
+    #[error("not participating in the group yet: {0}")]
     NotReady(String),
     /// It will not talk to this sender until a person has changed something.
     #[error("refused: {0}")]

@@ -30,7 +30,7 @@ pub(crate) use web::HeldBack;
 
 /// An address that is none.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{address}` is not an address: expected host:port such as jm-1:8081, or http://host/path as a proxy has it")]
+#[error("`{address}` is not an address: expected host:port such as jm-1:8081, or http://host/path for a proxy")]
 pub struct AddressError {
     /// What was given.
     pub address: String,

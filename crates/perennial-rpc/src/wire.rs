@@ -97,7 +97,7 @@ pub(crate) fn execution_state(number: i32, field: &'static str) -> Result<Execut
         Ok(pb::ExecutionState::Failed) => Ok(ExecutionState::Failed),
         Ok(pb::ExecutionState::Reconciling) => Ok(ExecutionState::Reconciling),
         Ok(pb::ExecutionState::Unspecified) => Err(WireError::missing(field)),
-        Err(_) => Err(WireError::invalid(field, format_args!("{number} is no execution state"))),
+        Err(_) => Err(WireError::invalid(field, format_args!("{number} is not an execution state"))),
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn snapshot_kind(number: i32, field: &'static str) -> Result<Snapshot
         Ok(pb::SnapshotKind::Drain) => Ok(SnapshotKind::Suspend { drain: true }),
         Ok(pb::SnapshotKind::FullCheckpoint) => Ok(SnapshotKind::FullCheckpoint),
         Ok(pb::SnapshotKind::Unspecified) => Err(WireError::missing(field)),
-        Err(_) => Err(WireError::invalid(field, format_args!("{number} is no kind of snapshot"))),
+        Err(_) => Err(WireError::invalid(field, format_args!("{number} is not a kind of snapshot"))),
     }
 }
 

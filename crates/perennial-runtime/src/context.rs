@@ -138,10 +138,10 @@ impl RuntimeContext {
     pub fn on_inexact_output(&self, problem: &str) -> Result<(), UserError> {
         let option = options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key;
         if self.task.accepts_inexact_output() {
-            tracing::error!("{problem}. The job goes on all the same: {option} is set");
+            tracing::error!("{problem}. The job continues anyway: {option} is set");
             return Ok(());
         }
-        let refused = format!("{problem}. With {option}=true the job goes on all the same");
+        let refused = format!("{problem}. With {option}=true the job continues anyway");
         Err(SuppressRestarts::new(refused).into())
     }
 

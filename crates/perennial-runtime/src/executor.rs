@@ -65,7 +65,7 @@ const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
     /// An option of the job is wrong.
-    #[error("the job's options are wrong")]
+    #[error("the job's options are invalid")]
     Config(#[source] SetError),
     /// The control socket cannot be made.
     #[error("cannot listen on {path}")]
@@ -86,16 +86,16 @@ pub enum ExecutorError {
         source: std::io::Error,
     },
     /// Executors are to speak TLS, and there is no certificate for it.
-    #[error("cannot speak TLS with the job's other executors")]
+    #[error("cannot set up TLS with the job's other executors")]
     Security(#[source] SecurityError),
     /// The system gave no thread.
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
     /// Nobody asked for this executor any more.
-    #[error("no TaskManager came for {} s (`executor.orphan-timeout`): the job's tasks here were cancelled", .0.as_secs())]
+    #[error("no TaskManager connected for {} s (`executor.orphan-timeout`): the job's tasks here were cancelled", .0.as_secs())]
     Orphaned(Duration),
     /// Its socket is gone, with the TaskManager's directory.
-    #[error("{path} was removed, so no TaskManager can come: the job's tasks here were cancelled")]
+    #[error("{path} was removed, so no TaskManager can connect: the job's tasks here were cancelled")]
     Unreachable {
         /// Path of the control socket.
         path: String,
@@ -348,7 +348,7 @@ impl Executor<'_> {
             self.tasks.obey(action)
         } else {
             self.stale_commands += 1;
-            tracing::warn!("a command of {fence} was refused, {} has spoken", self.fence);
+            tracing::warn!("a command of {fence} was refused, because the leader is now {}", self.fence);
             Err(CommandError::Stale { seen: self.fence })
         };
         self.pass_on();
@@ -395,7 +395,7 @@ impl Executor<'_> {
         if let Some((_, stream)) = &mut self.peer
             && let Err(error) = write_from_executor(stream, message)
         {
-            tracing::warn!("the TaskManager cannot be told: {error}");
+            tracing::warn!("cannot notify the TaskManager: {error}");
             let _ = stream.shutdown(std::net::Shutdown::Both);
             self.peer = None;
         }

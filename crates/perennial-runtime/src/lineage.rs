@@ -174,7 +174,7 @@ impl Lineage {
         }
         if let Some(error) = compactor.take_failure() {
             tracing::warn!(
-                "checkpoint files were not compacted, so the next checkpoint has all state: {}",
+                "checkpoint files were not compacted, so the next checkpoint is a full one: {}",
                 error_chain(&error)
             );
             files.is_broken = true;
@@ -204,7 +204,7 @@ impl Link {
         if is_base || files.last + 1 == self.number {
             return Ok(());
         }
-        let reason = "the snapshot that it builds on was not written; the next one has all state";
+        let reason = "its base snapshot was not written; the next checkpoint is a full one";
         Err(Declined::BaseGone(reason.to_owned()))
     }
 

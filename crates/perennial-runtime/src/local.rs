@@ -141,10 +141,10 @@ pub struct LocalTask {
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// An option of the job is wrong.
-    #[error("the job's options are wrong")]
+    #[error("the job's options are invalid")]
     Config(#[source] SetError),
     /// It was to start from a savepoint or checkpoint.
-    #[error("the job cannot start from where its options say (execution.state-recovery.path)")]
+    #[error("the job cannot be restored from the configured savepoint or checkpoint (execution.state-recovery.path)")]
     Restore(#[source] CannotRestore),
     /// A task failed, and its restart strategy ended the job. The other tasks were cancelled.
     #[error("subtask {subtask} of `{vertex_name}` failed")]

@@ -146,7 +146,7 @@ impl Uploads {
         if waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
             given_up.lock().unwrap_or_else(PoisonError::into_inner).remove(&checkpoint);
             tracing::warn!(
-                "checkpoint {checkpoint} was given up, and is written all the same: too much waits for the storage"
+                "checkpoint {checkpoint} was aborted, but is written anyway: too much data is waiting for the storage"
             );
         }
     }
@@ -169,7 +169,7 @@ fn run<E: From<Uploaded>>(
                 let removed = places.open(&directory).and_then(|storage| storage.delete_all(""));
                 if let Err(error) = removed {
                     tracing::warn!(
-                        "savepoint {checkpoint} was given up and not removed: {}",
+                        "savepoint {checkpoint} was aborted and could not be deleted: {}",
                         perennial_types::error_chain(&error)
                     );
                 }
@@ -181,7 +181,7 @@ fn run<E: From<Uploaded>>(
         // Code of sinks runs here, which may panic; that is a snapshot less, not a thread.
         let result = crate::panics::catch(|| {
             if is_given_up {
-                return Ok(Err(Declined::Failed("the checkpoint was given up".to_owned())));
+                return Ok(Err(Declined::Failed("the checkpoint was aborted".to_owned())));
             }
             if !taken.writer.kind().is_savepoint() {
                 let (of_job, _) = directory.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
@@ -216,8 +216,9 @@ fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
 /// Checkpoints would lie where only this machine finds them.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{directory} is another directory on this machine than on that of the JobManager, which has left a file `{CLUSTER_MARK}…` there; \
-     execution.checkpointing.dir has to be one that all machines share, such as a network file system or a bucket"
+    "{directory} is not the same directory on this machine as on the JobManager's, which has left a file \
+     `{CLUSTER_MARK}…` there; execution.checkpointing.dir has to be one that all machines share, such as a network \
+     file system or a bucket"
 )]
 struct NotShared {
     directory: String,
@@ -232,7 +233,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     writer.durable.into_iter().try_for_each(|work| work())?;
     if writer.overtakes_watermark {
         std::thread::sleep(UNREAD_PAUSE);
-        return Err(Declined::BaseGone("the timers of the restore are still being read".to_owned()));
+        return Err(Declined::BaseGone("the restored timers are still being read".to_owned()));
     }
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {

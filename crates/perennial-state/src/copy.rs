@@ -178,7 +178,7 @@ pub(crate) fn check_file(
 }
 
 fn given_up() -> io::Error {
-    io::Error::new(io::ErrorKind::Interrupted, "the copy is not wanted any more")
+    io::Error::new(io::ErrorKind::Interrupted, "the copy was cancelled")
 }
 
 /// Gives `take` the pieces of a file, and then compares its checksum.

@@ -50,7 +50,7 @@ pub enum MetadataError {
         source: io::Error,
     },
     /// Something else has this name.
-    #[error("{location}/{METADATA_FILE} was not written by Perennial: it does not begin as it should")]
+    #[error("{location}/{METADATA_FILE} was not written by Perennial: its header is invalid")]
     NotOurs {
         /// The directory.
         location: String,
@@ -75,7 +75,7 @@ pub enum MetadataError {
         problem: String,
     },
     /// A file it names is missing, cut short or damaged.
-    #[error("the files at {location} are not whole: {source}")]
+    #[error("the files at {location} are incomplete: {source}")]
     Partial {
         /// The directory.
         location: String,
@@ -338,7 +338,7 @@ mod tests {
         let location = directory.path().display().to_string();
         let named = metadata(&[("count.state", 100)]);
         let error = check_files(&Places::default(), &location, &named).unwrap_err().to_string();
-        assert!(error.contains("count.state") && error.contains("not whole"), "{error}");
+        assert!(error.contains("count.state") && error.contains("are incomplete"), "{error}");
         std::fs::write(directory.path().join("count.state"), [0; 50]).unwrap();
         let error = check_files(&Places::default(), &location, &named).unwrap_err().to_string();
         assert!(error.contains("count.state"), "{error}");

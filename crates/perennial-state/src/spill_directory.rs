@@ -144,8 +144,8 @@ pub(crate) struct SpillFile {
 impl SpillFile {
     pub(crate) fn cannot_write(&self, error: io::Error) -> io::Error {
         let text = format!(
-            "state does not fit into memory, and {} cannot be written: {error}; give the TaskManager room on the disk of \
-             process.working-dir, or more of taskmanager.memory.managed.size",
+            "state does not fit into memory, and {} cannot be written: {error}; free up space on the disk of \
+             process.working-dir, or increase taskmanager.memory.managed.size",
             self.path.display()
         );
         io::Error::new(error.kind(), text)

@@ -36,7 +36,7 @@ pub(crate) enum FetchError {
         is_missing: bool,
     },
     /// It cannot be written here.
-    #[error("cannot keep artifact {digest} in {}", dir.display())]
+    #[error("cannot store artifact {digest} in {}", dir.display())]
     Disk {
         /// What was wanted.
         digest: ArtifactDigest,
@@ -305,7 +305,7 @@ fn touch(path: &Path) {
 fn remove(path: &Path) {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            warn!(path = %path.display(), %error, "file cannot be removed");
+            warn!(path = %path.display(), %error, "cannot delete a file");
         }
         _ => {}
     }

@@ -81,7 +81,9 @@ pub(crate) async fn keep(
                     backoff.reset();
                 }
                 match end {
-                    Some(error) => warn!(jobmanager = %address, %error, "JobManager lost, dialling again"),
+                    Some(error) => {
+                        warn!(jobmanager = %address, %error, "connection to the JobManager lost, reconnecting")
+                    }
                     None => info!(jobmanager = %address, "stream to JobManager closed, dialling again"),
                 }
             }
@@ -127,7 +129,7 @@ impl Absence {
         let since = *self.since.get_or_insert_with(Instant::now);
         if !self.warned && since.elapsed() >= WARN_AFTER {
             self.warned = true;
-            warn!(jobmanager, error, "JobManager is out of reach, trying again every second");
+            warn!(jobmanager, error, "JobManager is unreachable, retrying every second");
         } else if self.told.as_ref() != Some(&error) {
             info!(jobmanager, error, "JobManager not reached, trying again");
         } else {

@@ -130,7 +130,10 @@ impl Courier {
         let (of_job, place) = (self.dir.join(job.to_string()), self.checkpoint(job, checkpoint));
         fs::create_dir_all(&place)?;
         File::create(of_job.join(format!("{CLUSTER_MARK}{cluster}")))?;
-        place.into_os_string().into_string().map_err(|path| io::Error::other(format!("{} is no text", path.display())))
+        place
+            .into_os_string()
+            .into_string()
+            .map_err(|path| io::Error::other(format!("the path {} is not valid UTF-8", path.display())))
     }
 
     /// Updates the batches of a job, if it has files here.
@@ -289,7 +292,7 @@ impl Courier {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        Err(Declined::Failed(format!("no JobManager keeps its files: {}", reasons.join("; "))))
+        Err(Declined::Failed(format!("cannot upload its files to any JobManager: {}", reasons.join("; "))))
     }
 
     async fn put(&self, of: &Parcel, digest: FileDigest, jobmanagers: &[String]) -> Result<(), Declined> {
@@ -440,7 +443,7 @@ impl Courier {
             _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
-            (None, None) => Err(format!("it is not known which file {} is", file.name)),
+            (None, None) => Err(format!("the digest of file {} is unknown", file.name)),
         }
     }
 
@@ -492,7 +495,7 @@ impl Courier {
             }
         }
         reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
-        Err(format!("no JobManager gives the file {}: {}", blob.digest, reasons.join("; ")))
+        Err(format!("cannot download the file {} from any JobManager: {}", blob.digest, reasons.join("; ")))
     }
 
     /// A checkpoint counts: what it does not name is not needed here any more, unless a later one does.
@@ -568,7 +571,7 @@ impl Courier {
     }
 
     fn unusable(&self, error: &io::Error) -> String {
-        format!("files of checkpoints cannot be kept in {}: {error}", self.dir.display())
+        format!("checkpoint files cannot be stored in {}: {error}", self.dir.display())
     }
 }
 
@@ -639,9 +642,9 @@ impl Parcel {
         let (path, checkpoint) = (self.path.display(), self.checkpoint);
         match error.kind() {
             io::ErrorKind::NotFound => {
-                Declined::BaseGone(format!("somebody has removed {path}; the next checkpoint has all state"))
+                Declined::BaseGone(format!("{path} was deleted externally; the next checkpoint is a full one"))
             }
-            _ => Declined::Failed(format!("checkpoint {checkpoint} is not whole: {path}: {error}")),
+            _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: {path}: {error}")),
         }
     }
 }
@@ -733,7 +736,7 @@ fn remove(path: &Path) {
         io::ErrorKind::NotFound => Ok(()),
         _ => Err(error),
     }) {
-        warn!(path = %path.display(), %error, "what no checkpoint needs any more was not removed");
+        warn!(path = %path.display(), %error, "cannot delete unused checkpoint files");
     }
 }
 

@@ -383,7 +383,7 @@ impl<S: Sink> Supervisor<S> {
     async fn clean(&self) {
         let files = self.files.clone();
         if let Err(error) = perennial_base::spawn_blocking(move || files.clean()).await {
-            warn!(job = %self.job, %error, "files of an executor not removed");
+            warn!(job = %self.job, %error, "cannot delete the files of an executor");
         }
     }
 }

@@ -58,7 +58,7 @@ pub(crate) async fn watch(directories: Vec<PathBuf>, settings: Arc<Settings>, ev
 fn examine(directories: &[PathBuf]) -> Result<(), String> {
     for directory in directories {
         let unusable =
-            |error: &dyn std::fmt::Display| format!("directory {} is of no use: {error}", directory.display());
+            |error: &dyn std::fmt::Display| format!("directory {} is not usable: {error}", directory.display());
         fs::create_dir_all(directory).map_err(|error| unusable(&error))?;
         let probe = directory.join(".probe");
         fs::write(&probe, [0; 4096]).and_then(|()| fs::remove_file(&probe)).map_err(|error| unusable(&error))?;
@@ -104,7 +104,7 @@ async fn reach(settings: &Settings) -> Result<(), String> {
         tokio::select! {
             received = receive => received,
             sent = send => match sent {
-                Ok(()) => Err(std::io::Error::other("somebody else answers there")),
+                Ok(()) => Err(std::io::Error::other("another process answers at that address")),
                 Err(error) => Err(error),
             },
         }
@@ -112,10 +112,10 @@ async fn reach(settings: &Settings) -> Result<(), String> {
     let problem = match met.await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("nobody answers within {} s", REACH_TIMEOUT.as_secs()),
+        Err(_) => format!("no answer within {} s", REACH_TIMEOUT.as_secs()),
     };
     Err(format!(
-        "other TaskManagers are told to reach this one at {}, and it is not there: {problem}; correct taskmanager.host",
+        "this TaskManager advertises the address {}, but is not reachable there: {problem}; correct taskmanager.host",
         settings.host
     ))
 }

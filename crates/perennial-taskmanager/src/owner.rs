@@ -328,7 +328,7 @@ impl Owner {
             ToTaskManager::Registered { cluster } => self.registered(id, cluster),
             ToTaskManager::Refused { reason } => {
                 let jobmanager = &peer.stream.address;
-                error!(%jobmanager, reason, "registration refused, asking again later");
+                error!(%jobmanager, reason, "registration refused, retrying later");
                 let until = Instant::now() + REFUSED_RETRY;
                 (self.retry, self.refused_until) = (Some((id, until)), Some(until));
             }
@@ -336,7 +336,7 @@ impl Owner {
             ToTaskManager::Drain { fence, on } => self.drain(id, fence, on),
             ToTaskManager::LogLevel(LogLevel { filter, lasts }) => {
                 if let Err(error) = telemetry::change_level(&filter, lasts) {
-                    warn!(%error, "the log level stays");
+                    warn!(%error, "cannot change the log level");
                 }
             }
             ToTaskManager::Inquiry { id, inquiry } => {
@@ -476,7 +476,7 @@ impl Owner {
     fn drain(&mut self, stream: StreamId, fence: Fence, on: bool) {
         if !self.fence.admit(fence) {
             let (seen, jobmanager) = (self.fence, self.address(stream));
-            return warn!(jobmanager, %fence, %seen, "a deposed leader does not drain this TaskManager");
+            return warn!(jobmanager, %fence, %seen, "drain request from a deposed leader ignored");
         }
         info!(on, "told whether to offer no slots");
         self.is_drained = on;
@@ -496,13 +496,13 @@ impl Owner {
     fn registered(&mut self, stream: StreamId, cluster: ClusterId) {
         let jobmanager = self.address(stream);
         if !self.registrar.accepted(stream, cluster) {
-            warn!(jobmanager, %cluster, "registration accepted by somebody who was not asked, or is of another cluster");
+            warn!(jobmanager, %cluster, "registration was accepted by an unexpected JobManager, or by one of another cluster");
             // That JobManager would wait for reports that never come. On a new stream it announces its role again.
             return self.give_up(stream);
         }
         info!(jobmanager, %cluster, epoch = %self.fence.epoch, "registered");
         if let Err(error) = self.dir.follow(cluster, self.fence.epoch) {
-            warn!(%error, "the leader that is followed cannot be remembered for the next process");
+            warn!(%error, "cannot save the current cluster id and leader epoch in the working directory");
         }
         self.register_by = None;
         self.retry = None;
@@ -554,7 +554,7 @@ impl Owner {
             && now.saturating_duration_since(peer.heard) > self.settings.heartbeat_timeout
         {
             let silent_ms = peer.heard.elapsed().as_millis() as u64;
-            warn!(jobmanager = %peer.stream.address, silent_ms, "leader is silent, dialling again");
+            warn!(jobmanager = %peer.stream.address, silent_ms, "leader is silent, reconnecting");
             self.give_up(leader);
         }
         if let Some((stream, _)) = self.retry.take_if(|(_, at)| now >= *at) {
@@ -578,7 +578,7 @@ impl Owner {
     fn send(&mut self, stream: StreamId, message: FromTaskManager) {
         let Some(peer) = self.peers.get(&stream) else { return };
         if let Err(mpsc::error::TrySendError::Full(_)) = peer.stream.to.try_send(message) {
-            warn!(jobmanager = %peer.stream.address, "JobManager takes no messages, dialling again");
+            warn!(jobmanager = %peer.stream.address, "JobManager does not accept messages, reconnecting");
             self.give_up(stream);
         }
     }

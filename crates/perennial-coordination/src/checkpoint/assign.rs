@@ -440,7 +440,7 @@ mod tests {
         assert_eq!(adapted(&before, with(3, 64, true), false), Ok(64));
         assert_eq!(
             adapted(&before, with(3, 128, true), false).unwrap_err(),
-            "`count` is set to max parallelism 128, but its state was taken with 64, which holds for good; set 64, or none"
+            "`count` is set to max parallelism 128, but its state was taken with 64, which cannot be changed; set 64, or leave it unset"
         );
         assert_eq!(
             adapted(&before, with(65, 128, false), false).unwrap_err(),

@@ -101,7 +101,7 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
                 changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, is_acceptable));
             }
             (None, Some(source), _) => {
-                add(format!("is new, and would get retractions of rows that `{source}` gave before"), false);
+                add(format!("is new, and would get retractions of rows that `{source}` emitted earlier"), false);
             }
             (None, None, Some(source)) => add(format!("is new, and misses what `{source}` has already read"), true),
             (None, None, None) => {}

@@ -28,8 +28,8 @@ pub enum CannotRestore {
     },
     /// There is state for which the job has no operator.
     #[error(
-        "it holds state of {}, which the job does not have; give the operators their uids back, or leave their state out with \
-         --allowNonRestoredState",
+        "it holds state of {}, which the job does not have; restore the uids of the operators, or skip their state \
+         with --allowNonRestoredState",
         named(operators)
     )]
     NoSuchOperators {
@@ -38,8 +38,9 @@ pub enum CannotRestore {
     },
     /// There is state of operators without uid, and the graph is another one.
     #[error(
-        "its graph is another one, and operators without uid are known by what is in front of them: it holds state of {}, the job has {}. \
-         Give each operator that goes on the uid of its state, such as `.uid(\"{}\")`, and each new one a uid of its own",
+        "the job graph has changed, and operators without uid are identified by their upstream operators: it holds \
+         state of {}, the job has {}. Give each existing operator the uid of its state, such as `.uid(\"{}\")`, and \
+         each new one a unique uid",
         named(taken), named(now), taken.first().map_or("", String::as_str)
     )]
     OtherGraph {
@@ -66,8 +67,8 @@ pub enum CannotRestore {
     },
     /// The user chose another number of key groups.
     #[error(
-        "`{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which holds for good; set {taken}, or \
-         none"
+        "`{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which cannot be \
+         changed; set {taken}, or leave it unset"
     )]
     OtherMaxParallelism {
         /// Name of the vertex.
@@ -92,8 +93,9 @@ pub enum CannotRestore {
     },
     /// The results would differ from those of the job over all input, and the user has not accepted that.
     #[error(
-        "the query has changed, and its results would not be those over all input: {}. To accept this, pass --allowNonRestoredState, \
-         or set `allow-non-restored-state: true` in a job file. To compute everything again, start without state and with empty sinks",
+        "the query has changed, and its results would differ from a run over all input: {}. To accept this, pass \
+         --allowNonRestoredState, or set `allow-non-restored-state: true` in a job file. To compute everything again, \
+         start without state and with empty sinks",
         listed(differences)
     )]
     Changed {
@@ -130,7 +132,7 @@ pub enum CannotRestore {
         uid: String,
     },
     /// The metadata makes no sense.
-    #[error("its metadata says max parallelism {0}, which cannot be")]
+    #[error("its metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
 }
 

@@ -314,7 +314,7 @@ impl Decision<'_> {
         } else if !job.is_live() {
             format!("the job was {} before its first checkpoint", job.status)
         } else if job.restarts >= RESTARTS_MAX {
-            format!("the job restarted {} times before its first checkpoint", job.restarts)
+            format!("the job restarted before its first checkpoint (restarts: {})", job.restarts)
         } else if interval.is_none() && running_for >= Some(PROBATION) {
             return store(self.verified());
         } else if self.elapsed() >= timeout {

@@ -47,15 +47,14 @@ impl Job {
                 checkpoint::Effect::FailJob { checkpoint, reason, tolerated } => {
                     let reason = self.describe_abort(&reason);
                     self.exhausted = Some(format!(
-                        "checkpoint {checkpoint} failed, and no more than {tolerated} in a row may \
+                        "checkpoint {checkpoint} failed, which exceeds the limit of {tolerated} consecutive failures \
                          (execution.checkpointing.tolerable-failed-checkpoints): {reason}"
                     ));
                 }
                 checkpoint::Effect::Rewind { checkpoint, reason } => {
                     let reason = self.describe_abort(&reason);
                     self.exhausted = Some(format!(
-                        "the job was to be stopped with savepoint {checkpoint} after its input was taken for ended, and the savepoint \
-                         failed: {reason}"
+                        "the job was drained to stop with savepoint {checkpoint}, and the savepoint failed: {reason}"
                     ));
                 }
                 checkpoint::Effect::Notify { to, completed, aborted } => {
@@ -135,7 +134,7 @@ impl Job {
                 let who = match (writing, missing.first()) {
                     (Some(writing), _) => {
                         let writing = place(writing);
-                        format!("{writing}{others} did not answer: the storage did not take its snapshot")
+                        format!("{writing}{others} did not answer: its snapshot was not written to storage")
                     }
                     (None, Some(first)) => format!("{}{others} did not answer", place(first)),
                     (None, None) => "its files were not all written".to_owned(),

@@ -166,7 +166,7 @@ impl Job {
                 }
             }
             CommandKind::TriggerCheckpoint(checkpoint) => {
-                let reason = format!("TaskManager {taskmanager} did not pass it on: {reason}");
+                let reason = format!("TaskManager {taskmanager} could not trigger the checkpoint: {reason}");
                 self.coordinate(checkpoint::Event::NotTriggered { checkpoint, reason }, out);
             }
             // The next one says the same, and more.

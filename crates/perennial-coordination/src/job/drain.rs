@@ -79,7 +79,7 @@ impl Job {
     }
 
     fn leave_drained(&mut self, taskmanager: &TaskManagerId, now_ms: u64, out: &mut Vec<Effect>) {
-        let cause = format!("TaskManager {taskmanager} is drained: what ran there goes on elsewhere");
+        let cause = format!("TaskManager {taskmanager} is drained: its tasks restart on other TaskManagers");
         self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
     }
 }

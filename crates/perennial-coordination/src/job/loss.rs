@@ -133,7 +133,7 @@ impl Job {
         };
         if liveness == Liveness::Gone && same {
             let cause = format!(
-                "TaskManager {taskmanager} is not connected and its executor is gone: nobody listens at {asked}"
+                "TaskManager {taskmanager} is not connected and its executor is gone: nothing listens at {asked}"
             );
             self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerLost, &cause, now_ms, out);
         }

@@ -236,8 +236,10 @@ impl Job {
         }
         let names: Vec<&str> = absent.iter().map(|name| name.0.as_str()).collect();
         let waited = perennial_types::format_duration(self.patience.reconciliation);
-        let cause =
-            format!("tasks were lost: TaskManager {} did not come to the leader within {waited}", names.join(", "));
+        let cause = format!(
+            "tasks were lost: TaskManager {} did not register with the leader within {waited}",
+            names.join(", ")
+        );
         let failure = self.describe_failure(ExceptionKind::TaskManagerLost, cause, &lost);
         self.fail_executions(lost, failure, now_ms, out);
     }

@@ -86,7 +86,7 @@ impl Job {
                 self.fail_regions(&BTreeSet::from([region]), failure, now_ms, out);
             }
             (ExecutionState::Canceled, _) => {
-                let cause = format!("{} was cancelled without being asked to", whom());
+                let cause = format!("{} was cancelled unexpectedly", whom());
                 let failure = self.describe_failure(ExceptionKind::TaskFailed, cause, &[attempt]);
                 self.fail_regions(&BTreeSet::from([region]), failure, now_ms, out);
             }

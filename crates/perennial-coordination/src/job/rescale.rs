@@ -117,7 +117,8 @@ impl Job {
         }
         if self.progress() == Some(Progress::Slots) {
             if self.is_told && !self.checkpoints.are_taken() {
-                let reason = "the job has no checkpoint to go on from; set execution.checkpointing.interval".to_owned();
+                let reason =
+                    "the job has no checkpoint to resume from; set execution.checkpointing.interval".to_owned();
                 self.give_up_rescale(reason, now_ms, out);
             } else if self.slots_for_rescale() == 0 {
                 self.await_checkpoint(out);
@@ -171,7 +172,7 @@ impl Job {
                 self.start_executor(&name, out);
             }
         }
-        self.waiting_for = "a checkpoint to go on from at another parallelism".to_owned();
+        self.waiting_for = "a checkpoint from which to rescale".to_owned();
         self.coordinate(checkpoint::Event::Hurry, out);
         out.push(Effect::SetTimer(Timer::Rescale(self.rescale_wait), self.checkpoints.timeout()));
     }
@@ -264,7 +265,7 @@ impl Job {
     /// Cancels every task of a job whose tasks are to end for a rescale.
     pub(super) fn stop_for_rescale(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         if self.phase == Phase::Active && self.progress() == Some(Progress::Stopping) {
-            self.waiting_for = "its tasks to end, to run at another parallelism".to_owned();
+            self.waiting_for = "its tasks to stop for the rescale".to_owned();
             let all: Vec<ExecutionAttemptId> = self.executions.executions().map(|(attempt, _)| attempt).collect();
             self.cancel_tasks(all, now_ms, out);
         }

@@ -130,7 +130,7 @@ impl ArtifactStore {
         let (mut hash, mut inspection, mut size) = (Sha256::new(), Inspection::default(), 0u64);
         while let Some(chunk) = bytes.next().await {
             let interrupted =
-                |error: io::Error| Unavailable::Unreachable { reason: format!("the upload ended: {error}") };
+                |error: io::Error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") };
             let chunk = chunk.map_err(interrupted)?;
             size += chunk.len() as u64;
             if size > self.bytes_max {
@@ -210,7 +210,7 @@ impl ArtifactStore {
             if modified.is_ok_and(|at| at.elapsed().is_ok_and(|elapsed| elapsed >= age)) {
                 match std::fs::remove_file(entry.path()) {
                     Ok(()) => info!(%digest, "artifact removed, no job needs it"),
-                    Err(error) => warn!(%digest, %error, "artifact not removed"),
+                    Err(error) => warn!(%digest, %error, "cannot delete an artifact"),
                 }
             }
         }

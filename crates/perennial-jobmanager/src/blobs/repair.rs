@@ -155,19 +155,19 @@ impl Repaired {
         }
         if let count @ 1.. = self.unverified {
             return Err(format!(
-                "{count} files of checkpoints could not be verified on the remaining members; try again"
+                "checkpoint files could not be verified on the remaining members (files: {count}); try again"
             ));
         }
         let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();
         if let left @ 1.. = self.short.len() - unseen {
             let reasons = self.reasons.join("; ");
-            return Err(format!("{left} files of checkpoints have too few copies: {reasons}; try again"));
+            return Err(format!("checkpoint files have too few copies (files: {left}): {reasons}; try again"));
         }
         // A file is lost, and no reason to refuse, only if every remaining voter says that it lacks the file.
         match roster.voters().find(|voter| unseen > 0 && self.silent.contains(&voter.id)) {
             Some(Member { name, .. }) => Err(format!(
-                "{unseen} files of checkpoints are on no JobManager that answers, and {name} may have them; start or replace \
-                 {name}, and try again"
+                "checkpoint files are not on any reachable JobManager (files: {unseen}), and {name} may have them; \
+                 start or replace {name}, and try again"
             )),
             None => Ok(()),
         }
@@ -206,7 +206,7 @@ impl Repair {
             repaired
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
-            return Err("files of checkpoints are still being copied; try again".to_owned());
+            return Err("checkpoint files are still being copied; try again".to_owned());
         };
         repaired.map_err(|error| error.to_string())?.allows_change(&roster)
     }
@@ -232,7 +232,7 @@ impl Repair {
         let Ok(Repaired { short, silent, reasons, .. }) = repaired else { return PERIOD_SHORT };
         let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
         if *reported != short.len() && !short.is_empty() {
-            warn!(files = short.len(), %bytes, ?reasons, "files of checkpoints have too few copies");
+            warn!(files = short.len(), %bytes, ?reasons, "checkpoint files have too few copies");
         }
         *reported = short.len();
         let files = self.copies().map_or(0, |copies| copies.needed);

@@ -133,7 +133,7 @@ impl BlobHandle {
         while !ready.is_empty()
             && let Some(chunk) = bytes.next().await
         {
-            let ended = |error| Unavailable::Unreachable { reason: format!("the upload ended: {error}") };
+            let ended = |error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") };
             let chunk = chunk.map_err(ended)?;
             for (taker, feed) in std::mem::take(&mut ready) {
                 match timeout(replica_timeout(CHUNK_DEADLINE), feed.send(Ok(chunk.clone()))).await {

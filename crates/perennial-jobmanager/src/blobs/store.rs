@@ -215,7 +215,8 @@ impl BlobStore {
         self.check_room(file.bytes)?;
         let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);
         while let Some(chunk) = bytes.next().await {
-            let ended = |error: io::Error| Unavailable::Unreachable { reason: format!("the upload ended: {error}") };
+            let ended =
+                |error: io::Error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") };
             let chunk = chunk.map_err(ended)?;
             length += chunk.len() as u64;
             if length > file.bytes {
@@ -280,7 +281,7 @@ impl BlobStore {
         let has_room = free >= keeps.0.saturating_add(bytes);
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             let (dir, free) = (self.files.dir.display(), ByteSize(free));
-            warn!(%dir, %free, %keeps, "too little room: files of checkpoints go to other JobManagers");
+            warn!(%dir, %free, %keeps, "low disk space: checkpoint files are stored on other JobManagers");
         }
         match has_room {
             true => Ok(()),
@@ -350,7 +351,7 @@ impl BlobStore {
                 Ok(aside) => over.push(aside),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
-                    warn!(%digest, %error, "a file that no checkpoint needs was not removed");
+                    warn!(%digest, %error, "cannot delete an unused checkpoint file");
                     return true;
                 }
             }

@@ -115,8 +115,8 @@ fn upgrade(current: u32, supported: u32) -> Option<Command> {
 /// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
 fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
     match commands_read {
-        Some(read) if read < REVISIONS => Some("is of an older version"),
-        None if is_voter && !is_founder => Some("does not answer, and may be of an older version"),
+        Some(read) if read < REVISIONS => Some("runs an older version"),
+        None if is_voter && !is_founder => Some("does not answer, and may run an older version"),
         _ => None,
     }
 }

@@ -24,8 +24,9 @@ use perennial_types::{CLUSTER_MARK as MARK, ClusterId, Home};
 pub(crate) enum CannotClaim {
     /// It is another's.
     #[error(
-        "the checkpoints at {directory} belong to cluster {owner}, and this is cluster {this}; give the job another id or another \
-         execution.checkpointing.dir, or remove {directory}/{MARK}{owner} if that cluster is no more"
+        "the checkpoints at {directory} belong to cluster {owner}, and this is cluster {this}; give the job another \
+         id or another execution.checkpointing.dir, or remove {directory}/{MARK}{owner} if that cluster no longer \
+         exists"
     )]
     Other { directory: String, owner: ClusterId, this: ClusterId },
     /// It is that of a cluster whose metadata this one began with, and whose jobs are not taken over yet.

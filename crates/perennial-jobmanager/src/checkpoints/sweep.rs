@@ -35,7 +35,7 @@ pub(crate) fn sweep(state: &StateReader, at: &JobDirectory) -> Result<Vec<Checkp
     if claimed.is_ok() && Home::of(&at.path) == Home::Storage {
         match kept(&at.places, state, at.job) {
             Ok(kept) => at.delete_orphans(&kept),
-            Err(error) => warn!(%error, "what is kept of checkpoints cannot be read"),
+            Err(error) => warn!(%error, "cannot read the list of retained checkpoints"),
         }
     }
     Ok(gone)
@@ -76,8 +76,8 @@ pub(crate) fn clean_up(state: &StateReader, at: &JobDirectory) {
                 at.delete_orphans(&Kept { newest: CheckpointId(u64::MAX), ..kept });
             }
         }
-        (Err(error), _) => warn!(%error, "the discarded checkpoints of a job that has ended cannot be read"),
-        (_, Err(error)) => warn!(%error, "what is kept of the checkpoints of a job that has ended cannot be read"),
+        (Err(error), _) => warn!(%error, "cannot read the discarded checkpoints of an ended job"),
+        (_, Err(error)) => warn!(%error, "cannot read the retained checkpoints of an ended job"),
     }
 }
 
@@ -99,7 +99,7 @@ fn delete(
             Err(CannotClaim::Storage(_) | CannotClaim::Unreadable { .. }) => return false,
         };
         if let Err(error) = &deleted {
-            warn!(location, error = error_chain(error), "a checkpoint that does not count any more was not deleted");
+            warn!(location, error = error_chain(error), "cannot delete a discarded checkpoint");
         }
         deleted.is_ok()
     };
@@ -137,11 +137,7 @@ impl JobDirectory {
         }
         let deleted = self.places.open(&self.path).and_then(|storage| kept.delete_orphans(&*storage));
         if let Err(error) = deleted {
-            warn!(
-                directory = self.path,
-                error = error_chain(&error),
-                "what no checkpoint needs any more was not deleted"
-            );
+            warn!(directory = self.path, error = error_chain(&error), "cannot delete unused checkpoint files");
         }
     }
 }

@@ -19,7 +19,8 @@ pub(super) async fn handle(
     leader: Option<&Arc<Leader>>,
     request: AnyRequest,
 ) -> Result<AnyResponse, RequestError> {
-    let leader = || leader.ok_or_else(|| Unavailable::NoLeader { reason: "this member does not lead".to_owned() });
+    let leader =
+        || leader.ok_or_else(|| Unavailable::NoLeader { reason: "this JobManager is not the leader".to_owned() });
     Ok(match request {
         AnyRequest::Query(query) => AnyResponse::Query(Box::new(match (leader(), query) {
             (Ok(_), Query::Stored(_)) => Answer::Stored(local.repair.copies()),

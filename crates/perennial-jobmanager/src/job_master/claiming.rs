@@ -52,7 +52,8 @@ impl Claiming {
         while let Some(jobmanager) = checkpoints::outdated_member(&self.meta, CORRECTIONS).await {
             warn!(
                 jobmanager,
-                "it is of an older version and has to be upgraded before the log can go on from what the storage has"
+                "this JobManager runs an older version; upgrade it so that the job can resume from the newer \
+                 checkpoints in its storage"
             );
             tokio::time::sleep(UPGRADE_PAUSE).await;
         }
@@ -63,7 +64,7 @@ impl Claiming {
         warn!(
             job_id = %job,
             logged = logged.0,
-            newest, "the metadata went back in time; the job goes on from the newest checkpoint in its directory"
+            newest, "the metadata is older than the checkpoint directory; the job resumes from the newest checkpoint in that directory"
         );
         Ok(Some(record))
     }

@@ -56,7 +56,7 @@ pub(crate) fn reach(point: &str) {
     if let Some(points) = OF_THIS_PROCESS.get_or_init(of_environment)
         && points.is_due(point)
     {
-        warn!(point, "a crash point was armed and is reached: this process aborts");
+        warn!(point, "a crash point for fault injection was reached: this process aborts");
         std::process::abort();
     }
 }

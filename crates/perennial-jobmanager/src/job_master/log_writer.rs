@@ -118,7 +118,7 @@ pub(crate) async fn record(meta: &MetaStore, job: JobId, command: Command) -> Re
             }
             Err(error @ WriteError::TooLarge { .. }) => return Err(error.to_string()),
             Err(error) => {
-                warn!(job_id = %job, command = command.name(), %error, "not recorded yet, trying again");
+                warn!(job_id = %job, command = command.name(), %error, "cannot write to the metadata log; retrying");
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }

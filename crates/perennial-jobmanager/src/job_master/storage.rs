@@ -222,7 +222,7 @@ impl JobMaster {
             return Vec::new();
         }
         let directory = self.job_directory().path;
-        warn!(directory, why, "the directory of its checkpoints is not reached");
+        warn!(directory, why, "cannot access the job's checkpoint directory");
         if self.meta.state().is_as_restored(self.about.job) != Ok(false) {
             self.claim.due = Some(Instant::now() + LOOK_AGAIN);
             return Vec::new();
@@ -374,7 +374,7 @@ impl JobMaster {
         let (state, at) = (self.meta.state(), self.job_directory());
         let retained = state.checkpoints(at.job).unwrap_or_default().pop();
         if let Err(error) = perennial_base::spawn_blocking(move || checkpoints::clean_up(&state, &at)).await {
-            warn!(%error, "the checkpoints of a job that has ended were not deleted");
+            warn!(%error, "cannot delete the checkpoints of an ended job");
         }
         if let Some(retained) = retained.filter(|newest| !newest.kind.is_savepoint()) {
             let (checkpoint, location) = (retained.id.0, retained.location);
@@ -389,7 +389,7 @@ fn dispose_claimed(meta: &MetaStore, job: JobId) {
         let Some(of) = Home::job_at(&claimed.location).filter(|of| *of != job) else { continue };
         let dispose = Command::DisposeCheckpoint { job: of, checkpoint: claimed.id };
         if let Err(error) = Handle::current().block_on(meta.write(dispose)) {
-            warn!(location = claimed.location, %error, "a checkpoint that was claimed stays listed");
+            warn!(location = claimed.location, %error, "cannot remove a claimed checkpoint from the list of retained checkpoints");
         }
     }
 }
@@ -410,6 +410,7 @@ pub(super) async fn note_committed(places: Places, savepoint: String) {
     };
     warn!(
         savepoint,
-        problem, "the savepoint does not say that its output is complete, and needs it where it was written"
+        problem,
+        "cannot record in the savepoint that its output is committed; a restore from it needs that output at its original location"
     );
 }

@@ -54,7 +54,9 @@ impl Leader {
                 Answer::History(known.map(|known| CheckpointHistory::new(&known, chosen)))
             }
             Query::Overview(query::Overview(job, vertex)) => Answer::Overview(self.overview(job, vertex).await?),
-            query => return Err(Unavailable::Store { reason: format!("this is no question to a leader: {query:?}") }),
+            query => {
+                return Err(Unavailable::Store { reason: format!("the leader does not handle this query: {query:?}") });
+            }
         })
     }
 

@@ -46,8 +46,8 @@ impl Leader {
     ) -> Result<Arc<Session>, NotRegistered> {
         if let Some(theirs) = registration.cluster.filter(|theirs| *theirs != self.cluster) {
             return Err(NotRegistered::Refused(format!(
-                "TaskManager {} belongs to cluster {theirs}, this is cluster {}; correct taskmanager.jobmanagers, or give it \
-                 an empty process.working-dir to have it join this cluster",
+                "TaskManager {} belongs to cluster {theirs}, this is cluster {}; correct taskmanager.jobmanagers, or \
+                 give it an empty process.working-dir to join this cluster",
                 registration.id, self.cluster
             )));
         }
@@ -105,10 +105,11 @@ impl Leader {
     /// Why a TaskManager cannot have its name: another process has it. One that was replaced while it hung stays out when it wakes.
     async fn is_name_taken(&self, registration: &Registration) -> Option<String> {
         let Registration { id, incarnation, host, pid, .. } = registration;
-        let remedy = "give each TaskManager a taskmanager.resource-id of its own";
+        let remedy = "give each TaskManager a unique taskmanager.resource-id";
         if self.sessions.is_replaced(id, *incarnation) {
             return Some(format!(
-                "process {pid} at {host} hung, and another has taken its name {id}; end it, or {remedy}"
+                "process {pid} at {host} was unresponsive, and another process has taken its name {id}; stop it, or \
+                 {remedy}"
             ));
         }
         let deadline = Instant::now() + END_NOTICED;
@@ -244,8 +245,8 @@ impl Leader {
         };
         match held.into_iter().find(begins_anew) {
             Some(job) => Err(GroupError::Refused(format!(
-                "job {job} takes no checkpoints (execution.checkpointing.interval) and would begin anew elsewhere; cancel it first, or \
-                 stop TaskManager {taskmanager} as it is"
+                "job {job} takes no checkpoints (execution.checkpointing.interval) and would restart without state on \
+                 another TaskManager; cancel it first, or stop TaskManager {taskmanager} without draining it"
             ))),
             None => Ok(()),
         }
@@ -260,7 +261,7 @@ impl Leader {
         let Some(session) = self.session(taskmanager).await else { return Ok(None) };
         let reason = match tokio::time::timeout(INQUIRY_DEADLINE, session.ask(inquiry)).await {
             Ok(Some(finding)) => return Ok(Some(finding)),
-            Ok(None) => "has too much to answer, or was lost".to_owned(),
+            Ok(None) => "has too many pending requests, or was lost".to_owned(),
             Err(_) => format!("did not answer within {} s", INQUIRY_DEADLINE.as_secs()),
         };
         Err(Unavailable::Store { reason: format!("TaskManager {taskmanager} {reason}") })
@@ -285,7 +286,7 @@ impl Leader {
                 Event::ExecutorReady { taskmanager, data_address }
             }
             (Some(command @ CommandKind::StartExecutor), Ok(CommandDone::Done)) => {
-                let reason = "it did not say where the executor's data port listens".to_owned();
+                let reason = "it did not report the executor's data port".to_owned();
                 Event::CommandFailed { taskmanager, command, reason }
             }
             (Some(command), Ok(_)) => Event::CommandDone { taskmanager, command },

@@ -231,7 +231,7 @@ impl Leader {
             return Ok(());
         }
         if let Some(member) = checkpoints::outdated_member(&self.meta, level).await {
-            return Err(DeploymentError::Unsupported { reason: format!("{member} is of an older version") });
+            return Err(DeploymentError::Unsupported { reason: format!("{member} runs an older version") });
         }
         let reason = "not every JobManager has confirmed that it supports this change; is one down?".to_owned();
         Err(Unavailable::Store { reason }.into())

@@ -65,7 +65,7 @@ impl Leader {
         };
         info!(epoch = %self.epoch, %cause, ?take_over, "took over");
         if let Err(error) = self.meta.write(Command::RecordTakeOver { epoch: self.epoch, take_over }).await {
-            warn!(epoch = %self.epoch, %error, "how this leadership began was not recorded");
+            warn!(epoch = %self.epoch, %error, "cannot record the failover timings of this leader");
         }
     }
 

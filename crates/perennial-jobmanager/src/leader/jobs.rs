@@ -146,7 +146,7 @@ impl Leader {
                 Err(SubmitJobError::CannotCheckpoint { reason })
             }
             Ok(Ok(Err(CannotClaim::Storage(error)))) => {
-                warn!(job_id = %job, error = error_chain(&error), "the directory of its checkpoints is not reached");
+                warn!(job_id = %job, error = error_chain(&error), "cannot access the job's checkpoint directory");
                 Ok(())
             }
             _ => Ok(()),

@@ -150,7 +150,7 @@ impl Leader {
         };
         let (None, Some(artifact), Ok((checkpoints, recorded))) = (&problem, artifact, checkpoints) else {
             let problem = problem.unwrap_or_default();
-            error!(%job_id, problem, "job cannot be taken over");
+            error!(%job_id, problem, "the new leader cannot recover a job");
             // A job that has ended would no longer count against the drill.
             if self.takeover.is_drill() {
                 return self.takeover.report(job_id, Err(problem));
@@ -210,7 +210,7 @@ impl Leader {
         let origin =
             checkpoints::origin(&self.meta.state(), job_id, job.checkpoints().completed().map(|newest| &**newest));
         let origin = origin.unwrap_or_else(|error| {
-            warn!(%job_id, %error, "it is not known what the job was started from");
+            warn!(%job_id, %error, "cannot determine which savepoint or checkpoint the job was started from");
             None
         });
         let about = About {
@@ -247,7 +247,7 @@ impl Leader {
             match cleaning.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => warn!(%error, "ended jobs cannot be read"),
-                Err(error) => warn!(%error, "what ended jobs have left was not deleted"),
+                Err(error) => warn!(%error, "cannot clean up the files of ended jobs"),
             }
             Ok::<(), std::convert::Infallible>(())
         });
@@ -340,7 +340,7 @@ impl Leader {
             Command::RecordExceptions { job, news, kept: self.settings.exceptions_kept, then: Some(Box::new(end)) };
         let write = crate::job_master::record(&self.meta, job, command);
         if let Some(Err(reason)) = self.token().run_until_cancelled(write).await {
-            warn!(job_id = %job, reason, "the job's end was not recorded");
+            warn!(job_id = %job, reason, "cannot record that the job has ended");
         }
         self.resources.release(job).await;
         self.job_ended.notify_one();

@@ -38,7 +38,7 @@ impl Leader {
                 Outcome::UnknownJob(job) => return Err(RescaleJobError::UnknownJob { job }),
                 Outcome::AlreadyEnded(job, status) => return Err(RescaleJobError::AlreadyEnded { job, status }),
                 Outcome::RescaleUnderWay(job) => {
-                    let reason = format!("another rescale of job {job} is under way; try again when it has ended");
+                    let reason = format!("another rescale of job {job} is in progress; try again when it has ended");
                     return Err(RescaleJobError::Refused { reason });
                 }
                 outcome => return Err(unexpected(&outcome).into()),
@@ -83,7 +83,7 @@ impl Leader {
         // One that has not begun has nothing to lose.
         if checkpoints.when.interval.is_none() && status != JobStatus::Initializing {
             return Err(refused(
-                "the job takes no checkpoints, so what it knows and how far its sources are would be lost; start it with \
+                "the job takes no checkpoints, so its state and source positions would be lost; start it with \
                  execution.checkpointing.interval"
                     .to_owned(),
             ));

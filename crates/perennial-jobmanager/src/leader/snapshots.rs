@@ -73,7 +73,7 @@ impl Leader {
             status if status.is_globally_terminal() => return Err(RequestSnapshotError::AlreadyEnded { job, status }),
             _ => {}
         }
-        let coming = || Unavailable::Store { reason: format!("job {job} is coming to its end") };
+        let coming = || Unavailable::Store { reason: format!("job {job} is already ending") };
         let master = self.masters.get(job).ok_or_else(coming)?;
         let configured = || master.about.checkpointing.savepoint_directory.clone();
         // A new leader learns in its first moments whether the cluster keeps snapshots itself.
@@ -83,7 +83,9 @@ impl Leader {
         let directory =
             wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;
         if Home::of(&directory) == Home::Cluster {
-            let reason = "the cluster keeps savepoints of jobs whose checkpoints it keeps; name a directory".to_owned();
+            let reason =
+                "savepoints are stored in the cluster only if the job's checkpoints are; specify a target directory"
+                    .to_owned();
             let of_job = checkpoints::directory(Home::CLUSTER, job);
             let named = is_kept.then(|| savepoint_below(&of_job, job));
             return named.ok_or(RequestSnapshotError::InvalidDirectory { reason });
@@ -123,8 +125,10 @@ impl Leader {
             if let Some(newest) = record.completed
                 && is_same_snapshot(&newest.location, &location).await?
             {
-                let reason =
-                    format!("job {} goes on from {location} if it fails; it takes a checkpoint first", head.job);
+                let reason = format!(
+                    "job {} needs {location} to recover from a failure; wait until it has completed a checkpoint",
+                    head.job
+                );
                 return Err(DisposeSavepointError::Refused { reason });
             }
         }

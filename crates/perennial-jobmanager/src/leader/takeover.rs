@@ -128,7 +128,7 @@ impl Leader {
                 Verdict::Silent(rest) => {
                     let rest = format_duration(Duration::from_secs(rest.as_secs().max(1)));
                     obstacle.get_or_insert(format!(
-                        "another {rest} of silence from cluster {cluster}, which the backup is from"
+                        "cluster {cluster}, which the backup is from, to stay unreachable for another {rest}"
                     ));
                 }
                 Verdict::Lives => {

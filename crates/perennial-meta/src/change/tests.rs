@@ -43,19 +43,19 @@ fn only_a_voter_that_is_reached_is_handed_the_leadership() {
     assert_eq!(may_lead(&members, None).unwrap().id.0, 3, "the furthest");
     assert_eq!(may_lead(&members, Some("jm-b")).unwrap().id.0, 2);
     assert_eq!(reason(may_lead(&members, Some("jm-a"))), "jm-a leads already");
-    assert!(reason(may_lead(&members, Some("jm-d"))).contains("was last heard of 60000 ms ago"));
+    assert!(reason(may_lead(&members, Some("jm-d"))).contains("last answered 60000 ms ago"));
     assert!(reason(may_lead(&members, Some("jm-e"))).contains("perennial member promote jm-e"));
-    assert!(reason(may_lead(&[voter(1, HEARD), voter(2, None)], None)).contains("no other member that votes"));
+    assert!(reason(may_lead(&[voter(1, HEARD), voter(2, None)], None)).contains("no other voting member"));
     assert!(matches!(may_lead(&members, Some("x")), Err(GroupError::UnknownMember(_))));
 }
 
 #[test]
 fn a_learner_that_lags_or_is_away_gets_no_vote() {
     assert_eq!(may_promote(&learner(4, HEARD, Some(PROMOTION_LAG_MAX))), Ok(()));
-    assert!(reason(may_promote(&learner(4, HEARD, Some(1234)))).contains("jm-d lacks 1234 entries"));
+    assert!(reason(may_promote(&learner(4, HEARD, Some(1234)))).contains("jm-d is 1234 log entries behind"));
     assert!(reason(may_promote(&learner(4, HEARD, None))).contains("jm-d lacks all entries"));
-    assert!(reason(may_promote(&learner(4, LONG_AGO, Some(0)))).contains("jm-d was last heard of 60000 ms ago"));
-    assert!(reason(may_promote(&learner(4, None, None))).contains("jm-d was not heard of by this leader"));
+    assert!(reason(may_promote(&learner(4, LONG_AGO, Some(0)))).contains("jm-d last answered 60000 ms ago"));
+    assert!(reason(may_promote(&learner(4, None, None))).contains("jm-d has never answered this leader"));
 }
 
 #[test]
@@ -63,9 +63,9 @@ fn what_would_lose_the_quorum_is_not_removed() {
     let members = [voter(1, HEARD), voter(2, HEARD), voter(3, LONG_AGO)];
     assert_eq!(may_remove(&members, &members[2]), Ok(()), "the one that is away");
     let refused = reason(may_remove(&members, &members[1]));
-    assert!(refused.contains("1 of its 2 members would be reached, and 2 are needed"), "{refused}");
-    assert!(refused.contains("jm-c was last heard of 60000 ms ago"), "{refused}");
-    assert!(reason(may_remove(&[voter(1, HEARD)], &voter(1, HEARD))).contains("the only member that votes"));
+    assert!(refused.contains("1 of its 2 members would be reachable, and 2 are needed"), "{refused}");
+    assert!(refused.contains("jm-c last answered 60000 ms ago"), "{refused}");
+    assert!(reason(may_remove(&[voter(1, HEARD)], &voter(1, HEARD))).contains("the only voting member"));
     let pair = [voter(1, HEARD), voter(2, HEARD)];
     assert_eq!(may_remove(&pair, &pair[1]), Ok(()));
     let with_learner = [voter(1, HEARD), learner(2, None, None)];
@@ -81,12 +81,12 @@ fn numbers_are_used_once_and_names_by_one_member_at_a_time() {
     for (name, address, part) in [
         ("jm-b", "h:9", "jm-b is a member already, at h:2"),
         ("jm-c", "h:2", "h:2 is the address of jm-b"),
-        ("", "h:1", "no name"),
-        ("a b", "h:1", "no name"),
-        ("a=b", "h:1", "no name"),
-        ("jm-c", "h", "no address"),
-        ("jm-c", ":1", "no address"),
-        ("jm-c", "h:port", "no address"),
+        ("", "h:1", "not a valid name"),
+        ("a b", "h:1", "not a valid name"),
+        ("a=b", "h:1", "not a valid name"),
+        ("jm-c", "h", "not a valid address"),
+        ("jm-c", ":1", "not a valid address"),
+        ("jm-c", "h:port", "not a valid address"),
     ] {
         let refused = reason(may_add(&members, name, address));
         assert!(refused.contains(part), "{refused}");

@@ -176,7 +176,7 @@ impl Writer {
             let path = path_of(&self.dir, self.oldest);
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(path = %path.display(), %error, "an old file of the log stays");
+                    tracing::warn!(path = %path.display(), %error, "cannot delete an old file of the metadata log");
                     return;
                 }
                 _ => self.oldest += 1,

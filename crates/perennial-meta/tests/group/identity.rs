@@ -27,7 +27,7 @@ async fn a_member_whose_directory_was_emptied_is_refused() {
     group.replace_disk(victim);
     group.start(victim).await;
     let reason = fatal(&group, victim).await;
-    assert!(reason.contains("known with another data directory"), "{reason}");
+    assert!(reason.contains("registered with a different data directory"), "{reason}");
     assert!(reason.starts_with("zone-") && !reason.contains("jm-"), "members have their configured names: {reason}");
     assert!(reason.contains(&format!("perennial member replace {}", group.name(victim))), "{reason}");
     assert_eq!(group.store(victim).state().applied(), 0, "it took nothing in");
@@ -37,14 +37,14 @@ async fn a_member_whose_directory_was_emptied_is_refused() {
     // The same again after a restart: what was refused once is not forgotten.
     group.stop(victim).await;
     group.start(victim).await;
-    assert!(fatal(&group, victim).await.contains("known with another data directory"));
+    assert!(fatal(&group, victim).await.contains("registered with a different data directory"));
     // And another leader knows it too.
     group.stop(leader).await;
     group.start(leader).await;
     group.leader().await;
     group.stop(victim).await;
     group.start(victim).await;
-    assert!(fatal(&group, victim).await.contains("known with another data directory"));
+    assert!(fatal(&group, victim).await.contains("registered with a different data directory"));
     group.write(3).await;
 }
 
@@ -63,7 +63,7 @@ async fn an_emptied_member_does_not_make_a_quorum_with_one_that_lags() {
     group.start(lagging).await;
     group.start(victim).await;
     let reason = fatal(&group, victim).await;
-    assert!(reason.contains("known with another data directory"), "{reason}");
+    assert!(reason.contains("registered with a different data directory"), "{reason}");
     assert!(group.store(lagging).leadership().borrow().serving.is_none());
     group.start(leader).await;
     group.leader().await;

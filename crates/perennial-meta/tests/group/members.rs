@@ -35,7 +35,7 @@ async fn a_newcomer_learns_first_and_then_votes() {
     assert_eq!((added.member.id, added.member.voter, added.was_so), (JobManagerId(4), false, false));
     assert!(group.add(newcomer).await.was_so, "said again");
     let early = group.ask_leader(async |store| store.promote_member("jm-4").await).await;
-    assert!(refused(early).contains("jm-4 was not heard of"), "it does not run");
+    assert!(refused(early).contains("jm-4 has never answered"), "it does not run");
     group.start(newcomer).await;
     group.await_artifact(newcomer, 49).await;
     let leader = group.leader().await;
@@ -96,7 +96,7 @@ async fn a_member_whose_disk_is_lost_comes_back_under_its_name() {
     let name = group.name(victim);
     let replace = async |group: &Group| group.ask_leader(async |store| store.replace_member(&name).await).await;
     group.await_artifact(victim, 1).await;
-    assert!(refused(replace(&group).await).contains("is there and has its data"));
+    assert!(refused(replace(&group).await).contains("is running and has its data"));
     group.stop(victim).await;
     let lost = tempfile::tempdir().unwrap();
     copy_dir(&group.dir(victim), lost.path());
@@ -204,7 +204,7 @@ async fn a_group_shrinks_to_one_and_grows_again() {
     assert_eq!(voters(&group, last).len(), 1);
     let only = group.name(last);
     let reason = refused(group.ask_leader(async |store| store.remove_member(&only).await).await);
-    assert!(reason.contains("the only member that votes"), "{reason}");
+    assert!(reason.contains("the only voting member"), "{reason}");
     group.write(30).await;
     let (a, b) = (group.take_in().await, group.take_in().await);
     group.write(31).await;
@@ -369,7 +369,7 @@ async fn a_member_that_was_away_finds_the_members_of_now() {
     let config = perennial_meta::MetaConfig { data_dir, name, address, ..asks_the_newcomer };
     group.try_start_with(away, config).await.unwrap();
     let reason = fatal(&group, away).await;
-    assert!(reason.contains("known with another data directory"), "{reason}");
+    assert!(reason.contains("registered with a different data directory"), "{reason}");
 }
 
 /// Neither one that is not in the list of its group, nor one that is in a longer list than founded it, has to be told that it joins.
@@ -402,6 +402,6 @@ async fn a_transfer_to_a_member_that_has_just_stopped_ends_with_a_leader() {
     group.await_artifact(target, 1).await;
     group.stop(target).await;
     let refusal = refused(group.ask_leader(async |store| store.transfer_leader(Some(&name)).await).await);
-    assert!(refusal.contains("did not take over in time") || refusal.contains("heard of"), "{refusal}");
+    assert!(refusal.contains("did not take over in time") || refusal.contains("answered"), "{refusal}");
     group.write(2).await;
 }

@@ -252,7 +252,11 @@ async fn damage_is_refused_or_mended_without_loss() {
     type Damage<'a> = &'a dyn Fn(&Group);
     let state = |group: &Group| group.dir(0).join("meta/state");
     let table: [(&str, Damage<'_>, Option<&str>); 9] = [
-        ("the log is cut below what was committed", &|group| edit(last_file(group), &tear), Some("its marker says")),
+        (
+            "the log is cut below what was committed",
+            &|group| edit(last_file(group), &tear),
+            Some("its marker file shows"),
+        ),
         (
             "the same without a state",
             &|group| {
@@ -289,7 +293,7 @@ async fn damage_is_refused_or_mended_without_loss() {
                     bytes[(end - 3000) / 512 * 512..end].fill(0);
                 })
             },
-            Some("its marker says"),
+            Some("its marker file shows"),
         ),
         ("the log is empty", &|group| edit(last_file(group), &|bytes| bytes.clear()), Some("has lost data")),
         (

@@ -195,7 +195,10 @@ impl ArtifactClient {
                 let piece = chunk.slice((there - begin) as usize..);
                 let now = self.put_piece(artifact.clone(), there, piece).await?;
                 if now <= there {
-                    return Err(self.peer.unreachable("the JobManager that has the first pieces leads no more").into());
+                    return Err(self
+                        .peer
+                        .unreachable("the JobManager that received the first chunks is no longer the leader")
+                        .into());
                 }
                 there = now;
             }

@@ -48,7 +48,7 @@ pub(super) fn job_status(number: i32, field: &'static str) -> Result<JobStatus, 
         Ok(pb::JobStatus::Suspended) => Ok(JobStatus::Suspended),
         Ok(pb::JobStatus::Reconciling) => Ok(JobStatus::Reconciling),
         Ok(pb::JobStatus::Unspecified) => Err(WireError::missing(field)),
-        Err(_) => Err(WireError::invalid(field, format_args!("{number} is no job status"))),
+        Err(_) => Err(WireError::invalid(field, format_args!("{number} is not a job status"))),
     }
 }
 
@@ -518,7 +518,7 @@ impl TryFrom<pb::LeadershipSummary> for LeadershipSummary {
     fn try_from(summary: pb::LeadershipSummary) -> Result<Self, WireError> {
         let take_over = summary.take_over.map(|take_over| {
             let cause = ElectionCause::ALL.into_iter().find(|cause| cause.as_str() == take_over.cause);
-            let unknown = || WireError::invalid("take_over.cause", format!("`{}` is none", take_over.cause));
+            let unknown = || WireError::invalid("take_over.cause", format!("`{}` is not valid", take_over.cause));
             Ok(TakeOver {
                 cause: cause.ok_or_else(unknown)?,
                 lost_ms: take_over.lost_ms,
@@ -769,7 +769,7 @@ mod tests {
         message.status = 99;
         assert_eq!(
             JobSummary::try_from(message).unwrap_err().to_string(),
-            "malformed message: `job_summary.status` is not valid: 99 is no job status"
+            "malformed message: `job_summary.status` is not valid: 99 is not a job status"
         );
     }
 }

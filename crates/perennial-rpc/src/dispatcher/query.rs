@@ -138,7 +138,7 @@ macro_rules! questions {
             pub(super) fn from_json(name: &str, answer: &[u8]) -> Result<Self, serde_json::Error> {
                 match name {
                     $(stringify!($json_name) => serde_json::from_slice(answer).map(Self::$json_name),)*
-                    _ => Err(serde::de::Error::custom(format!("there is no question {name}"))),
+                    _ => Err(serde::de::Error::custom(format!("unknown query {name}"))),
                 }
             }
         }
@@ -216,7 +216,7 @@ pub trait Ask: DispatcherGateway {
     fn ask<Q: Question>(&self, question: Q) -> impl Future<Output = Result<Q::Answer, Unavailable>> + Send {
         let answer = self.answer(question.into());
         async move {
-            let other = || Unavailable::Unreachable { reason: "it has answered another question".to_owned() };
+            let other = || Unavailable::Unreachable { reason: "the response belongs to a different query".to_owned() };
             Q::read(answer.await?).ok_or_else(other)
         }
     }

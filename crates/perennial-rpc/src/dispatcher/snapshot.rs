@@ -52,7 +52,7 @@ pub enum RequestSnapshotError {
         reason: String,
     },
     /// Too many others are waited for.
-    #[error("too many snapshots of job {job} are waited for already")]
+    #[error("job {job} has too many pending savepoint or checkpoint requests")]
     TooMany {
         /// The job.
         job: JobId,

@@ -115,7 +115,7 @@ fn refusals_name_the_field() {
     let mut framed = (bytes.len() as u32).to_le_bytes().to_vec();
     framed.extend(bytes);
     let error = read_from_executor(&mut Cursor::new(&framed)).unwrap_err();
-    assert_eq!(error.to_string(), "malformed message: `hello.data_port` is not valid: 65536 is no port");
+    assert_eq!(error.to_string(), "malformed message: `hello.data_port` is not valid: 65536 is not a valid port");
 }
 
 #[cfg(feature = "grpc")]

@@ -75,8 +75,9 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             protocol: hello.protocol,
             job: id(&hello.job, "hello.job")?,
             pid: hello.pid,
-            data_port: u16::try_from(hello.data_port)
-                .map_err(|_| WireError::invalid("hello.data_port", format_args!("{} is no port", hello.data_port)))?,
+            data_port: u16::try_from(hello.data_port).map_err(|_| {
+                WireError::invalid("hello.data_port", format_args!("{} is not a valid port", hello.data_port))
+            })?,
             fence: required(hello.fence, "hello.fence")?.into(),
             executions: each(hello.executions)?,
             stale_commands: hello.stale_commands,

@@ -245,7 +245,7 @@ impl GroupGateway for GroupClient {
             match self.client.lease_files(request).await {
                 Ok(response) => Ok(response.into_inner().refusal.map(|refusal| self.refusal(refusal))),
                 Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(Some(GroupError::Refused(format!("{} is of an older version", self.endpoint))))
+                    Ok(Some(GroupError::Refused(format!("{} runs an older version", self.endpoint))))
                 }
                 Err(status) => Err(status),
             }

@@ -151,7 +151,7 @@ impl Detour {
         };
         if met {
             self.is_taken.store(true, Ordering::Relaxed);
-            return Err("a proxy on the way speaks HTTP/1.1 only, or takes no request of this size".into());
+            return Err("a proxy in between supports only HTTP/1.1, or rejects requests of this size".into());
         }
         let answer = answer?;
         self.has_http2.store(true, Ordering::Relaxed);
@@ -193,15 +193,18 @@ fn ours(answer: Response<Body>, kind: &str) -> Result<Response<Body>, BoxError> 
     let status = answer.status();
     let problem = match status.as_u16() {
         _ if answered.starts_with(GRPC) => {
-            ", and this JobManager is too old to answer past it: let it pass HTTP/2 on (nginx: grpc_pass)".to_owned()
+            ", and this JobManager's version is too old to work through it: configure it to forward HTTP/2 (nginx: \
+             grpc_pass)"
+                .to_owned()
         }
         300..400 => format!(" and leads to {}", header(LOCATION).unwrap_or("nowhere")),
-        413 => ": let it take larger requests (nginx: client_max_body_size)".to_owned(),
-        502 | 503 => ": it reaches no JobManager".to_owned(),
-        504 => ": let it wait longer (nginx: proxy_read_timeout)".to_owned(),
+        413 => ": configure it to accept larger requests (nginx: client_max_body_size)".to_owned(),
+        502 | 503 => ": it cannot reach a JobManager".to_owned(),
+        504 => ": increase its timeout (nginx: proxy_read_timeout)".to_owned(),
         _ => String::new(),
     };
-    let proxy = header(SERVER).map_or_else(|| "what is there".to_owned(), |name| format!("a proxy ({name})"));
+    let proxy =
+        header(SERVER).map_or_else(|| "the server at this address".to_owned(), |name| format!("a proxy ({name})"));
     let text = format!("{proxy} answers {status}{problem}");
     Err(match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Status::permission_denied(text),

@@ -111,13 +111,13 @@ fn is_clear(whom: Whom) -> bool {
 
 /// What TLS needs to reach `whom`, and to speak one of these protocols with a REST port.
 fn tls(whom: Whom, protocols: &[&[u8]]) -> io::Result<Arc<ClientConfig>> {
-    let identity = IDENTITY.get().ok_or_else(|| io::Error::other("this process was not told whom to believe"))?;
+    let identity = IDENTITY.get().ok_or_else(|| io::Error::other("this process has no trusted CA configured"))?;
     match (whom, &identity.members, &identity.rest) {
         (Whom::Member, Some(members), _) => Ok(members.client()),
         (Whom::Rest { .. }, _, Some(rest)) => {
             rest.client(protocols).map_err(|error| io::Error::other(perennial_types::error_chain(&error)))
         }
-        _ => Err(io::Error::other("this process has no certificate and no CA to believe")),
+        _ => Err(io::Error::other("this process has no certificate and no trusted CA")),
     }
 }
 

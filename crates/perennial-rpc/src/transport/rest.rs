@@ -48,7 +48,7 @@ pub fn get<'a>(channel: Channel, endpoint: &'a str, path: &'a str) -> BoxFuture<
             StatusCode::NOT_FOUND => GetError::NotFound(refusal(&body)),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Unavailable::Denied { reason: reason() }.into(),
             StatusCode::SERVICE_UNAVAILABLE => Unavailable::NoLeader { reason: reason() }.into(),
-            status => unreachable(format!("{path} is answered with {status}: {}", refusal(&body))).into(),
+            status => unreachable(format!("{path} returned {status}: {}", refusal(&body))).into(),
         })
     })
 }

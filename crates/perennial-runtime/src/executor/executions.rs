@@ -181,7 +181,7 @@ pub(super) fn placement_of(graph: &JobGraph, deploy: &Deploy, me: &str) -> Resul
         let mut places = Vec::new();
         for subtask in 0..vertex.parallelism {
             let Some([at]) = by_subtask.get(&(vertex.id, subtask)).map(Vec::as_slice) else {
-                return Err(format!("subtask {subtask} of `{}` does not have exactly one place", vertex.name));
+                return Err(format!("subtask {subtask} of `{}` is not assigned to exactly one slot", vertex.name));
             };
             let executor = at.executor as usize;
             if executor >= deploy.executors.len() {

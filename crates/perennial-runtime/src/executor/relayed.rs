@@ -48,7 +48,7 @@ impl Relayed {
             match ask(&self.socket, digest, range.clone(), PATIENCE) {
                 Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN_AFTER),
                 Err(error) => {
-                    return Err(io::Error::other(format!("the TaskManager does not give file {digest}: {error}")));
+                    return Err(io::Error::other(format!("cannot get file {digest} from the TaskManager: {error}")));
                 }
                 bytes => return bytes,
             }

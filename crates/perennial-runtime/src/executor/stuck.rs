@@ -82,7 +82,8 @@ impl Executor<'_> {
             let name = vertex.map_or("", |vertex| &vertex.name);
             let slot = self.tasks.executions.get_mut(attempt).map_or(SlotIndex(0), |execution| execution.slot);
             tracing::warn!(
-                "`{name}` ({}) has not returned from the job's code for {} s, and hears neither checkpoints nor a cancel; {}",
+                "`{name}` ({}) has not returned from the job's code for {} s, and cannot react to checkpoints or \
+                 cancellation; {}",
                 attempt.subtask + 1,
                 u64::from(looks) * TICK.as_secs(),
                 doing(&slot_name(slot))
@@ -98,10 +99,10 @@ fn doing(thread: &str) -> &'static str {
     let stat = threads.into_iter().find(|at| read(at, "comm").trim_end() == thread).map(|at| read(&at, "stat"));
     // The state follows the name, which may hold anything.
     match stat.as_deref().and_then(|stat| stat.rsplit_once(") ")?.1.chars().next()) {
-        Some('R') => "it uses the processor",
+        Some('R') => "it is using the CPU",
         Some('D') => "it waits for a disk or a file system",
         Some('S') => "it sleeps, or waits for something else",
-        _ => "it is not known what it does",
+        _ => "its thread state is unknown",
     }
 }
 
@@ -150,6 +151,6 @@ mod tests {
         }
         drop(sender);
         assert!(thread.join().unwrap());
-        assert_eq!(doing("nobody"), "it is not known what it does");
+        assert_eq!(doing("nobody"), "its thread state is unknown");
     }
 }

@@ -211,7 +211,7 @@ impl Checkpoints {
             && let Err(error) = note_output(&self.places, &stopped.location, PreparedOutput::Committed)
         {
             let (location, error) = (&stopped.location, error_chain(&error));
-            eprintln!("the savepoint at {location} does not say that its output is complete: {error}");
+            eprintln!("cannot record in the savepoint at {location} that its output is committed: {error}");
         }
     }
 }

@@ -261,7 +261,7 @@ impl StateContext {
                 continue;
             }
             let Some((address, file)) = state.runs.iter().find(|(_, file)| file.name == *name) else {
-                let problem = "the checkpoint does not have this run".to_owned();
+                let problem = "the checkpoint does not have this state file".to_owned();
                 return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
             };
             runs.push(Run::restore(&state.places, file, address, &self.home.directory, groups)?);
@@ -332,7 +332,7 @@ fn type_names<K: Key, V: Record>() -> (String, String) {
 
 /// The files with what has changed of a state are there, the one they are built on is not.
 #[derive(Debug, thiserror::Error)]
-#[error("the checkpoint has changes of state `{name}`, and no file that has all of it")]
+#[error("the checkpoint has incremental changes of state `{name}`, but no full snapshot of it")]
 struct NoBase {
     name: String,
 }

@@ -46,9 +46,9 @@ pub trait SourceReader<T>: Send {
     /// A source without positions begins anew, and says so.
     fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
         if !splits.is_empty() {
-            return Err("the source has no positions, but the checkpoint has some of it".into());
+            return Err("the source does not store positions, but the checkpoint has positions for it".into());
         }
-        tracing::warn!("a source that cannot repeat what it has read begins anew after a restore");
+        tracing::warn!("a source that cannot replay its input restarts without its position after a restore");
         Ok(())
     }
 }

@@ -107,7 +107,7 @@ impl<'a> KeyedWriter<'a> {
         for file in files {
             self.storage.get(file, Some(0..1)).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => Declined::BaseGone(format!(
-                    "somebody has removed {}/{file}; the next checkpoint has all state",
+                    "{}/{file} was deleted externally; the next checkpoint is a full one",
                     self.place
                 )),
                 _ => error.into(),
@@ -168,7 +168,7 @@ impl<'a> KeyedWriter<'a> {
 fn await_download(run: &Run, since: Instant) -> Result<(), Declined> {
     while run.is_under_way() {
         if since.elapsed() > DOWNLOAD_TIMEOUT {
-            return Err(Declined::BaseGone("the state of the restore is still being copied here".to_owned()));
+            return Err(Declined::BaseGone("the restored state is still being downloaded".to_owned()));
         }
         std::thread::sleep(DOWNLOAD_POLL_INTERVAL);
     }

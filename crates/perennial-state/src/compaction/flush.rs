@@ -143,7 +143,9 @@ impl Sorter<'_> {
             return Ok(());
         }
         if !entries.iter().all(|at| home.groups.contains(at.rank.group())) {
-            return Err(io::Error::other("a key is not of this subtask: its selector gives another key each time"));
+            return Err(io::Error::other(
+                "a key does not belong to this subtask: the key selector is not deterministic",
+            ));
         }
         let order = |one: &Position, other: &Position| {
             one.rank.cmp(&other.rank).then_with(|| one.entry(bytes).key.cmp(other.entry(bytes).key))

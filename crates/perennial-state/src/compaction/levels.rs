@@ -94,7 +94,7 @@ impl Levels {
         if frozen.base {
             return Ok(Some(Self::of_base(origin, runs.wait()?)));
         }
-        let mut levels = before.ok_or_else(|| io::Error::other("a delta of a state follows no snapshot of it"))?;
+        let mut levels = before.ok_or_else(|| io::Error::other("an incremental state file has no base snapshot"))?;
         levels.snapshots += 1;
         match (origin.residence, uploader) {
             (Residence::InMemory { .. }, _) => {}

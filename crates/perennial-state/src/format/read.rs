@@ -42,12 +42,12 @@ impl StateFileReader {
     pub fn open(storage: Arc<dyn Storage>, path: &str, bytes: u64) -> Result<Self, StateFileError> {
         let file = Raw { storage: &*storage, path };
         if bytes < HEAD_BYTES + 4 + FOOTER_BYTES {
-            return Err(file.damaged(0, format!("{bytes} bytes are no state file")));
+            return Err(file.damaged(0, format!("a file of {bytes} bytes is too short for a state file")));
         }
         let head = file.get(0..HEAD_BYTES)?;
         let mut rest = head.as_slice();
         if take::<4>(&mut rest) != MAGIC {
-            return Err(file.damaged(0, "it does not begin as a state file does"));
+            return Err(file.damaged(0, "it does not begin with a state file header"));
         }
         let version = u32::from_le_bytes(take(&mut rest));
         if !(GROUPED_VERSION..=STATE_FILE_VERSION).contains(&version) {
@@ -67,7 +67,7 @@ impl StateFileReader {
         let index_crc = u32::from_le_bytes(take(&mut rest));
         let (end_version, end_magic) = (u32::from_le_bytes(take(&mut rest)), take::<4>(&mut rest));
         if end_magic != END_MAGIC || end_version != version {
-            return Err(file.damaged(footer_at, "it does not end as a state file does"));
+            return Err(file.damaged(footer_at, "it does not end with a state file footer"));
         }
         if !(header_end..=footer_at).contains(&index_at) {
             return Err(file.damaged(footer_at, format!("the index cannot be at byte {index_at}")));
@@ -166,7 +166,7 @@ impl StateFileReader {
             u32::from_le_bytes(take(&mut rest)),
         );
         if (group, entries) != (row.group, row.entries) || u64::from(size) + BLOCK_FRAME_BYTES != length {
-            return Err(file.damaged(row.offset, "the block is not the one of the index"));
+            return Err(file.damaged(row.offset, "the block does not match the index"));
         }
         let payload = take_slice(&mut rest, size as usize);
         if crc32fast::hash(payload) != u32::from_le_bytes(take(&mut rest)) {
@@ -174,7 +174,7 @@ impl StateFileReader {
         }
         let payload = match group {
             ANY_GROUP if self.version >= PACKED_VERSION => packing::unpack(payload, entries as usize)
-                .ok_or_else(|| file.damaged(row.offset, "its entries cannot be unpacked"))?
+                .ok_or_else(|| file.damaged(row.offset, "its entries cannot be decompressed"))?
                 .into_owned(),
             _ => payload.to_vec(),
         };
@@ -319,7 +319,7 @@ impl Raw<'_> {
         for state in &header.states {
             let end = state.rows_at.checked_add(state.rows).and_then(|end| end.checked_add(state.removed_rows));
             let (true, Some(end)) = (state.rows_at == rows, end) else {
-                return Err(self.damaged(HEAD_BYTES, "the states of the header do not follow each other"));
+                return Err(self.damaged(HEAD_BYTES, "the states in the header are out of order"));
             };
             rows = end;
         }
@@ -327,12 +327,12 @@ impl Raw<'_> {
             return Err(self.damaged(index_at, format!("the index has {} rows, the header {rows}", index.len())));
         }
         if index.first().map_or(index_at, |row| row.offset) != blocks_at {
-            return Err(self.damaged(index_at, "the first block is not behind the header"));
+            return Err(self.damaged(index_at, "the first block does not follow the header"));
         }
         let ends = index.iter().skip(1).map(|row| row.offset).chain([index_at]);
         for (row, end) in index.iter().zip(ends) {
             if end.checked_sub(row.offset).is_none_or(|bytes| bytes < BLOCK_FRAME_BYTES) {
-                return Err(self.damaged(index_at, "the blocks do not follow each other"));
+                return Err(self.damaged(index_at, "the blocks are not contiguous"));
             }
         }
         Ok(())

@@ -83,7 +83,7 @@ pub fn write_state_file(
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
         let Frozen { base, entries, removed, runs: unnamed, named: runs, origin } = frozen;
         if !unnamed.is_empty() {
-            return Err(io::Error::other(format!("the runs of operator {uid} are not in the checkpoint")));
+            return Err(io::Error::other(format!("the state files of operator {uid} are not in the checkpoint")));
         }
         let types = entries.layout();
         let entries = blocks_of(entries, &header, &uid)?;

@@ -82,7 +82,12 @@ impl Places {
 
     /// What the cluster keeps itself. Fails with `Unsupported` in a process that does not reach it.
     pub fn cluster(&self) -> io::Result<&Arc<dyn ClusterFiles>> {
-        let unreached = || io::Error::new(io::ErrorKind::Unsupported, "only the cluster itself reads what it keeps");
+        let unreached = || {
+            io::Error::new(
+                io::ErrorKind::Unsupported,
+                "files that are stored in the cluster can be read only by the cluster",
+            )
+        };
         self.cluster.as_ref().ok_or_else(unreached)
     }
 
@@ -97,7 +102,9 @@ impl Places {
             #[cfg(feature = "s3")]
             return Ok(Arc::new(super::s3::open(place, &self.s3)?));
             #[cfg(not(feature = "s3"))]
-            return Err(unsupported(format!("this program was built without the feature `s3`, which reaches {place}")));
+            return Err(unsupported(format!(
+                "this program was built without the feature `s3`, which is needed for {place}"
+            )));
         }
         if Home::of(uri) == Home::Cluster {
             return Ok(Arc::new(InCluster { files: Arc::clone(self.cluster()?), location: uri.to_owned() }));

@@ -41,7 +41,7 @@ pub(super) fn open(place: &str, settings: &S3Settings) -> io::Result<Directory> 
     if bucket.is_empty() {
         return Err(invalid("names no bucket: expected `s3://bucket/path`"));
     }
-    let root = Path::parse(path).map_err(|error| invalid(&format!("cannot be a place: {error}")))?;
+    let root = Path::parse(path).map_err(|error| invalid(&format!("is not a valid location: {error}")))?;
     let bucket = Bucket::open(bucket, settings)?;
     Ok(Directory { bucket, root })
 }

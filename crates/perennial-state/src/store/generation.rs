@@ -90,7 +90,9 @@ impl Order {
             });
         }
         if !self.words.iter().all(|word| home.groups.contains(group(*word))) {
-            return Err(io::Error::other("a key is not of this subtask: its selector gives another key each time"));
+            return Err(io::Error::other(
+                "a key does not belong to this subtask: the key selector is not deterministic",
+            ));
         }
         let (mut writer, mut bytes) = (RunWriter::new(home, self.words.len() as u64, shape)?, Vec::new());
         for word in &self.words {

@@ -53,7 +53,7 @@ impl FrozenRuns {
     pub(crate) fn wait(self) -> io::Result<Vec<Arc<Run>>> {
         let Self { mut there, coming } = self;
         if let Some(coming) = coming {
-            there.extend(coming.wait().clone().ok_or_else(|| io::Error::other("evicted state was not written"))?);
+            there.extend(coming.wait().clone().ok_or_else(|| io::Error::other("state could not be spilled to disk"))?);
         }
         Ok(there)
     }

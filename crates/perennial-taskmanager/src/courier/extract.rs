@@ -29,7 +29,7 @@ impl Member {
 pub(super) enum ExtractError {
     #[error("state file {} cannot be written: {error}", path.display())]
     Disk { path: PathBuf, error: io::Error },
-    #[error("no JobManager gives the file {pack}: {}", reasons.join("; "))]
+    #[error("cannot download the file {pack} from any JobManager: {}", reasons.join("; "))]
     Unavailable { pack: FileDigest, reasons: Vec<String> },
 }
 

@@ -138,5 +138,5 @@ async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers:
         }
     }
     reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
-    Err(format!("no JobManager gives it: {}", reasons.join("; ")))
+    Err(format!("cannot download it from any JobManager: {}", reasons.join("; ")))
 }

@@ -129,7 +129,7 @@ impl ExecutorFiles {
                 .and_then(|file| file.set_modified(SystemTime::now()))
                 .and_then(|()| fs::rename(self.stdout(), &kept));
             if let Err(error) = moved {
-                warn!(path = %kept.display(), %error, "output of an ended job cannot be kept");
+                warn!(path = %kept.display(), %error, "cannot retain the output of an ended job");
             }
             keep_newest(&self.output_dir, OUTPUT_FILES_KEPT);
         }

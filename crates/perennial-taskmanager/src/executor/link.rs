@@ -33,10 +33,10 @@ pub(crate) enum LinkError {
     #[error("its connection broke: {0}")]
     Io(io::Error),
     /// It does not speak the protocol.
-    #[error("it sent what is not expected: {0}")]
+    #[error("it sent an unexpected message: {0}")]
     Protocol(String),
     /// It said nothing in time.
-    #[error("it takes no commands after {} ms", .0.as_millis())]
+    #[error("it did not accept commands within {} ms", .0.as_millis())]
     Timeout(Duration),
 }
 

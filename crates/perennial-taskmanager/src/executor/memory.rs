@@ -42,7 +42,7 @@ impl MemoryWatch {
     pub(super) fn explain(&self) -> String {
         let [.., old] = self.kills;
         if self.count() <= old {
-            return "the kernel's OOM killer has ended no process meanwhile".to_owned();
+            return "the kernel's OOM killer has not killed any process in this time".to_owned();
         }
         let limit = self.describe_limit(memory::of_machine());
         format!("out of memory: the kernel's OOM killer ended it; {limit}")
@@ -92,7 +92,7 @@ mod tests {
         fs::write(tmp.path().join("slice/memory.max"), "2147483648\n").unwrap();
         events(1);
         let mut watch = MemoryWatch::of(Some(group.clone()));
-        assert!(watch.explain().contains("has ended no process"));
+        assert!(watch.explain().contains("has not killed any process"));
         events(2);
         let said = watch.explain();
         assert!(
@@ -101,7 +101,7 @@ mod tests {
         watch.look();
         assert!(watch.explain().starts_with("out of memory"), "it may be on its way out");
         (1..LOOKS).for_each(|_| watch.look());
-        assert!(watch.explain().contains("has ended no process"));
+        assert!(watch.explain().contains("has not killed any process"));
     }
 
     #[test]

@@ -80,22 +80,14 @@ const OWN_SIGNALS: [(Signal, &str, &str); 7] = [
     (
         Signal::ABORT,
         "SIGABRT",
-        "its code aborted: `std::process::abort`, a stack overflow, memory that could not be had, or a panic that cannot unwind",
+        "its code aborted: `std::process::abort`, a stack overflow, a failed memory allocation, or a panic that cannot unwind",
     ),
-    (
-        Signal::SEGV,
-        "SIGSEGV",
-        "it touched memory that is not its own: mostly a stack overflow, else unsafe or foreign code",
-    ),
-    (
-        Signal::BUS,
-        "SIGBUS",
-        "it touched memory that is not there: a mapped file was cut short, or its disk is full or broken",
-    ),
-    (Signal::ILL, "SIGILL", "it ran an instruction this machine does not have: it may be built for another processor"),
-    (Signal::FPE, "SIGFPE", "foreign code divided by zero"),
-    (Signal::TRAP, "SIGTRAP", "its code stopped itself"),
-    (Signal::SYS, "SIGSYS", "it made a system call that is forbidden here"),
+    (Signal::SEGV, "SIGSEGV", "invalid memory access: usually a stack overflow, otherwise unsafe or native code"),
+    (Signal::BUS, "SIGBUS", "bus error: a memory-mapped file was truncated, or its disk is full or broken"),
+    (Signal::ILL, "SIGILL", "illegal instruction: it may be built for another CPU"),
+    (Signal::FPE, "SIGFPE", "native code divided by zero"),
+    (Signal::TRAP, "SIGTRAP", "its code hit a trap or breakpoint"),
+    (Signal::SYS, "SIGSYS", "it made a forbidden system call"),
 ];
 
 impl Ended {
@@ -120,7 +112,9 @@ impl std::fmt::Display for Ended {
                     None => Ok(()),
                 }
             }
-            Self::Unknown => f.write_str("gone; how it ended is known only to the TaskManager process that started it"),
+            Self::Unknown => {
+                f.write_str("ended; its exit status is known only to the TaskManager process that started it")
+            }
         }
     }
 }

@@ -139,7 +139,7 @@ impl Running {
                 Wake::Leave => return End::Left,
                 Wake::Ended(ended) => {
                     let how = match ended {
-                        Ended::Code(_) => format!("{ended} without being asked to, as `std::process::exit` does"),
+                        Ended::Code(_) => format!("{ended} unexpectedly, for example through `std::process::exit`"),
                         Ended::Signal(9) => format!("{ended} (SIGKILL, from outside: {})", self.memory.explain()),
                         Ended::Unknown => format!("{ended} ({})", self.memory.explain()),
                         Ended::Signal(_) => ended.to_string(),
@@ -187,7 +187,7 @@ impl Running {
                              (task.cancellation.timeout)",
                             format_duration(self.cancellation_timeout(supervisor).unwrap_or_default())
                         ),
-                        _ => "killed, because it had not ended in time after it was told to".to_owned(),
+                        _ => "killed, because it did not stop in time".to_owned(),
                     };
                     return self.kill(supervisor, cause).await;
                 }
@@ -197,7 +197,7 @@ impl Running {
                     if self.beats && is_silent && !self.process.is_ready_to_run() {
                         let silence = format_duration(silence);
                         let cause = format!(
-                            "killed, because it stood still: it said nothing for {silence} (heartbeat.timeout)"
+                            "killed, because it was unresponsive: it sent nothing for {silence} (heartbeat.timeout)"
                         );
                         return self.kill(supervisor, cause).await;
                     }

@@ -96,7 +96,9 @@ impl Owner {
     pub(super) fn start_relay(&mut self) {
         let relay = match Relay::bind(self.dir.relay()) {
             Ok(relay) => relay,
-            Err(error) => return warn!(%error, "the relay cannot listen, so tasks begin when all their state is here"),
+            Err(error) => {
+                return warn!(%error, "cannot start lazy restore, so tasks start only after all their state is downloaded");
+            }
         };
         let (courier, stop) = (self.courier.clone(), self.tasks.token().clone());
         let keepers = self.carrying.keepers.insert(watch::Sender::new(self.settings.jobmanagers.clone())).subscribe();
@@ -116,8 +118,9 @@ impl Owner {
         if Home::of(&trigger.directory) == Home::Storage {
             return Ok(());
         }
-        let failed = |reason: String| CommandError::Failed(format!("there is no place for checkpoints here: {reason}"));
-        let cluster = self.registrar.cluster().ok_or_else(|| failed("the cluster is not known".to_owned()))?;
+        let failed =
+            |reason: String| CommandError::Failed(format!("cannot create a local checkpoint directory: {reason}"));
+        let cluster = self.registrar.cluster().ok_or_else(|| failed("the cluster id is not known yet".to_owned()))?;
         let place = self.courier.place(job, cluster, trigger.checkpoint);
         trigger.directory = place.map_err(|error| failed(error.to_string()))?;
         if trigger.pack_files {
@@ -191,8 +194,8 @@ impl Owner {
             if left >= UNSENT_BYTES_TOLD {
                 warn!(
                     %job, %checkpoint, left = %ByteSize(left),
-                    "a checkpoint was given up before its files had reached the JobManagers; if it has timed out, raise \
-                     execution.checkpointing.timeout or name a bucket as execution.checkpointing.dir"
+                    "a checkpoint was aborted before its files were uploaded to the JobManagers; if it timed out, \
+                     raise execution.checkpointing.timeout or set execution.checkpointing.dir to a bucket"
                 );
             }
         }
@@ -215,14 +218,14 @@ impl Owner {
         let job = command.job;
         if let Some(fetching) = self.carrying.fetching.get_mut(&job) {
             if fetching.then.len() >= WAITING_MAX {
-                let full = "too many commands wait for the files that its tasks start from".to_owned();
+                let full = "too many commands are waiting for the download of the job's state".to_owned();
                 self.answer(ReplyTo { stream, id: command.id }, Err(CommandError::Failed(full)));
                 return None;
             }
             let (number, is_ended) = (fetching.number, fetching.is_ended_by(&command.action));
             fetching.then.push_back((stream, command));
             if is_ended {
-                self.brought_in(job, number, Err("it was cancelled before its files were here".to_owned()));
+                self.brought_in(job, number, Err("it was cancelled before its state was downloaded".to_owned()));
             }
             return None;
         }

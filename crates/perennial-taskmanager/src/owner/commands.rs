@@ -106,7 +106,7 @@ impl Owner {
             return None;
         }
         if executor.identity != identity {
-            return Some(failed(format!("job {job} runs here already, from artifact {}", executor.identity.0)));
+            return Some(failed(format!("job {job} already runs here, from artifact {}", executor.identity.0)));
         }
         match &mut executor.stage {
             Stage::Starting { waiting } => {
@@ -116,7 +116,9 @@ impl Owner {
             Stage::Ready => Some(Ok(CommandDone::ExecutorReady {
                 data_address: self.ledger.data_address(job).unwrap_or_default().to_owned(),
             })),
-            Stage::Adopting | Stage::Stopping { .. } => Some(failed("the executor is still being adopted")),
+            Stage::Adopting | Stage::Stopping { .. } => {
+                Some(failed("the TaskManager is still reconnecting to the executor"))
+            }
         }
     }
 
@@ -137,7 +139,7 @@ impl Owner {
         let here = self.ledger.data_address(job);
         let meant = deploy.executors.iter().find(|executor| executor.taskmanager == *self.dir.id());
         if let Some(meant) = meant.filter(|meant| here != Some(meant.data_address.as_str())) {
-            return Some(failed(format!("the executor of job {job} at {} is not here any more", meant.data_address)));
+            return Some(failed(format!("the executor of job {job} at {} no longer exists", meant.data_address)));
         }
         // A leader that did not hear of an end deploys again what has ended. That takes no slot.
         let alive: Vec<_> =
@@ -230,7 +232,7 @@ impl Owner {
                 .is_some_and(|executor| executor.handle.order(Order::Do { fence, ticket, action }));
         if !taken {
             self.release_undeployed(&entry);
-            return Some(failed(format!("the executor of job {job} takes no more orders")));
+            return Some(failed(format!("the executor of job {job} no longer accepts commands")));
         }
         self.tickets.insert(ticket, entry);
         None

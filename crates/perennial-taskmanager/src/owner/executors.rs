@@ -120,7 +120,7 @@ impl Owner {
             return Ok(0);
         }
         let free = (first..=u16::MAX).find(|port| self.executors.values().all(|executor| executor.data_port != *port));
-        free.ok_or_else(|| format!("no data port from {first} on is free"))
+        free.ok_or_else(|| format!("no free data port at or above {first}"))
     }
 
     /// Finds the executors that an earlier process has left. Those alive are adopted, the others were lost.
@@ -150,7 +150,7 @@ impl Owner {
             };
             let Some(process) = Process::adopt(record.pid, record.start_ticks) else {
                 let words = files.last_lines();
-                let cause = format!("ended while no TaskManager watched it: {words}");
+                let cause = format!("ended while its TaskManager was down: {words}");
                 warn!(%job, pid = record.pid, cause, "executor lost");
                 self.ledger.executor_lost(job, cause, false);
                 files.clean();
@@ -358,7 +358,7 @@ impl Owner {
         let Some(executor) = self.executors.get_mut(&job) else { return };
         if !executor.handle.order(Order::Stop { fence, grace }) {
             // Its queue is full of orders it does not take, or it is ending already and says so next.
-            warn!(%job, "executor takes no orders");
+            warn!(%job, "executor does not accept commands");
         }
         let earlier = std::mem::replace(&mut executor.stage, Stage::Stopping { waiting: Vec::new(), next: None });
         let (mut stopped, started) = match earlier {

@@ -362,7 +362,7 @@ async fn an_executor_that_does_not_start_is_an_answer_with_its_last_words() {
     let text = reason(start_executor(&leader, 5, JOB, "fails").await);
     assert!(text.contains("exited with code 3") && text.contains("no such job | known jobs: wordcount"), "{text}");
     let text = reason(start_executor(&leader, 5, JOB, "mute").await);
-    assert!(text.contains("takes no commands after 300 ms"), "{text}");
+    assert!(text.contains("did not accept commands within 300 ms"), "{text}");
     let text = reason(start_executor(&leader, 5, JOB, "impostor").await);
     assert!(text.contains("runs job ffff"), "{text}");
     let text = reason(start_executor(&leader, 5, JOB, "old").await);
@@ -461,7 +461,7 @@ async fn a_restarted_taskmanager_adopts_its_executors() {
     assert_eq!(registration.cluster, Some(leader.cluster), "it knows its cluster from the executor");
     let [executor] = registration.executors.as_slice() else { panic!("{registration:?}") };
     assert_eq!((executor.job, executor.executions.len()), (JOB, 1));
-    assert!(lost(&leader, OTHER).await.starts_with("ended while no TaskManager watched it"));
+    assert!(lost(&leader, OTHER).await.starts_with("ended while its TaskManager was down"));
     assert_eq!(leader.count(|message| matches!(message, FromTaskManager::Register(_))), 2);
     assert_eq!(setup.executor_pid(JOB), pid);
     assert_eq!(leader.command(5, JOB, Action::StopExecutor).await, Ok(CommandDone::Done));
@@ -510,7 +510,7 @@ async fn a_deployment_meant_for_an_earlier_executor_is_refused() {
     };
     match leader.command(5, JOB, meant_for("127.0.0.1:4241")).await {
         Err(CommandError::Failed(reason)) => {
-            assert!(reason.contains("127.0.0.1:4241 is not here any more"), "{reason}")
+            assert!(reason.contains("127.0.0.1:4241 no longer exists"), "{reason}")
         }
         other => panic!("{other:?}"),
     }

@@ -132,7 +132,7 @@ fn a_checkpoint_that_a_storage_holds_up_says_so() {
     let [Effect::Record(Intent::AbortCheckpoint { reason, .. })] = effects.as_slice() else { panic!("{effects:?}") };
     assert_eq!(
         reason,
-        "`sink` (1/1) attempt 0 on TaskManager b and 1 more did not answer: the storage did not take its snapshot within 10 min \
+        "`sink` (1/1) attempt 0 on TaskManager b and 1 more did not answer: its snapshot was not written to storage within 10 min \
          (execution.checkpointing.timeout)"
     );
 }

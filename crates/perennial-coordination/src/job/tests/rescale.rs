@@ -175,7 +175,7 @@ fn a_job_without_checkpoints_is_left_alone() {
     let told = f.want(1);
     assert_eq!(
         told,
-        ["record given up: the job has no checkpoint to go on from; set execution.checkpointing.interval"]
+        ["record given up: the job has no checkpoint to resume from; set execution.checkpointing.interval"]
     );
     assert_eq!(f.job.status(), JobStatus::Running);
 }

@@ -76,7 +76,7 @@ async fn what_is_not_as_announced_leaves_nothing_behind() {
     let long = refused(Blob { bytes: 10, ..blob(&content) }, stream(&content)).await;
     assert!(long.to_string().contains("more than the 10 bytes"), "{long}");
     let broken: ArtifactBytes = Box::pin(tokio_stream::iter([Err(io::ErrorKind::ConnectionReset.into())]));
-    assert!(refused(blob(&content), broken).await.to_string().contains("the upload ended"));
+    assert!(refused(blob(&content), broken).await.to_string().contains("the upload was interrupted"));
     assert_eq!((names(dir.path()), store.list()), (Vec::new(), Vec::new()));
 }
 
@@ -214,7 +214,7 @@ async fn a_disk_without_room_takes_nothing_and_says_so() {
     assert!(
         matches!(&refused, PutBlobError::NoRoom { member, keeps: ByteSize(1_152_921_504_606_846_976), .. } if member == "jm-1")
     );
-    assert!(refused.to_string().ends_with(" free and keeps 1073741824 gb"), "{refused}");
+    assert!(refused.to_string().ends_with(" free and reserves 1073741824 gb"), "{refused}");
     store.write(here, Duration::ZERO, stream(b"here")).await.unwrap();
     assert_eq!(store.list(), [here]);
 }

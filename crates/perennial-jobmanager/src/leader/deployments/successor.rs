@@ -86,7 +86,7 @@ pub(in crate::leader) enum FollowError {
     Store(#[from] DeploymentError),
     #[error(transparent)]
     Panic(#[from] tokio::task::JoinError),
-    #[error("following a deployment took more than {} s", TIMEOUT.as_secs())]
+    #[error("restoring the newest state of a deployment took more than {} s", TIMEOUT.as_secs())]
     TimedOut(#[from] tokio::time::error::Elapsed),
 }
 
@@ -150,7 +150,7 @@ impl Leader {
                         directory,
                         name,
                         error = error_chain(&error),
-                        "older backups cannot follow this change; create a backup"
+                        "older backups cannot restore the deployment after this change; create a backup"
                     );
                 }
             }
@@ -158,7 +158,7 @@ impl Leader {
         if timeout(STORAGE_DEADLINE, updating).await.is_err() {
             warn!(
                 deployment = deployment.name,
-                "older backups may not follow this change: the checkpoint directory is slow"
+                "older backups may not restore the deployment after this change: the checkpoint directory is slow"
             );
         }
     }

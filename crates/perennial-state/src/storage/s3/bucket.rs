@@ -120,7 +120,7 @@ impl Bucket {
             }
             (None, None) => {}
             _ => {
-                let text = "`s3.access-key` and `s3.secret-key` go together; one of them is not set";
+                let text = "`s3.access-key` and `s3.secret-key` must be set together; one of them is not set";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
             }
         }
