@@ -122,7 +122,7 @@ def main() -> int:
         return 0
     released = set(BASELINE.read_text().splitlines())
     if found := breaks(released, current):
-        print(*found, "docs/upgrading.md says what a release promises, and what to do about these", sep="\n", file=sys.stderr)
+        print(*found, "CONTRIBUTING.md says under 'Compatibility checks' what to do about these", sep="\n", file=sys.stderr)
         return 1
     print(f"compatible with the last release: {len(released)} lines checked, {len(current - released)} new")
     return 0

@@ -91,9 +91,12 @@ pub mod prelude {
 /// The examples of the manual compile.
 #[cfg(doctest)]
 mod manual {
-    #[cfg(all(feature = "http", feature = "postgres"))]
+    #[cfg(feature = "http")]
     #[doc = include_str!("../../../docs/connectors.md")]
     mod connectors {}
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../../../docs/postgresql.md")]
+    mod postgresql {}
     #[cfg(feature = "s3")]
     #[doc = include_str!("../../../docs/files.md")]
     mod files {}
