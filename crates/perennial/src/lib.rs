@@ -134,5 +134,5 @@ pub mod __private {
 
 /// The examples of the page about state compile.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/state.md")]
+#[doc = include_str!("../../../docs/schema-evolution.md")]
 mod changing_a_job {}

@@ -37,7 +37,7 @@ pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
     sink: Some(sink),
 };
 
-const RETRIES: &str = "No effect: the [connector](connectors.md#postgresql) has its own retries";
+const RETRIES: &str = "No effect: the [connector](postgresql.md) has its own retries";
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
