@@ -61,7 +61,7 @@ fn page() -> String {
         page += &format!("\n### {subject}\n\n| Option | Default | Type | Description |\n| --- | --- | --- | --- |\n");
         page.extend(options::all().filter(|option| subject_of(option) == subject).map(row));
     }
-    page + "\nNext: [installation](install.md), [security](security.md), [checkpoints](checkpoints.md#options).\n"
+    page + "\nNext: [installation](install.md), [security](security.md), [checkpoints](checkpoints.md).\n"
 }
 
 fn subject_of(option: &AnyOption) -> &'static str {

@@ -54,7 +54,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "key.fields-prefix",
         "",
-        "Begins the names of key columns, but not their names in the key. Requires `EXCEPT_KEY`",
+        "Prefix of key columns, which is removed when the key is serialized. Requires `EXCEPT_KEY`",
     ),
     OptionSpec::new("value.format", "", "The format of values. Its options begin with `value.`"),
     OptionSpec::new("value.fields-include", "ALL", "With `EXCEPT_KEY`, values omit the key columns"),
@@ -82,7 +82,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.transactional-id-prefix",
         "",
-        "Begins the transactional ids. Optional, and jobs may share it",
+        "Prefix of the transactional ids. Optional, and jobs may share it",
     ),
     SINK_PARALLELISM,
 ];
