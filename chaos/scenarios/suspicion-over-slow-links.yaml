@@ -14,4 +14,6 @@ load:
   options: {restart-strategy.type: none, execution.checkpointing.interval: 1s}
 steps:
   - sleep 30min
+  - kill leader for 2s
+  - wait 3 checkpoints
 expect: {restarts: 0..2}
