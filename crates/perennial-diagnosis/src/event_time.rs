@@ -47,7 +47,7 @@ fn unit(time: i64, now_ms: i64) -> Option<Cause> {
         return None;
     };
     let cause = format!("Event time is at {}: the timestamps are {unit}, not milliseconds.", utc(time));
-    Some(new_cause("time-unit", cause, format!("Where the strategy gets the timestamps, {mend}.")))
+    Some(new_cause("time-unit", cause, format!("In the timestamp assigner, {mend}.")))
 }
 
 /// A time in the future has moved event time.
@@ -59,7 +59,7 @@ fn ahead(time: i64, now_ms: i64) -> Option<Cause> {
         utc(time)
     );
     let next =
-        "Filter such records out before timestamps are assigned. If it is ahead by whole hours, look at the time zone.";
+        "Filter such records out before timestamps are assigned. If it is ahead by whole hours, check the time zone.";
     Some(new_cause("future", cause, next))
 }
 
@@ -72,8 +72,9 @@ pub(super) fn late(vertices: &[Vertex<'_>]) -> Option<Cause> {
         Some((dropped, same().map(|one| one.records_in).sum::<u64>(), vertex.name_of(one)))
     };
     let (dropped, all, name) = vertices.iter().filter_map(of).max()?;
-    let cause =
-        format!("{name} has dropped {dropped} of {all} records: they came after event time had passed their window.");
+    let cause = format!(
+        "{name} has dropped {dropped} of {all} records: they arrived after the watermark had passed their window."
+    );
     let next = "Allow more disorder with `for_bounded_out_of_orderness`, and assign timestamps right after the source.";
     Some(new_cause("late-records", cause, next))
 }
@@ -100,7 +101,7 @@ fn wait(vertices: &[Vertex<'_>]) -> Option<Cause> {
 fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
     let watermark = waiting.operator.input_watermark;
     let window = vertices.get(waiting.vertex)?.name_of(waiting.operator);
-    let idleness = "Add `.with_idleness(d)` to the watermark strategy: event time then goes on without it.";
+    let idleness = "Add `.with_idleness(d)` to the watermark strategy: event time then advances without idle inputs.";
     let (at, behind) = last(vertices, waiting.vertex, watermark);
     let input = vertices.get(at)?;
     let name = input.name();
@@ -108,16 +109,17 @@ fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
         let who = subtasks(&behind, &name);
         let verb = if behind.len() == 1 { "holds" } else { "hold" };
         if behind.iter().all(|task| task.is_quiet() || task.metrics().output_watermark == NO_WATERMARK) {
-            let cause = format!("{who} {verb} event time back without giving records, so {window} waits.");
+            let cause = format!("{who} {verb} back the watermark without emitting records, so {window} waits.");
             return Some(new_cause("idle-input", cause, idleness));
         }
-        let cause = format!("{who} {verb} event time back with older records than the others have, so {window} waits.");
+        let cause =
+            format!("{who} {verb} back the watermark with older records than the other subtasks, so {window} waits.");
         return Some(new_cause("old-input", cause, "Wait until the older records are read."));
     }
     let silent = input.operators().map(|one| own(one, SILENT_SPLITS)).sum::<f64>();
     if silent > 0.0 {
         let cause = format!(
-            "{silent} of the partitions or splits of {name} give no records and hold event time back, so {window} waits."
+            "{silent} of the partitions or splits of {name} are idle and hold back the watermark, so {window} waits."
         );
         return Some(new_cause("idle-input", cause, idleness));
     }
@@ -130,13 +132,16 @@ fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
     }
     let (until, now) = (utc(waiting.until), utc(watermark));
     if is_quiet {
-        let cause = format!("{window} waits for event time {until}; it stands at {now}, since no more records come.");
-        let next = "Only a later record moves event time: send records regularly, or use windows of processing time.";
+        let cause = format!(
+            "{window} waits for event time {until}, but the watermark stays at {now} because no more records arrive."
+        );
+        let next =
+            "Only a later record advances the watermark: send records regularly, or use processing-time windows.";
         return Some(new_cause("open-window", cause, next));
     }
     let has_far_to_go = waiting.until.saturating_sub(watermark) > SLACK_MS;
     let cause =
-        format!("{window} has given nothing yet: its first window is over at {until}, and event time is at {now}.");
+        format!("{window} has emitted nothing yet: its first window ends at {until}, and event time is at {now}.");
     let next = "Wait, or have the window fire earlier with a trigger.";
     (waiting.operator.records_out == 0 && has_far_to_go).then(|| new_cause("open-window", cause, next))
 }

@@ -140,7 +140,8 @@ const AWAIT_REPLICATION: &str = "Do not stop another JobManager. The leader repl
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {
-        let next = "The leader counts them every few seconds. If this lasts, read its log: `perennial log tail NAME`.";
+        let next =
+            "The leader counts them every few seconds. If this persists, read its log: `perennial log tail NAME`.";
         Reason::new(ReasonKind::FilesNotCounted, "", "checkpoint files are not counted yet")
             .detail(detail)
             .next_step(next)

@@ -9,6 +9,7 @@ mod event_time;
 mod health;
 mod no_output;
 mod slow;
+mod sql;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -85,6 +86,13 @@ impl Symptoms<'_> {
             // Dropped records are missing from the results, also of a job that has ended.
             causes.extend(event_time::late(&vertices));
         }
+        if sql::is_sql(self.graph) {
+            for cause in &mut causes {
+                if let Some(next_step) = sql::next_step(cause, &self.short_id()) {
+                    cause.next_step = next_step;
+                }
+            }
+        }
         Explanation { job, name: name.clone(), status, is_measured, causes }
     }
 
@@ -112,7 +120,7 @@ impl Symptoms<'_> {
         let text = newest.map_or(failure.as_str(), |root| root.text.as_str());
         let task = newest.and_then(|root| root.task.as_ref()?.name.split(" - execution").next());
         let place = task.map(|task| format!("{}: ", quoted(task))).unwrap_or_default();
-        let next = format!("`perennial exceptions {}` has the whole text and where it ran.", self.short_id());
+        let next = format!("`perennial exceptions {}` shows the full error and its TaskManager.", self.short_id());
         Some(new_cause("failure", format!("{what}: {place}{}", first_line(text)), next))
     }
 
@@ -122,8 +130,8 @@ impl Symptoms<'_> {
         let lacks_slots = waits.contains("slot");
         let what = if waits.starts_with("needs") { waits.to_owned() } else { format!("waits for {waits}") };
         let next = match lacks_slots {
-            true => "Start a TaskManager, end another job, or run this one with a lower parallelism.",
-            false => "The job continues by itself.",
+            true => "Start a TaskManager, cancel another job, or run this one with a lower parallelism.",
+            false => "No action is needed: the job continues automatically.",
         };
         Some(new_cause(if lacks_slots { "slots" } else { "wait" }, format!("The job {what}."), next))
     }
@@ -134,7 +142,7 @@ impl Symptoms<'_> {
         if self.summary.status.is_globally_terminal() {
             return None;
         }
-        let next = "The page of the job shows under Checkpoints which subtask was late.";
+        let next = "The job's Checkpoints tab in the web UI shows which subtask was slow.";
         let (failed, why) = self.checkpoints.failed_in_a_row();
         if failed >= CHECKPOINTS_FAILED {
             let cause = format!("The last {failed} checkpoints have failed: {}", first_line(why));
@@ -149,10 +157,10 @@ impl Symptoms<'_> {
         let silent = |of: &VertexCheckpoint| {
             let (subtask, _) = of.subtasks.iter().find(|(_, said)| said.is_none())?;
             let vertex = self.graph.vertices.iter().find(|vertex| vertex.id == of.vertex)?;
-            Some(format!(": subtask {subtask} of {} has not written its part", quoted(&vertex.name)))
+            Some(format!(": subtask {subtask} of {} has not acknowledged it", quoted(&vertex.name)))
         };
         let who = pending.vertices.iter().find_map(silent).unwrap_or_default();
-        let cause = format!("Checkpoint {} has been under way for {}{who}.", pending.checkpoint, span(age));
+        let cause = format!("Checkpoint {} has been in progress for {}{who}.", pending.checkpoint, span(age));
         Some(new_cause("checkpoint", cause, next))
     }
 
@@ -164,12 +172,12 @@ impl Symptoms<'_> {
         let waits = |vertex: &Vertex<'_>| vertex.has_unseen_output().then(|| vertex.name());
         let sink = vertices.iter().find_map(waits)?;
         let (cause, next) = if self.takes_checkpoints {
-            let cause = format!("{sink} shows its output with the next checkpoint, and none has been completed yet.");
+            let cause = format!("{sink} commits its output with the next checkpoint, and none has completed yet.");
             (cause, format!("Wait for it, or take one now: `perennial checkpoint {}`.", self.short_id()))
         } else {
-            let cause = format!(
-                "The job takes no checkpoints: {sink} shows its output at the end, unless `write_as_text` or `write_as_csv` writes it."
-            );
+            let exception =
+                if sql::is_sql(self.graph) { "" } else { ", unless `write_as_text` or `write_as_csv` writes it" };
+            let cause = format!("The job takes no checkpoints: {sink} commits its output only at the end{exception}.");
             (cause, "Run the job with `-D execution.checkpointing.interval=10s`.".to_owned())
         };
         Some(new_cause("no-checkpoint", cause, next))

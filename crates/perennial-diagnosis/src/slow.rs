@@ -92,13 +92,13 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     let shared = shared.filter(|(work, slot)| *work < slot * CLEARLY_LESS);
     let cause = match shared.map(|(work, slot)| (percent(work), percent(slot))) {
         Some((work, slot)) => format!(
-            "{name} and the other tasks of its slot are the bottleneck: their thread works {slot} % of the time, \
+            "{name} and the other tasks of its slot are the bottleneck: their thread is busy {slot} % of the time, \
              {work} % for this task."
         ),
         None if is_waited_for => {
-            format!("{name} is the bottleneck: it works {busy} % of its time, and those before it wait.")
+            format!("{name} is the bottleneck: it is busy {busy} % of the time, and backpressures its inputs.")
         }
-        None => format!("{name} works {busy} % of its time: the job gets no faster."),
+        None => format!("{name} is busy {busy} % of the time, which limits the job's throughput."),
     };
     let next = if main_share(task, SLOT_BLOCKED_TIME).is_some() {
         format!(
@@ -108,7 +108,7 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     } else if shared.is_some() {
         format!("{rescale} `slot_sharing_group` gives an operator its own thread.")
     } else {
-        format!("{rescale} If it waits for a server, ask for more at a time.")
+        format!("{rescale} If it waits for an external system, batch its requests.")
     };
     new_cause(if is_waited_for { "bottleneck" } else { "busy" }, cause, next)
 }
@@ -148,7 +148,7 @@ pub(super) fn skew(vertex: &Vertex<'_>, busiest: &Task<'_>) -> Option<Cause> {
         subtasks(&[*busiest], &vertex.name()),
         percent(own / (own + rest))
     );
-    let next = "More subtasks do not help a hot key. Choose a finer key, or count in two steps: first by key and a \
+    let next = "More subtasks do not help a hot key. Choose a finer key, or aggregate in two steps: first by key and a \
         random number, then by key.";
     Some(new_cause("skewed-key", cause, next))
 }

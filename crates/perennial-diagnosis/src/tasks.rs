@@ -155,8 +155,8 @@ pub(super) fn server(vertices: &[Vertex<'_>]) -> Option<Cause> {
         Some((vertex.name_of(operator), own(operator, RETRIES)))
     };
     let (name, retries) = vertices.iter().find_map(find)?;
-    let cause = format!("The server of {name} refuses or does not answer: {retries} attempts were in vain.");
-    Some(new_cause("server", cause, "The log of the TaskManager has its answers: `perennial log tail NAME`."))
+    let cause = format!("The external system of {name} rejects requests or does not respond (retries: {retries}).");
+    Some(new_cause("server", cause, "The TaskManager's log shows the errors: `perennial log tail NAME`."))
 }
 
 /// Nothing goes on, because there is nothing to read.
@@ -175,7 +175,7 @@ pub(super) fn no_input(vertices: &[Vertex<'_>]) -> Option<Cause> {
         0 => format!("{name} has read no record since it started {time} ago: there is nothing for it to read."),
         _ => format!("{name} has read no record in the last {time}: there is nothing new for it to read."),
     };
-    Some(new_cause("no-input", cause, "Look at what it reads: the path or topic, and where in it the source begins."))
+    Some(new_cause("no-input", cause, "Check its path or topic, and its start position."))
 }
 
 /// A task that has not returned from the job's code for at least `min_ms`.

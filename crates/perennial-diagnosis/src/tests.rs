@@ -233,7 +233,7 @@ const CASES: [Case; 34] = [
         "several tasks saturate a slot",
         |job| job.is_slow(&[(WORK_TIME, 330.0), (SLOT_BUSY_TIME, 980.0)]),
         "bottleneck",
-        "the other tasks of its slot are the bottleneck: their thread works 98 % of the time, 33 % for this task.",
+        "the other tasks of its slot are the bottleneck: their thread is busy 98 % of the time, 33 % for this task.",
     ),
     (
         "half of the records have one key",
@@ -276,7 +276,7 @@ const CASES: [Case; 34] = [
             job.operator(2, |operator| operator.late_records_dropped = 7);
         },
         "late-records",
-        "`Count` has dropped 7 of 10000 records: they came after event time had passed their window.",
+        "`Count` has dropped 7 of 10000 records: they arrived after the watermark had passed their window.",
     ),
     (
         "a function fails, and the job is over",
@@ -324,13 +324,13 @@ const CASES: [Case; 34] = [
         "a checkpoint takes long",
         |job| job.checkpoint(CheckpointProgress::InProgress, 45_000, None),
         "checkpoint",
-        "Checkpoint 8 has been under way for 45 s: subtask 1 of `Count` has not written its part.",
+        "Checkpoint 8 has been in progress for 45 s: subtask 1 of `Count` has not acknowledged it.",
     ),
     (
         "a sink shows nothing without checkpoints",
         |job| job.graph.vertices[1].operators[0].states = vec![StateLayout::opaque(TRANSACTIONS)],
         "no-checkpoint",
-        "`Count` shows its output with the next checkpoint, and none has been completed yet.",
+        "`Count` commits its output with the next checkpoint, and none has completed yet.",
     ),
     (
         "a sink shows nothing, and no checkpoint is taken",
@@ -339,7 +339,7 @@ const CASES: [Case; 34] = [
             job.takes_checkpoints = false;
         },
         "no-checkpoint",
-        "`Count` shows its output at the end, unless `write_as_text` or `write_as_csv` writes it.",
+        "`Count` commits its output only at the end, unless `write_as_text` or `write_as_csv` writes it.",
     ),
     (
         "a server refuses",
@@ -349,7 +349,7 @@ const CASES: [Case; 34] = [
             job.task(3).recent.busy_ms = 5_000;
         },
         "server",
-        "The server of `Count` refuses or does not answer: 12 attempts were in vain.",
+        "The external system of `Count` rejects requests or does not respond (retries: 12).",
     ),
     (
         "a source has read nothing",
@@ -394,7 +394,7 @@ const CASES: [Case; 34] = [
         "records are late",
         |job| [2, 3].into_iter().for_each(|at| job.operator(at, |operator| operator.late_records_dropped = 4_999)),
         "late-records",
-        "`Count` has dropped 9998 of 10000 records: they came after event time had passed their window.",
+        "`Count` has dropped 9998 of 10000 records: they arrived after the watermark had passed their window.",
     ),
     (
         "a subtask of the source has had no record",
@@ -404,7 +404,7 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NO_WATERMARK);
         },
         "idle-input",
-        "Subtask 1 of `Source: orders` holds event time back without giving records, so `Count` waits.",
+        "Subtask 1 of `Source: orders` holds back the watermark without emitting records, so `Count` waits.",
     ),
     (
         "a subtask of the source gets no more records",
@@ -414,7 +414,7 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NOW - 90_000);
         },
         "idle-input",
-        "Subtask 0 of `Source: orders` holds event time back without giving records, so `Count` waits.",
+        "Subtask 0 of `Source: orders` holds back the watermark without emitting records, so `Count` waits.",
     ),
     (
         "a subtask reads older records",
@@ -423,7 +423,7 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NOW - 90_000);
         },
         "old-input",
-        "Subtask 0 of `Source: orders` holds event time back with older records than the others have, so `Count` waits.",
+        "Subtask 0 of `Source: orders` holds back the watermark with older records than the other subtasks, so `Count` waits.",
     ),
     (
         "partitions are silent in each subtask",
@@ -433,7 +433,7 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NO_WATERMARK);
         },
         "idle-input",
-        "4 of the partitions or splits of `Source: orders` give no records and hold event time back, so `Count` waits.",
+        "4 of the partitions or splits of `Source: orders` are idle and hold back the watermark, so `Count` waits.",
     ),
     (
         "nobody makes watermarks",
@@ -451,7 +451,7 @@ const CASES: [Case; 34] = [
             [2, 3].into_iter().for_each(|at| job.operator(at, |operator| operator.records_out = 0));
         },
         "open-window",
-        "`Count` has given nothing yet: its first window is over at 2026-12-23 23:59:59, and event time is at 2026-12-23 09:59:59.",
+        "`Count` has emitted nothing yet: its first window ends at 2026-12-23 23:59:59, and event time is at 2026-12-23 09:59:59.",
     ),
     (
         "one key has most records",
@@ -470,7 +470,7 @@ const CASES: [Case; 34] = [
             [2, 3].into_iter().for_each(|at| job.task(at).recent.busy_ms = 4_900);
         },
         "bottleneck",
-        "`Count` is the bottleneck: it works 98 % of its time, and those before it wait.",
+        "`Count` is the bottleneck: it is busy 98 % of the time, and backpressures its inputs.",
     ),
     (
         "it reads its state from the disk",
@@ -494,7 +494,7 @@ const CASES: [Case; 34] = [
         "it does nothing but work",
         |job| job.task(0).recent.busy_ms = 5_000,
         "busy",
-        "`Source: orders` works 100 % of its time: the job gets no faster.",
+        "`Source: orders` is busy 100 % of the time, which limits the job's throughput.",
     ),
 ];
 
@@ -567,7 +567,8 @@ fn the_cause_is_looked_for_up_to_the_source() {
     job.graph.edges.extend([edge(2, 3), edge(3, 1)]);
     job.windows_are_at(NO_WATERMARK);
     let causes = job.explain().causes;
-    let sentence = "Subtask 0 of `Source: refunds` holds event time back without giving records, so `Count` waits.";
+    let sentence =
+        "Subtask 0 of `Source: refunds` holds back the watermark without emitting records, so `Count` waits.";
     assert_eq!(causes.first().map(|cause| cause.cause.as_str()), Some(sentence), "{causes:#?}");
 }
 
@@ -578,4 +579,31 @@ fn tasks_are_judged_after_some_seconds() {
     job.task(3).recent_ms = 1_000;
     let explained = job.explain();
     assert!(!explained.is_measured && explained.causes.is_empty(), "{explained:?}");
+}
+
+#[test]
+fn advice_for_a_sql_job_does_not_name_the_rust_api() {
+    let rust = [
+        "for_bounded",
+        "assign_timestamps",
+        "assigner",
+        "with_",
+        "emit_at_end",
+        "write_as",
+        "slot_sharing",
+        "trigger",
+        "function",
+    ];
+    for (name, make_odd, kind, _) in CASES {
+        let mut job = Job::new();
+        make_odd(&mut job);
+        job.graph.config.insert("pipeline.sql.script".to_owned(), "INSERT …".to_owned());
+        for Cause { cause, next_step, .. } in job.explain().causes {
+            assert!(
+                !rust.iter().any(|word| next_step.contains(word)) && !cause.contains("write_as"),
+                "{name}: {cause} {next_step}"
+            );
+        }
+        assert!(kind != "late-records" || job.explain().causes[0].next_step.contains("WATERMARK"), "{name}");
+    }
 }

@@ -95,7 +95,7 @@ fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {
     let newest = failures.iter().max_by_key(|failure| failure.at_ms)?;
     let is_loop = failures.len() >= LOOP_FAILURES && (age_ms(newest) < STABLE_MS || down_since(job).is_some());
     is_loop.then(|| {
-        let detail = format!("{} restarts, the last after: {}", job.summary.restarts, first_line(&newest.text));
+        let detail = format!("{} restarts, the last caused by: {}", job.summary.restarts, first_line(&newest.text));
         reason(ReasonKind::JobRestarting, job.summary, "keeps restarting", "exceptions").detail(detail)
     })
 }
@@ -155,7 +155,7 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
             let holder = pending.and_then(|pending| Holder::of(job, pending));
             let holder = holder.map(|holder| format!("; {}", holder.describe())).unwrap_or_default();
-            format!("it has tried for {}{holder}", span(spent_ms))
+            format!("it has been trying for {}{holder}", span(spent_ms))
         }
         _ => return slow_checkpoint(job, pending?),
     };

@@ -41,13 +41,15 @@ pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
     }
     let reason = Reason::new(ReasonKind::NoLeader, "", "no leader");
     Some(match all {
-        0 => reason.detail("the cluster is not founded yet").next_step("Start a majority of `jobmanager.raft.peers`."),
+        0 => reason
+            .detail("the cluster is not bootstrapped yet")
+            .next_step("Start a majority of `jobmanager.raft.peers`."),
         _ if reached < quorum => reason
             .detail(format!("{reached} of {all} JobManagers are reachable, quorum is {quorum}"))
             .next_step("Start the others. If their disks are lost: `perennial recover quorum --help`."),
-        _ => reason
-            .detail(format!("{reached} of {all} JobManagers are reachable"))
-            .next_step("Wait for the election. If it lasts, check the network: `perennial endpoint status --cluster`."),
+        _ => reason.detail(format!("{reached} of {all} JobManagers are reachable")).next_step(
+            "Wait for the election. If no leader is elected, check the network: `perennial endpoint status --cluster`.",
+        ),
     })
 }
 
@@ -133,7 +135,7 @@ fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<
 fn warnings(name: &str, own: &ClusterStatus, now_ms: u64) -> impl Iterator<Item = Reason> {
     let maintenance = own.own.maintenance.then(|| {
         Reason::new(ReasonKind::Maintenance, name, "is in maintenance")
-            .detail("it votes and does not lead")
+            .detail("it votes but does not become leader")
             .next_step(format!("When the work is done: `perennial maintenance disable {name}`."))
     });
     let certificate = own.own.certificate.as_ref().filter(|end| end.is_soon(now_ms)).map(|end| {

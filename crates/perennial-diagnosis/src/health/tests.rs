@@ -403,7 +403,7 @@ fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
         ),
     ];
     for (row, (change, holder)) in rows.iter().enumerate() {
-        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "it has tried for 70 s")] {
+        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "it has been trying for 70 s")] {
             let mut cluster = Cluster::new();
             cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
             cluster.pending(ago, &[1, 2, 3]);
