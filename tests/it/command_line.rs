@@ -1,8 +1,10 @@
 //! Flink's command lines, and what is left of a command that is interrupted.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use perennial_commands::args::{definition, examples};
 use perennial_tests::{Cluster, Process, Submission, send_signal, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -10,6 +12,8 @@ use serde_json::Value;
 use crate::bad_input::refused;
 use crate::savepoints::path_in;
 use crate::{ARTIFACT, LIMIT, cluster};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
 
 /// Runs a job attached, and interrupts the command once the job runs. Gives what it said.
 fn interrupted(cluster: &mut Cluster, flags: &[&str]) -> Result<(Submission, String)> {
@@ -47,17 +51,18 @@ fn shown_in_every_form(cluster: &Cluster, job: &Submission) -> Result<()> {
     let job = job.job.as_str();
     for (line, parts) in [
         (&["list", "-o", "name"][..], &[job][..]),
+        (&["job", "list"], &[job]),
         (&["list", "-o", "yaml"], &["jid: ", "state: RUNNING"]),
         (&["list", "-o", "wide"], &["RESTARTS", job]),
         (&["tm", "list", "-o", "name"], &["tm-1"]),
-        (&["tm", "list", "-o", "wide"], &["PROCESSORS", job]),
+        (&["tm", "list", "-o", "wide"], &["CPUS", job]),
         (&["tm", "get", "tm-1"], &["Slots           2, "]),
         (&["tm", "logs", "tm-1"], &["TaskManager starting"]),
         (&["job", "get", job], &["RUNNING", "exactly_once", "RECORDS OUT"]),
         (&["job", "get", job, "-o", "wide"], &["TASKMANAGER", "tm-1"]),
         (&["job", "logs", job], &["tm-1  ", "jm-1  "]),
         (&["job", "metrics", job, "-o", "json"], &["\"numRestarts\": 0", ".numRecordsOut\""]),
-        (&["job", "exceptions", job], &["Nothing has failed"]),
+        (&["job", "exceptions", job], &["has had no failures"]),
         (&["config", "list", "heartbeat", "-o", "name"], &["heartbeat.timeout"]),
     ] {
         let told = cluster.run_cli(line)?;
@@ -126,7 +131,90 @@ fn flinks_command_lines_are_taken() -> Result<()> {
 
     let listed: Value = serde_json::from_str(&cluster.run_cli(&["tm", "list", "-o", "json"])?)?;
     ensure!(listed.pointer("/0/slots").and_then(Value::as_u64) == Some(2), "{listed}");
-    ensure!(cluster.run_cli(&["tm", "list"])?.contains("LAST HEARD"));
+    ensure!(cluster.run_cli(&["tm", "list"])?.contains("LAST HEARTBEAT"));
     ensure!(cluster.run_cli(&["config", "explain", "heartbeat.timeout"])?.contains("Default:  5 s"));
     refused(&cluster, &["config", "explain", "heartbeat.timeot"], &["hint: perennial config explain heartbeat.timeout"])
+}
+
+/// Runs the example of every command that offers `--endpoints`, with an invalid address: a command that uses the flag reports it.
+#[test]
+fn every_command_that_offers_endpoints_uses_them() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("job.yaml"), "name: a\nsql: revenue.sql\n")?;
+    std::fs::write(directory.path().join("revenue.sql"), "SHOW JOBS")?;
+    let mut root = definition();
+    root.build();
+    let mut pending = vec![&root];
+    while let Some(command) = pending.pop() {
+        pending.extend(command.get_subcommands());
+        let is_offered = command.get_arguments().any(|flag| flag.get_id() == "endpoints" && !flag.is_hide_set());
+        if !is_offered || command.is_subcommand_required_set() || command.is_hide_set() {
+            continue;
+        }
+        let example = examples(command).into_iter().next().with_context(|| command.get_name().to_owned())?;
+        let mut words: Vec<&str> = example.split(' ').skip(1).collect();
+        let name = words.iter().position(|word| *word == command.get_name()).context("no command")?;
+        words.insert(name + 1, "--endpoints=no address");
+        let output = Command::new(BINARY).env_clear().current_dir(&directory).args(words).output()?;
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(2) && text.contains("`no address` is not an address"),
+            "{example}: {text}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_missing_file_has_one_exit_code() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for line in [
+        "run missing",
+        "info missing",
+        "sql missing",
+        "sql -i missing",
+        "deploy -f missing",
+        "config check missing",
+        "config show --config missing",
+        "savepoint inspect missing",
+        "snapshot inspect missing",
+        "backup verify missing",
+        "tls renew --dir missing",
+    ] {
+        // The variable is no error for the commands that do not use it.
+        let mut command = Command::new(BINARY);
+        command.env_clear().env("PERENNIAL_ENDPOINTS", "127.0.0.1:0").env("TMPDIR", directory.path());
+        let output = command.current_dir(&directory).args(line.split(' ')).output()?;
+        ensure!(output.status.code() == Some(5) && output.stderr.starts_with(b"error: "), "{line}: {output:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn scripts_get_json_and_can_close_the_pipe() -> Result<()> {
+    let cluster = cluster().taskmanagers(1, 2).start()?;
+    let json = |line: &[&str], code| -> Result<Value> {
+        let output = cluster.cli(line).output()?;
+        ensure!(output.status.code() == Some(code), "{output:?}");
+        Ok(serde_json::from_slice(&output.stdout)?)
+    };
+    let finished = json(&["run", "-o", "json", "-c", "trivial", ARTIFACT], 0)?;
+    ensure!(finished.get("state") == Some(&"FINISHED".into()), "{finished}");
+    let failing =
+        ["run", "-o", "json", "-D", "restart-strategy.type=none", "-c", "failing", ARTIFACT, "--how", "error"];
+    let failed = json(&failing, 8)?;
+    ensure!(failed.get("failure").is_some_and(Value::is_string), "{failed}");
+
+    let submitted = json(&["run", "-d", "-o", "json", "-c", "idle", ARTIFACT], 0)?;
+    let job = submitted.get("job").and_then(Value::as_str).context("no job id")?;
+    let savepoints = cluster.dir().join("savepoints").display().to_string();
+    let cancelled = json(&["cancel", "-o", "json", "-s", &savepoints, job], 0)?;
+    ensure!(cancelled.get("savepoint").is_some_and(Value::is_string), "{cancelled}");
+
+    let mut watch = cluster.cli(&["status", "--watch"]).stdout(Stdio::piped()).spawn()?;
+    BufReader::new(watch.stdout.take().context("no pipe")?).lines().next().context("no line")??;
+    let ended = wait_for("the watch to end", LIMIT, || watch.try_wait()?.context("it runs"));
+    watch.kill()?;
+    ensure!(ended?.success());
+    Ok(())
 }

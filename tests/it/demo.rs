@@ -53,8 +53,8 @@ fn the_demonstration_ends_well_by_itself() -> Result<()> {
         "killing jm-",
         "first write accepted",
         "What the job noticed: nothing",
-        "0 task restarts, 0 attempts changed, 0 executors restarted, 0 records lost, 0 doubled",
-        "every count is right; 0 lost, 0 doubled",
+        "0 task restarts, 0 attempts changed, 0 executors restarted, 0 records lost, 0 duplicated",
+        "every count is right; 0 lost, 0 duplicated",
     ] {
         assert!(output.contains(line), "`{line}` is missing in\n{output}");
     }
@@ -70,7 +70,7 @@ fn failover_shows_what_every_kill_cost() -> Result<()> {
     let status = process.wait(DEMO_LIMIT)?;
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
-    assert_eq!(output.matches("nobody noticed").count(), 2, "{output}");
+    assert_eq!(output.matches("no task affected").count(), 2, "{output}");
     let table = output.split_once("MIN").with_context(|| output.clone())?.1;
     assert!(table.contains("P50") && table.contains("first write accepted"), "{output}");
     Ok(())

@@ -88,7 +88,7 @@ fn a_kill_from_outside_is_told_apart_from_a_fault_of_the_code() -> Result<()> {
         Ok(())
     })?;
     let listed = cluster.run_cli(&["list"])?;
-    ensure!(listed.contains("restarted 1 times"), "{listed}");
+    ensure!(listed.contains("restarted 1 time:"), "{listed}");
     let told = cluster.run_cli(&["exceptions", &job.job])?;
     ensure!(told.contains("ExecutorLost") && told.contains("on tm-1"), "{told}");
     Ok(())

@@ -66,7 +66,7 @@ fn take_in(cluster: &mut Cluster) -> Result<usize> {
         Ok(())
     })?;
     let added = cluster.run_cli(&["member", "add", &format!("{name}={}", cluster.rpc_address(index)?)])?;
-    assert!(added.contains("jobmanager.raft.peers=") && added.contains("added, without a vote"), "{added}");
+    assert!(added.contains("jobmanager.raft.peers=") && added.contains("added as a non-voting learner"), "{added}");
     wait_for("the newcomer to be promoted", LIMIT, || {
         cluster.check_alive()?;
         cluster.run_cli(&["member", "promote", &name])
@@ -109,7 +109,7 @@ fn members_come_and_go_while_a_job_runs() -> Result<()> {
     assert!(!status.success(), "a removed member ends");
     let log = cluster.jobmanager(newcomer)?.log();
     assert!(log.contains("was removed from the group"), "{log}");
-    assert!(cluster.run_cli(&["member", "remove", &name])?.contains("was removed before"));
+    assert!(cluster.run_cli(&["member", "remove", &name])?.contains("was already removed"));
     let unknown = cluster.cli(&["member", "promote", "nobody"]).output()?;
     assert_eq!(unknown.status.code(), Some(5), "{unknown:?}");
 
@@ -163,7 +163,7 @@ fn maintain(cluster: &Cluster) -> Result<()> {
         other()?;
         // Who was elected leads a little later, and says so then.
         let status = cluster.run_cli(&["maintenance", "status"])?;
-        ensure!(status.contains("in maintenance") && status.contains("leads"), "{status}");
+        ensure!(status.contains("in maintenance") && status.contains("leader"), "{status}");
         Ok(())
     })?;
     cluster.run_cli(&["maintenance", "disable", &away])?;
@@ -199,6 +199,13 @@ fn a_jobmanager_whose_disk_is_lost_comes_back_by_one_command() -> Result<()> {
     let lost = (index_of(&leader(&cluster)?)? + 1) % 3;
     let name = format!("jm-{}", lost + 1);
     cluster.jobmanager(lost)?.kill()?;
+    wait_for("the member to be listed as unreachable", LIMIT, || {
+        let all = members(&cluster)?;
+        let has_error = |member: &&Value| member.get("error").is_some_and(Value::is_string);
+        ensure!(all.iter().filter(has_error).map(name_of).eq([name.as_str()]), "{all:?}");
+        Ok(())
+    })?;
+    ensure!(cluster.cli(&["endpoint", "status", "--cluster"]).output()?.status.code() == Some(9));
     fs::remove_dir_all(cluster.dir().join(&name))?;
     cluster.start_jobmanager(lost)?;
     let ended = cluster.jobmanager(lost)?.wait(LIMIT)?;

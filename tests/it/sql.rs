@@ -40,6 +40,24 @@ fn a_script_runs_without_a_cluster_up_to_its_first_error() -> Result<()> {
 }
 
 #[test]
+fn only_a_parallel_source_gets_the_warning_about_idle_subtasks() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for (setting, option, is_warned) in
+        [("", "", false), ("SET 'parallelism.default' = '2';", "", true), ("", ", 'scan.parallelism' = '2'", true)]
+    {
+        let script = format!(
+            "{setting} CREATE TABLE t (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ('connector' = 'filesystem', \
+             'path' = '/in', 'format' = 'csv', 'source.monitor-interval' = '1s'{option}); EXPLAIN SELECT * FROM t"
+        );
+        fs::write(directory.path().join("explain.sql"), script)?;
+        let output = sql(directory.path()).arg("explain.sql").output()?;
+        let has_warning = str::from_utf8(&output.stderr)?.contains("idle-timeout");
+        ensure!(output.status.success() && has_warning == is_warned, "{setting}{option}: {output:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for (signal, code) in [(Some(Signal::INT), 130), (None, 0)] {
@@ -120,5 +138,10 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
     let run =
         ["run", "-d", "-c", "sql", "-s", &savepoint, "-D", "execution.checkpointing.interval=1h", "--files", script];
     let submitted = cluster.run_cli(&[&run[..], &[binary.as_str(), "--file", "count.sql"]].concat())?;
-    check(submitted.split_whitespace().last().context("no job id")?)
+    check(submitted.split_whitespace().last().context("no job id")?)?;
+
+    fs::write(cluster.dir().join("job.yaml"), "name: count\nsql: count.sql\n")?;
+    let plan = cluster.run_cli(&["deploy", "-f", "job.yaml", "--dry-run", "-o", "json"])?;
+    ensure!(field(serde_json::from_str(&plan)?, "action")? == "start", "{plan}");
+    Ok(())
 }

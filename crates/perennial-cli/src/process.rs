@@ -90,7 +90,7 @@ fn end_with_parent() -> anyhow::Result<()> {
     else {
         return Ok(());
     };
-    set_parent_process_death_signal(Some(Signal::TERM)).context("cannot follow the parent process")?;
+    set_parent_process_death_signal(Some(Signal::TERM)).context("cannot monitor the parent process")?;
     // It may have ended before it could be followed.
     anyhow::ensure!(
         getppid() == Some(parent),

@@ -1,6 +1,7 @@
 //! `perennial sql`: reads statements from files, arguments or a terminal.
 
 mod cluster;
+mod completion;
 mod local;
 mod runner;
 mod shell;
@@ -24,10 +25,10 @@ pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> 
     let mut config = settings::load(&global)?;
     apply_restore_flags(arguments, &mut config)?;
 
-    let mut scripts =
-        arguments.init.iter().chain(&arguments.file).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
+    let file = arguments.script.as_ref().or(arguments.file.as_ref());
+    let mut scripts = arguments.init.iter().chain(file).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
     scripts.extend(arguments.execute.clone().map(|text| ("--execute".to_owned(), text)));
-    let reads_stdin = arguments.file.is_none() && arguments.execute.is_none();
+    let reads_stdin = file.is_none() && arguments.execute.is_none();
     let is_interactive = reads_stdin && stdin().is_terminal();
     if reads_stdin && !is_interactive {
         scripts.push(read(Path::new("-"))?);
@@ -57,7 +58,7 @@ fn read(path: &Path) -> Result<(String, String), Failure> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "<stdin>".to_owned() } else { path.display().to_string() };
     let text = if is_stdin { read_script(&name, Ok(stdin())) } else { read_script(&name, File::open(path)) };
-    Ok((name, text.map_err(|error| Failure::new(Exit::Failed, error))?))
+    Ok((name, text.map_err(|error| Failure::of_file(Exit::Failed, error))?))
 }
 
 /// Takes the options of SQL out of the `-D` flags, because the configuration would ignore them.

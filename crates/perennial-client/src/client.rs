@@ -166,7 +166,7 @@ impl Client {
             }
             if !told && started.elapsed() >= SILENT_WAIT {
                 told = true;
-                warn!(what, reason, timeout_s = shared.timeout.as_secs(), "the cluster cannot answer yet, waiting");
+                warn!(what, reason, timeout_s = shared.timeout.as_secs(), "the cluster is unavailable, retrying");
             }
             tokio::time::sleep(wait).await;
         }

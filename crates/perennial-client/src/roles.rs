@@ -42,7 +42,7 @@ pub struct Plan {
 #[derive(Debug, thiserror::Error)]
 pub enum RoleError {
     /// It could not be started.
-    #[error("cannot run the artifact in its role `{role}`")]
+    #[error("cannot {}: the artifact does not start", purpose(role))]
     Start {
         /// What it was asked.
         role: &'static str,
@@ -51,7 +51,7 @@ pub enum RoleError {
         source: std::io::Error,
     },
     /// It ended with an error: most often the job's builder refused its arguments.
-    #[error("the artifact failed in its role `{role}` ({status}){stderr}")]
+    #[error("cannot {}: the artifact failed ({status}){stderr}", purpose(role))]
     Failed {
         /// What it was asked.
         role: &'static str,
@@ -61,7 +61,7 @@ pub enum RoleError {
         stderr: String,
     },
     /// It did not end in time and was killed.
-    #[error("the artifact did not finish its role `{role}` within {limit_ms} ms (jobmanager.plan-timeout)")]
+    #[error("cannot {}: the artifact did not finish within {limit_ms} ms (jobmanager.plan-timeout)", purpose(role))]
     TimedOut {
         /// What it was asked.
         role: &'static str,
@@ -69,13 +69,18 @@ pub enum RoleError {
         limit_ms: u128,
     },
     /// Its answer makes no sense.
-    #[error("the artifact's answer in its role `{role}` cannot be read: {problem}")]
+    #[error("cannot {}: the artifact's output is invalid: {problem}", purpose(role))]
     Answer {
         /// What it was asked.
         role: &'static str,
         /// What is wrong with the answer.
         problem: String,
     },
+}
+
+/// What a role is for, in the words of an error.
+fn purpose(role: &str) -> &'static str {
+    if role == "plan" { "build the job graph" } else { "list the artifact's jobs" }
 }
 
 /// How an artifact is run.
@@ -133,9 +138,10 @@ pub(crate) async fn plan(program: &Path, request: &PlanRequest, under: Condition
     let mut command = Command::new(program);
     command.arg(ROLE).arg("--request").arg(exchange.request()).arg("--output").arg(exchange.answer());
     run(ROLE, &mut command, under).await?;
-    let answer = read_answer(&exchange.answer())
-        .await
-        .map_err(|error| RoleError::Answer { role: ROLE, problem: format!("it ended well and wrote none: {error}") })?;
+    let answer = read_answer(&exchange.answer()).await.map_err(|error| RoleError::Answer {
+        role: ROLE,
+        problem: format!("it exited successfully without writing a job graph: {error}"),
+    })?;
     read(ROLE, &answer)
 }
 
@@ -250,7 +256,10 @@ mod tests {
     async fn a_failing_builder_shows_the_end_of_its_error_output() {
         let (_dir, program) = script("for i in $(seq 30); do echo line $i >&2; done; exit 3");
         let error = plan(&program, &PlanRequest::default(), FREELY).await.unwrap_err().to_string();
-        assert!(error.starts_with("the artifact failed in its role `plan` (exit status: 3)\n  line 11\n"), "{error}");
+        assert!(
+            error.starts_with("cannot build the job graph: the artifact failed (exit status: 3)\n  line 11\n"),
+            "{error}"
+        );
         assert!(error.ends_with("\n  line 30"), "{error}");
     }
 
@@ -262,7 +271,7 @@ mod tests {
             .unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the artifact did not finish its role `plan` within 300 ms (jobmanager.plan-timeout)"
+            "cannot build the job graph: the artifact did not finish within 300 ms (jobmanager.plan-timeout)"
         );
         let pid = std::fs::read_to_string(dir.path().join("pid")).unwrap();
         let gone = async {
@@ -278,10 +287,10 @@ mod tests {
         let (_dir, program) = script("echo nonsense");
         let error = describe(&program, FREELY).await.unwrap_err().to_string();
         let expected =
-            "the artifact's answer in its role `describe` cannot be read: it printed `nonsense` and no manifest";
+            "cannot list the artifact's jobs: the artifact's output is invalid: it printed `nonsense` and no manifest";
         assert!(error.starts_with(expected), "{error}");
         let error = plan(&program, &PlanRequest::default(), FREELY).await.unwrap_err().to_string();
-        assert!(error.contains("it ended well and wrote none"), "{error}");
+        assert!(error.contains("it exited successfully without writing a job graph"), "{error}");
     }
 
     #[tokio::test]

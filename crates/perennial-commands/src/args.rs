@@ -8,9 +8,12 @@ mod chaos;
 mod cluster;
 mod demo;
 mod deploy;
+mod examples;
+mod help;
 mod jobs;
 mod snapshots;
 mod sql;
+mod unused;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -19,7 +22,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use perennial_types::config::options;
 
 use crate::job_name::JobName;
-use crate::words::with_ours;
+use crate::words::{with_help_flag, with_job_output, with_ours};
 
 pub use access::{TlsCommand, TokenCommand};
 pub use backup::BackupCommand;
@@ -30,24 +33,15 @@ pub use cluster::{
 };
 pub use demo::{Demo, DemoCommand};
 pub use deploy::{Change, Deploy, DeploymentCommand, Rollback};
+pub use help::{GROUPS, examples};
 pub use jobs::{Cancel, Info, JobChoice, JobCommand, List, Rescale, Restore, Run, StandaloneJob};
 pub use snapshots::{SavepointCommand, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
 pub use sql::Sql;
 
-/// What every `--help` ends with.
-const EXIT_CODES: &str = "Exit codes:
-  0 done                                    1 failed
-  2 wrong usage                             3 no leader, or no reachable JobManager: try again
-  4 not allowed, or unusable certificates   5 not found
-  6 refused                                 7 timed out; the cluster may still finish it
-  8 the job ended FAILED                    9 the cluster is reachable but degraded
-  10 a scenario was inconclusive (chaos)    11 a scenario could not be carried out (chaos)
-  130 interrupted";
-
 /// Distributed stream processing with Flink's architecture. JobManagers form a Raft group, so jobs keep running when
 /// one fails
 #[derive(Debug, Parser)]
-#[command(name = "perennial", version, after_help = EXIT_CODES, disable_help_subcommand = true, max_term_width = 110)]
+#[command(name = "perennial", version, disable_help_subcommand = true, max_term_width = 110)]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -63,30 +57,45 @@ impl Cli {
 
     /// The same, with an error for words that are wrong or ask for help.
     pub fn read(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
-        Self::from_arg_matches(&CommandLine::read(arguments)?.0)
+        CommandLine::read(arguments)?.into_cli()
     }
 }
 
 /// A valid command line: `sql`, or one of the commands of the exhaustive enum [`Command`].
 #[derive(Debug)]
-pub struct CommandLine(clap::ArgMatches);
+pub struct CommandLine {
+    matches: clap::ArgMatches,
+    words: Vec<OsString>,
+}
 
 impl CommandLine {
     /// Reads the words after the program's name. A request for help is an error too.
     pub fn read(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
-        let arguments = with_ours(arguments, commands());
-        let words = std::iter::once(OsString::from("perennial")).chain(arguments);
-        definition().try_get_matches_from(words).map(Self)
+        let mut definition = definition();
+        let words = with_job_output(with_ours(with_help_flag(arguments, &definition), commands()), &definition);
+        let program = std::iter::once(OsString::from("perennial"));
+        let matches = definition.try_get_matches_from_mut(program.chain(words.clone()))?;
+        unused::check(&matches, &words).map_err(|error| error.with_cmd(&definition))?;
+        Ok(Self { matches, words })
     }
 
     /// The options of `sql`, if that is the command.
     pub fn sql(&self) -> Option<(Sql, Global)> {
-        Sql::from_arg_matches(self.0.subcommand_matches("sql")?).ok().zip(Global::from_arg_matches(&self.0).ok())
+        let options = Sql::from_arg_matches(self.matches.subcommand_matches("sql")?).ok();
+        options.zip(Global::from_arg_matches(&self.matches).ok())
     }
 
     /// Any other command.
     pub fn into_cli(self) -> Result<Cli, clap::Error> {
-        Cli::from_arg_matches(&self.0)
+        let mut cli = Cli::from_arg_matches(&self.matches)?;
+        // A probe must check the local process, although its environment or a wrapper script names the whole cluster.
+        if matches!(cli.command, Command::Client(ClientCommand::Health { .. }))
+            && (!unused::is_on_command_line(&self.matches, "endpoints")
+                || unused::is_in_front("endpoints", &self.words))
+        {
+            cli.global.endpoints.clear();
+        }
+        Ok(cli)
     }
 }
 
@@ -94,10 +103,12 @@ pub(crate) fn commands() -> clap::Command {
     Cli::command().subcommand(Sql::command().display_order(6))
 }
 
-/// The commands, each with the exit codes in its help.
+/// The commands with their complete help.
 pub fn definition() -> clap::Command {
-    commands().version(perennial_base::version::full()).mut_subcommands(|command| command.after_help(EXIT_CODES))
+    help::complete(unused::hide(commands().version(perennial_base::version::full())))
 }
+
+const GLOBAL: &str = "Global flags";
 
 /// Options of every command.
 #[derive(Debug, Clone, Args)]
@@ -109,20 +120,21 @@ pub struct Global {
         long,
         visible_alias = "jobmanager",
         global = true,
+        help_heading = GLOBAL,
         env = "PERENNIAL_ENDPOINTS",
         value_delimiter = ',',
         value_name = "HOST:PORT,…"
     )]
     pub endpoints: Vec<String>,
-    /// Configuration file. By default, config.yaml or flink-conf.yaml in $FLINK_CONF_DIR, in conf, or in ../conf of the
-    /// program
-    #[arg(long, global = true, env = "PERENNIAL_CONFIG", value_name = "FILE", conflicts_with = "config_dir")]
+    /// Configuration file. By default, config.yaml or flink-conf.yaml in $FLINK_CONF_DIR, in conf, or in ../conf
+    /// relative to the executable
+    #[arg(long, global = true, help_heading = GLOBAL, env = "PERENNIAL_CONFIG", value_name = "FILE", conflicts_with = "config_dir")]
     pub config: Option<PathBuf>,
     /// Directory with the configuration file, config.yaml or flink-conf.yaml
-    #[arg(long = "configDir", global = true, env = "PERENNIAL_CONF_DIR", value_name = "DIR")]
+    #[arg(long = "configDir", global = true, help_heading = GLOBAL, env = "PERENNIAL_CONF_DIR", value_name = "DIR")]
     pub config_dir: Option<PathBuf>,
     /// Set an option, overriding the configuration file and the environment. May be repeated
-    #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
+    #[arg(short = 'D', global = true, help_heading = GLOBAL, value_name = "KEY=VALUE")]
     pub options: Vec<String>,
 }
 
@@ -138,7 +150,7 @@ pub enum Command {
     /// What reads and writes the files of the metadata.
     #[command(flatten)]
     Metadata(MetadataCommand),
-    /// Inject faults into a cluster that runs a job, and report lost, duplicated or delayed records
+    /// Test a job under injected faults; reports lost, duplicated or delayed records
     Chaos {
         #[command(subcommand)]
         command: ChaosCommand,
@@ -148,7 +160,7 @@ pub enum Command {
 /// The processes of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum Process {
-    /// Run a JobManager: a member of the group that leads the cluster and keeps its metadata
+    /// Run a JobManager: a member of the Raft group that coordinates the cluster and stores its metadata
     #[command(name = "jobmanager")]
     JobManager(JobManager),
     /// Run a TaskManager, which offers slots and supervises job executors
@@ -206,7 +218,7 @@ pub enum ClientCommand {
     /// Start a local multi-process cluster and run a sample job on it
     #[command(display_order = 0)]
     Demo(Demo),
-    /// Create a job crate from a template that reads from and writes to Kafka, with a test
+    /// Create a Rust job from a template; it reads from and writes to Kafka, and has a test
     New(New),
     /// Submit a job and wait until it ends
     Run(Run),
@@ -220,7 +232,7 @@ pub enum ClientCommand {
     },
     /// List jobs; by default, those that have not ended
     List(List),
-    /// Explain what takes the place of Flink's command
+    /// Explain what replaces Flink's command
     #[command(hide = true)]
     RunApplication {
         /// Arguments of Flink's command
@@ -231,7 +243,7 @@ pub enum ClientCommand {
     Cancel(Cancel),
     /// Change the parallelism of a running job; it continues from a fresh checkpoint
     Rescale(Rescale),
-    /// Take a savepoint of a job, which keeps running, or list and inspect savepoints and checkpoints
+    /// Take a savepoint of a running job, or list and inspect savepoints and checkpoints
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Savepoint {
         #[command(subcommand)]
@@ -243,7 +255,7 @@ pub enum ClientCommand {
     Stop(Stop),
     /// Trigger a checkpoint of a job
     Checkpoint(TakeCheckpoint),
-    /// Show a job's tasks, bottlenecks, logs, exceptions and metrics
+    /// List jobs, or show a job's tasks, bottlenecks, logs, exceptions and metrics
     Job {
         #[command(subcommand)]
         command: JobCommand,
@@ -264,9 +276,10 @@ pub enum ClientCommand {
         #[command(subcommand)]
         command: TaskManagersCommand,
     },
-    /// Show the health of the cluster with its members, TaskManagers and jobs; exit code 9 if it is degraded or unavailable
+    /// Show the health of the cluster, its JobManagers, TaskManagers and jobs; exit code 9 if it is degraded or unavailable
     Status(Status),
-    /// Check the local JobManager, not the cluster; exit code 0 if it knows a leader
+    /// Check one JobManager, not the cluster: the local one, unless -m follows the command; exit code 0 if it knows a
+    /// leader
     Health {
         /// Check only that the process answers, with or without a leader: for probes that restart it
         #[arg(long)]

@@ -87,7 +87,7 @@ pub fn run(command: ClientCommand, global: &Global, sources: &[u8]) -> Result<Ex
         ClientCommand::Job { command } => asking(global, &config, job::run(command, global, &config)),
         ClientCommand::TaskManagers { command } => asking(global, &config, taskmanagers::run(command, global, &config)),
         ClientCommand::Status(options) => asking(global, &config, status::run(options, global, &config)),
-        ClientCommand::Health { live } => client(&config, health::run(live, &config)),
+        ClientCommand::Health { live } => client(&config, health::run(live, &global.endpoints, &config)),
         ClientCommand::Member { command: MemberCommand::List { output } }
         | ClientCommand::Raft { command: RaftCommand::ListPeers { output } } => {
             client(&config, endpoint::members(output.format, global, &config))

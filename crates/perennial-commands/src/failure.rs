@@ -11,6 +11,8 @@ use perennial_client::{
 use perennial_security::SecurityError;
 use perennial_types::config::Origin;
 
+use crate::{not_an_artifact, output};
+
 /// How a command ended. The numbers are in `--help`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
@@ -62,6 +64,19 @@ impl Failure {
         Self { error: error.into(), hint: None, exit }
     }
 
+    /// An error about a file that the user has named: [`Exit::NotFound`] if the file does not exist, else `exit`.
+    pub fn of_file(exit: Exit, error: impl Into<anyhow::Error>) -> Self {
+        let error = error.into();
+        let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+        let is_missing = causes.any(|cause| cause.kind() == std::io::ErrorKind::NotFound);
+        Self::new(if is_missing { Exit::NotFound } else { exit }, error)
+    }
+
+    /// The same with another exit code.
+    pub fn with_exit(self, exit: Exit) -> Self {
+        Self { exit, ..self }
+    }
+
     /// The same with the next step.
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -84,7 +99,7 @@ impl Failure {
 
     /// Prints the error with all its causes and the next step, and gives the exit code.
     pub fn report(&self) -> Exit {
-        eprintln!("{self}");
+        eprintln!("{}", output::highlight(&self.to_string(), &std::io::stderr()));
         self.exit
     }
 }
@@ -118,7 +133,8 @@ impl From<Unavailable> for Failure {
             Unavailable::Denied { .. } => return Self::new(Exit::Denied, error),
             Unavailable::Store { .. } => "check the leader's log, then try again",
             Unavailable::NoRoom { .. } => {
-                let hint = "free disk space there, or lower its min-free-space; running jobs are not affected";
+                let hint =
+                    "free disk space on that JobManager, or lower its min-free-space; running jobs are not affected";
                 return Self::new(Exit::Refused, error).hint(hint);
             }
         };
@@ -131,7 +147,7 @@ impl From<GetError> for Failure {
         match error {
             GetError::Unavailable(error) => error.into(),
             GetError::NotFound(_) => Self::new(Exit::NotFound, error)
-                .hint("perennial list -a shows the jobs there are, perennial tm list the TaskManagers"),
+                .hint("perennial list -a shows all jobs, perennial tm list the TaskManagers"),
         }
     }
 }
@@ -168,8 +184,8 @@ impl From<DeploymentError> for Failure {
                  deployment abort"
             }
             DeploymentError::CannotRestore { .. } => {
-                "nothing was changed; --from-savepoint restores one that `perennial savepoint list` shows. To give up \
-                 state instead, `allow-non-restored-state: true` in the job file drops that of removed operators, and \
+                "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows. To discard \
+                 state instead, `allow-non-restored-state: true` in the job file drops the state of removed operators, and \
                  `upgrade-mode: stateless` all of it; remove either line afterwards"
             }
             _ => "nothing was changed",
@@ -180,28 +196,31 @@ impl From<DeploymentError> for Failure {
 
 impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Self {
-        let hint = "perennial tls init makes ca.crt, tls.crt and tls.key; security.ssl.dir names their directory";
+        let hint = "perennial tls init creates ca.crt, tls.crt and tls.key; security.ssl.dir names their directory";
         Self::new(Exit::Denied, error).hint(hint)
     }
 }
 
 impl From<AddressError> for Failure {
     fn from(error: AddressError) -> Self {
-        Self::new(Exit::Usage, error).hint("--endpoints takes host:port, several joined by commas")
+        Self::new(Exit::Usage, error).hint("--endpoints takes a comma-separated list of host:port")
     }
 }
 
 impl From<PrepareError> for Failure {
     fn from(error: PrepareError) -> Self {
+        if let PrepareError::File(
+            ArtifactFileError::NotExecutable { path }
+            | ArtifactFileError::NotAProgram { path }
+            | ArtifactFileError::NotAnArtifact { path },
+        ) = &error
+            && let Some(failure) = not_an_artifact::explain(path)
+        {
+            return failure;
+        }
         let hint = match &error {
-            PrepareError::File(ArtifactFileError::Missing { .. }) => "build it first, or correct the path".to_owned(),
-            PrepareError::File(ArtifactFileError::NotExecutable { path })
-                if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) =>
-            {
-                format!(
-                    "run a script with perennial sql -f {}; docs/sql-queries.md says how to deploy one",
-                    path.display()
-                )
+            PrepareError::File(ArtifactFileError::Missing { .. }) => {
+                return Self::new(Exit::NotFound, error).hint("build it first, or correct the path");
             }
             PrepareError::File(ArtifactFileError::NotExecutable { path }) => {
                 format!("if it is a job artifact: chmod +x {}", path.display())
@@ -215,10 +234,10 @@ impl From<PrepareError> for Failure {
                 "a job artifact is a program whose main calls perennial::JobRegistry::run".to_owned()
             }
             PrepareError::Role(RoleError::TimedOut { .. }) => {
-                "a builder only describes the job; give it more time with -D jobmanager.plan-timeout=30s".to_owned()
+                "the job's main function should only build the job graph; allow it more time with -D jobmanager.plan-timeout=30s".to_owned()
             }
             PrepareError::Role(_) => {
-                "the job's own arguments follow --; run the artifact by itself to see more".to_owned()
+                "check the job's arguments, which follow the artifact; run the artifact directly for more details".to_owned()
             }
             PrepareError::Protocol { .. } => {
                 format!("rebuild it with version {} of the library perennial", env!("CARGO_PKG_VERSION"))
@@ -243,12 +262,12 @@ impl From<SubmitError> for Failure {
             }
             SubmitError::Upload { .. } => (Exit::Refused, "wait until the file is written, then run this again"),
             SubmitError::Submit(SubmitJobError::InvalidGraph { .. }) => {
-                (Exit::Refused, "this is a fault of the library or of its version; rebuild the artifact")
+                (Exit::Refused, "the artifact's perennial library is faulty or incompatible; rebuild the artifact")
             }
             SubmitError::Submit(SubmitJobError::CannotRestore { .. }) => (
                 Exit::Refused,
-                "nothing was changed; perennial savepoint inspect PATH shows what is there, perennial savepoint check PATH ARTIFACT \
-                 how the job fits",
+                "nothing was changed; perennial savepoint inspect PATH shows its contents, and perennial savepoint check PATH ARTIFACT \
+                 whether the job can restore it",
             ),
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
                 (Exit::Refused, "nothing was changed; perennial status shows the id of this cluster")
@@ -264,7 +283,7 @@ impl From<CancelJobError> for Failure {
         match error {
             CancelJobError::Unavailable(error) => error.into(),
             CancelJobError::UnknownJob { .. } => {
-                Self::new(Exit::NotFound, error).hint("perennial list -a shows the jobs there are")
+                Self::new(Exit::NotFound, error).hint("perennial list -a shows all jobs")
             }
             CancelJobError::AlreadyEnded { .. } => {
                 Self::new(Exit::Refused, error).hint("there is nothing left to cancel")
@@ -281,7 +300,7 @@ impl From<DisposeSavepointError> for Failure {
                 Self::new(Exit::NotFound, error).hint("name the directory that holds the file _metadata")
             }
             DisposeSavepointError::Refused { .. } => {
-                Self::new(Exit::Refused, error).hint("perennial savepoint inspect PATH shows what is there")
+                Self::new(Exit::Refused, error).hint("perennial savepoint inspect PATH shows its contents")
             }
         }
     }
@@ -291,9 +310,9 @@ impl From<RequestSnapshotError> for Failure {
     fn from(error: RequestSnapshotError) -> Self {
         let (exit, hint) = match error {
             RequestSnapshotError::Unavailable(error) => return error.into(),
-            RequestSnapshotError::UnknownJob { .. } => (Exit::NotFound, "perennial list -a shows the jobs there are"),
+            RequestSnapshotError::UnknownJob { .. } => (Exit::NotFound, "perennial list -a shows all jobs"),
             RequestSnapshotError::AlreadyEnded { .. } => {
-                (Exit::Refused, "only a job that has not ended has state to keep")
+                (Exit::Refused, "savepoints and checkpoints need a running job")
             }
             RequestSnapshotError::NoDirectory { .. } => (
                 Exit::Usage,
@@ -303,7 +322,7 @@ impl From<RequestSnapshotError> for Failure {
             RequestSnapshotError::InvalidDirectory { .. } => {
                 (Exit::Usage, "name a directory that all JobManagers and TaskManagers reach")
             }
-            RequestSnapshotError::TooMany { .. } => (Exit::Refused, "wait until some of them are there"),
+            RequestSnapshotError::TooMany { .. } => (Exit::Refused, "wait until some of them have completed"),
         };
         Self::new(exit, error).hint(hint)
     }
@@ -324,12 +343,6 @@ mod tests {
              hint: build it with --release and strip = true, or raise rest.server.max-content-length"
         );
         assert_eq!(failure.exit, Exit::Refused);
-    }
-
-    #[test]
-    fn a_sql_script_as_artifact_points_to_the_sql_command() {
-        let error = PrepareError::File(ArtifactFileError::NotExecutable { path: "job.SQL".into() });
-        assert!(Failure::from(error).to_string().contains("hint: run a script with perennial sql -f job.SQL"));
     }
 
     #[test]

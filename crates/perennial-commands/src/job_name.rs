@@ -44,13 +44,13 @@ impl JobName {
             [job] => Ok(job.job),
             [] => {
                 let error = anyhow::anyhow!("no job has the name or id `{text}`");
-                Err(Failure::new(Exit::NotFound, error).hint("perennial list -a shows the jobs there are"))
+                Err(Failure::new(Exit::NotFound, error).hint("perennial list -a shows all jobs"))
             }
             several => {
                 let several: Vec<String> =
                     several.iter().map(|job| format!("{} ({}, {})", job.job, job.name, job.status)).collect();
-                let error = anyhow::anyhow!("`{text}` may be {}", several.join(" or "));
-                Err(Failure::new(Exit::Usage, error).hint("name the job by more of its id"))
+                let error = anyhow::anyhow!("`{text}` is ambiguous: it matches {}", several.join(" or "));
+                Err(Failure::new(Exit::Usage, error).hint("use a longer prefix of the job's id"))
             }
         }
     }

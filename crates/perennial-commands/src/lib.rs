@@ -8,6 +8,7 @@ mod command;
 pub mod demo;
 mod failure;
 mod job_name;
+mod not_an_artifact;
 pub mod output;
 pub mod settings;
 mod words;

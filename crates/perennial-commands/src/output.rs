@@ -23,12 +23,45 @@ pub fn show<N: std::fmt::Display>(
     answer: &impl Serialize,
     table: impl FnOnce() -> String,
 ) -> Result<(), Failure> {
-    match format {
-        Format::Table | Format::Wide => line(table()),
-        Format::Json => line(serde_json::to_string_pretty(answer).map_err(anyhow::Error::from)?),
-        Format::Yaml => line(serde_saphyr::to_string(answer).map_err(anyhow::Error::from)?.trim_end()),
-        Format::Name => names.into_iter().try_for_each(line),
-    }
+    text(render(format, names, answer, table)?.as_bytes()).map(drop)
+}
+
+/// What [`show`] prints.
+pub(crate) fn render<N: std::fmt::Display>(
+    format: Format,
+    names: impl IntoIterator<Item = N>,
+    answer: &impl Serialize,
+    table: impl FnOnce() -> String,
+) -> Result<String, Failure> {
+    let text = match format {
+        Format::Table | Format::Wide => table(),
+        Format::Json => serde_json::to_string_pretty(answer).map_err(anyhow::Error::from)?,
+        Format::Yaml => serde_saphyr::to_string(answer).map_err(anyhow::Error::from)?.trim_end().to_owned(),
+        Format::Name => return Ok(names.into_iter().map(|name| format!("{name}\n")).collect()),
+    };
+    Ok(text + "\n")
+}
+
+/// Colours the verdict or `error` before the first colon of a text, if `stream` is a terminal and `NO_COLOR` is not set.
+pub(crate) fn highlight(text: &str, stream: &dyn IsTerminal) -> String {
+    let variable = |name| std::env::var_os(name).unwrap_or_default();
+    let has_colour = stream.is_terminal() && variable("NO_COLOR").is_empty() && variable("TERM") != "dumb";
+    if has_colour { coloured(text) } else { text.to_owned() }
+}
+
+fn coloured(text: &str) -> String {
+    let (label, colour, rest) = match text.split_once(':') {
+        Some((label @ ("healthy" | "alive"), rest)) => (label, 32, rest),
+        Some((label @ "degraded", rest)) => (label, 33, rest),
+        Some((label @ ("unavailable" | "error"), rest)) => (label, 31, rest),
+        _ => return text.to_owned(),
+    };
+    format!("\x1b[1;{colour}m{label}:\x1b[0m{rest}")
+}
+
+/// A count with its noun, whose plural ends in `s`: `1 file`, `2 files`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Prints text of a process as it is. `false` when nobody reads it any more.
@@ -97,17 +130,27 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A time as Flink's command line writes it, `30.11.2020 16:02:29`, in UTC.
+/// A time in UTC, such as `2020-11-30 16:02:29`.
 pub fn date(ms: u64) -> String {
-    let (second, days) = (ms / 1000 % 86_400, ms / 86_400_000);
-    let (year, month, day) = civil(days as i64);
-    format!("{day:02}.{month:02}.{year} {:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
+    let (year, month, day) = civil((ms / 86_400_000) as i64);
+    format!("{year}-{month:02}-{day:02} {}", time_of_day(ms))
+}
+
+/// The same as Flink's command line writes it, `30.11.2020 16:02:29`. Only for output that scripts parse.
+pub fn flink_date(ms: u64) -> String {
+    let (year, month, day) = civil((ms / 86_400_000) as i64);
+    format!("{day:02}.{month:02}.{year} {}", time_of_day(ms))
+}
+
+fn time_of_day(ms: u64) -> String {
+    let second = ms / 1000 % 86_400;
+    format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
 }
 
 /// A number of bytes with one decimal, such as `1.5 MiB`.
 pub fn size(bytes: u64) -> String {
     let unit = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, unit)| bytes >= *unit);
-    unit.map_or_else(|| format!("{bytes} bytes"), |(name, unit)| format!("{:.1} {name}", bytes as f64 / unit as f64))
+    unit.map_or_else(|| counted(bytes, "byte"), |(name, unit)| format!("{:.1} {name}", bytes as f64 / unit as f64))
 }
 
 /// A count with separated thousands: `1,234,567`.
@@ -130,10 +173,10 @@ mod tests {
     #[test]
     fn dates_are_those_of_the_calendar() {
         for (ms, expect) in [
-            (0, "01.01.1970 00:00:00"),
-            (951_782_400_000, "29.02.2000 00:00:00"),
-            (1_606_752_149_999, "30.11.2020 16:02:29"),
-            (4_107_542_400_000, "01.03.2100 00:00:00"),
+            (0, "1970-01-01 00:00:00"),
+            (951_782_400_000, "2000-02-29 00:00:00"),
+            (1_606_752_149_999, "2020-11-30 16:02:29"),
+            (4_107_542_400_000, "2100-03-01 00:00:00"),
         ] {
             assert_eq!(date(ms), expect);
         }
@@ -161,5 +204,12 @@ mod tests {
     #[test]
     fn thousands_are_separated() {
         assert_eq!([0, 999, 1000, 1_234_567].map(thousands), ["0", "999", "1,000", "1,234,567"]);
+    }
+
+    #[test]
+    fn verdicts_and_errors_are_coloured_only_on_a_terminal() {
+        assert_eq!(coloured("degraded: a: b"), "\x1b[1;33mdegraded:\x1b[0m a: b");
+        assert_eq!(coloured("stale: a"), "stale: a");
+        assert_eq!(highlight("error: a", &tempfile::tempfile().unwrap()), "error: a");
     }
 }

@@ -43,7 +43,7 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     for path in defaults.into_iter().chain(file(global)) {
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("cannot read configuration file {}", path.display()))
-            .map_err(|error| Failure::from(error).hint("name another with --config FILE"))?;
+            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("name another with --config FILE"))?;
         loader.file(&path.display().to_string(), &text);
         let masters = path.with_file_name("masters");
         if let Ok(hosts) = std::fs::read_to_string(&masters) {
@@ -107,7 +107,7 @@ pub fn log(role: &str, config: &Configuration) -> Result<(), Failure> {
     done.map_err(|error| Failure::new(Exit::Usage, error))?;
     for (dir, error) in unwritable {
         // A system that can only be read is no reason not to run.
-        info!(dir = %dir.display(), %error, "no log files there (env.log.dir)");
+        info!(dir = %dir.display(), %error, "cannot write log files to this directory (env.log.dir)");
     }
     Ok(())
 }
@@ -157,7 +157,7 @@ pub fn identify_server(config: &Configuration, usages: &[Usage]) -> Result<(), F
 /// A token that nobody has had before.
 pub(crate) fn new_token() -> Result<String, Failure> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("the system gives no random bytes: {error}"))?;
+    getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("cannot generate random bytes: {error}"))?;
     Ok(bytes.iter().fold("prn_".to_owned(), |token, byte| token + &format!("{byte:02x}")))
 }
 
@@ -172,12 +172,12 @@ fn token(config: &Configuration) -> Result<Option<Bearer>, Failure> {
         (Ok(text), _) if !text.trim().is_empty() => (text, TOKEN_VARIABLE.to_owned()),
         (_, Some(file)) => {
             let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read the token in {file}"));
-            (text.map_err(|error| Failure::from(error).hint("client.token-file names it"))?, file)
+            (text.map_err(|error| Failure::from(error).hint("check client.token-file"))?, file)
         }
         _ => return Ok(None),
     };
     let bearer = Bearer::new(text.lines().next().unwrap_or_default().trim());
-    let wrong = || Failure::new(Exit::Usage, anyhow::anyhow!("{from} holds no token"));
+    let wrong = || Failure::new(Exit::Usage, anyhow::anyhow!("{from} does not contain a valid token"));
     bearer.map(Some).ok_or_else(wrong)
 }
 

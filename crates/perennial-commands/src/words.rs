@@ -71,6 +71,53 @@ pub(crate) fn with_ours(arguments: Vec<OsString>, mut parser: Command) -> Vec<Os
     known
 }
 
+/// Turns `help COMMAND` into `COMMAND --help`. clap's own `help` command would shadow a job of that name, as in `savepoint help`.
+pub(crate) fn with_help_flag(mut words: Vec<OsString>, parser: &Command) -> Vec<OsString> {
+    let Some(at) = words.iter().position(|word| word == "help") else { return words };
+    let before = || words.iter().take(at);
+    let command = before().fold(parser, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let is_value = before().next_back().is_some_and(|word| word.to_string_lossy().starts_with('-'));
+    if command.is_subcommand_required_set() && !is_value {
+        words.remove(at);
+        words.push("--help".into());
+    }
+    words
+}
+
+/// Leaves `-o` and `--output` after the artifact of `run` to the job: many jobs take `--output` as their first argument.
+pub(crate) fn with_job_output(mut words: Vec<OsString>, parser: &Command) -> Vec<OsString> {
+    let Some(run) = parser.find_subcommand("run") else { return words };
+    let (mut positionals, mut is_value) = (0, false);
+    for (at, word) in words.iter().enumerate() {
+        let word = word.to_string_lossy();
+        if std::mem::take(&mut is_value) {
+            continue;
+        }
+        if !word.starts_with('-') {
+            // The command, then the artifact.
+            positionals += 1;
+            if (positionals == 1 && word != "run") || positionals > 2 {
+                break;
+            }
+            continue;
+        }
+        let name = if word.starts_with("--") { word.split('=').next() } else { word.get(..2) };
+        let options = || parser.get_arguments().chain(run.get_arguments());
+        // After the artifact, clap takes a word such as `-p4` for the first argument of the job.
+        let is_short = |letter| options().any(|option| option.get_short() == Some(letter));
+        if positionals == 2 && !word.starts_with("--") && !word.chars().skip(1).all(is_short) {
+            break;
+        }
+        let Some(option) = options().find(|option| name.is_some_and(|name| is_named(option, name))) else { break };
+        if positionals == 2 && option.get_id() == "format" {
+            words.insert(at, "--".into());
+            break;
+        }
+        is_value = takes_value(option) && name == Some(&*word);
+    }
+    words
+}
+
 /// What a word may name with one dash: `-detached`, but neither `-d` nor `--detached`.
 fn long_name(word: &str) -> Option<&str> {
     word.strip_prefix('-').filter(|name| name.len() > 1 && !name.starts_with('-'))

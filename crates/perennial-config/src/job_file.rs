@@ -17,8 +17,10 @@ use crate::{LoadError, Loader, translated};
 pub struct JobFile {
     /// Identifies the deployment in the cluster.
     pub name: String,
-    /// Path or URL of the executable.
+    /// Path or URL of the executable. Empty if `sql` is set.
     pub artifact: String,
+    /// Path or URL of a SQL script, in place of `artifact`, `entry` and `args`.
+    pub sql: Option<String>,
     /// Which job of the artifact.
     pub entry: Option<String>,
     /// Arguments of the job.
@@ -52,6 +54,7 @@ pub struct JobFile {
 pub enum Field {
     Name,
     Artifact,
+    Sql,
     Entry,
     Args,
     Files,
@@ -65,9 +68,10 @@ pub enum Field {
 }
 
 /// Our name of each field, then its aliases from Flink's Kubernetes operator.
-const FIELDS: [(Field, &[&str]); 12] = [
+const FIELDS: [(Field, &[&str]); 13] = [
     (Field::Name, &["name"]),
     (Field::Artifact, &["artifact", "jarURI"]),
+    (Field::Sql, &["sql"]),
     (Field::Entry, &["entry", "entryClass"]),
     (Field::Args, &["arguments", "args"]),
     (Field::Files, &["files"]),
@@ -99,8 +103,10 @@ enum Mistake {
     Duplicate { origin: Origin, key: String, first: u32 },
     #[error("{origin}: bad value for `{key}`: expected {expected}")]
     Value { origin: Origin, key: String, expected: &'static str },
-    #[error("{origin}: `{key}` is missing; add a line such as `{key}: {example}`")]
+    #[error("{origin}: `{key}` is missing; add a line such as {example}")]
     Missing { origin: Origin, key: &'static str, example: &'static str },
+    #[error("{origin}: `{key}` cannot be combined with `sql`; remove one of the two")]
+    WithSql { origin: Origin, key: &'static str },
 }
 
 /// All mistakes in a job file, one per line.
@@ -126,19 +132,27 @@ impl JobFile {
         let mut parser = Parser { text, file, mistakes: Vec::new() };
         parser.fields(root);
         let Parser { file, mut mistakes, .. } = parser;
-        for (field, key, example) in
-            [(Field::Name, "name", "orders"), (Field::Artifact, "artifact", "target/release/orders")]
-        {
-            if !file.lines.contains_key(&field) {
+        let is_sql = file.lines.contains_key(&Field::Sql);
+        for (field, key) in [(Field::Artifact, "artifact"), (Field::Entry, "entry"), (Field::Args, "arguments")] {
+            if is_sql && file.lines.contains_key(&field) {
+                mistakes.push(Mistake::WithSql { origin: file.origin(field), key });
+            }
+        }
+        for (field, key, example) in [
+            (Field::Name, "name", "`name: orders`"),
+            (Field::Artifact, "artifact", "`artifact: target/release/orders` or `sql: orders.sql`"),
+        ] {
+            if !(file.lines.contains_key(&field) || (is_sql && field == Field::Artifact)) {
                 mistakes.push(Mistake::Missing { origin: file.at(1), key, example });
             }
         }
         if mistakes.is_empty() { Ok(file) } else { Err(JobFileError { mistakes }) }
     }
 
-    /// The line of a field, or that of the artifact if the field is not set.
+    /// The line of a field, or that of the artifact or script if the field is not set.
     pub fn origin(&self, field: Field) -> Origin {
-        self.at(self.lines.get(&field).or(self.lines.get(&Field::Artifact)).copied().unwrap_or(1))
+        let line = [field, Field::Artifact, Field::Sql].iter().find_map(|field| self.lines.get(field));
+        self.at(line.copied().unwrap_or(1))
     }
 
     fn at(&self, line: u32) -> Origin {
@@ -223,6 +237,7 @@ impl Parser<'_> {
                 self.file.name = self.scalar(node).filter(|name| is_valid_name(name)).ok_or(expected)?;
             }
             Field::Artifact => self.file.artifact = self.non_empty(node).ok_or(Expected("a path or URL"))?,
+            Field::Sql => self.file.sql = Some(self.non_empty(node).ok_or(Expected("the path or URL of a script"))?),
             // Templates leave optional fields empty.
             _ if matches!(node.value, Node::Null) => {}
             Field::Entry => self.file.entry = Some(self.non_empty(node).ok_or(Expected("the name of a job"))?),

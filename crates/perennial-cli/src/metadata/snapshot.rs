@@ -42,7 +42,7 @@ async fn save(file: &Path, global: &Global, config: &Configuration) -> Result<()
             out.write_all(&chunk)?;
         }
         if received != size {
-            return Err(std::io::Error::other(format!("{received} of its {size} bytes came")));
+            return Err(std::io::Error::other(format!("received only {received} of {size} bytes")));
         }
         out.sync_all()
     };
@@ -160,7 +160,7 @@ async fn restore(
         start += &format!(" -D jobmanager.raft.peers={peers}");
     }
     output::line(format_args!(
-        "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nbytes of artifacts are not restored: copy the \
+        "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nartifact files are not restored: copy the \
          directory artifacts of an old data directory to {}\ncheckpoint files and savepoints are not restored either: \
          perennial backup restore does that, from a backup{}\nstart it: {start}",
         restored.snapshot.index,

@@ -45,7 +45,7 @@ async fn serve(request: Request) -> Response {
     });
     let (files, path) = match found.await {
         Ok(found) => found,
-        Err(_) => return (StatusCode::NOT_FOUND, "no checkpoints are there").into_response(),
+        Err(_) => return (StatusCode::NOT_FOUND, "no checkpoints found").into_response(),
     };
     let query = request.uri().query().unwrap_or_default().to_owned();
     let done = match *request.method() {

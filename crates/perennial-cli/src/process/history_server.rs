@@ -36,7 +36,8 @@ impl Archives {
         };
         let directories: Vec<_> = names.into_iter().map(open).collect::<Result<_, Failure>>()?;
         if directories.is_empty() {
-            let nothing = anyhow::anyhow!("there is nothing to show: historyserver.archive.fs.dir is not set");
+            let nothing =
+                anyhow::anyhow!("no archive directory is configured: historyserver.archive.fs.dir is not set");
             let hint = "name the directory that the JobManagers have as jobmanager.archive.fs.dir: perennial history-server \
                         -D historyserver.archive.fs.dir=/archives";
             return Err(Failure::new(Exit::Usage, nothing).hint(hint));
@@ -120,7 +121,7 @@ async fn bind(config: &Configuration) -> Result<TcpListener, Failure> {
     TcpListener::bind(&address).await.map_err(|error| {
         let what = format!("cannot listen on {address} (historyserver.web.address, historyserver.web.port)");
         Failure::new(Exit::Failed, anyhow::Error::from(error).context(what))
-            .hint("choose another port with -D historyserver.web.port=N; 0 takes a free one")
+            .hint("choose another port with -D historyserver.web.port=N; 0 picks a free port")
     })
 }
 
@@ -134,7 +135,7 @@ async fn refresh(archives: &Arc<Archives>, history: &Arc<History>) {
         for (job, read) in history.set_jobs(archives.jobs().into_iter()) {
             match read {
                 Ok(()) => info!(%job, "found an archive"),
-                Err(error) => warn!(%job, error, "an archive is not shown"),
+                Err(error) => warn!(%job, error, "skipping an unreadable archive"),
             }
         }
     });

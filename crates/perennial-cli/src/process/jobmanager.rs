@@ -45,7 +45,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let archives = archives.transpose().context("jobmanager.archive.fs.dir");
     let archives = archives.map_err(|error| Failure::new(Exit::Usage, error))?;
     for problem in settings::unserved_places(config) {
-        warn!(problem, "jobs that need this place are refused");
+        warn!(problem, "jobs that need this storage location are rejected");
     }
     tokio::select! {
         restored = backup::restore_at_startup(config) => restored.map_err(anyhow::Error::from)?,
@@ -67,7 +67,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     };
     let jobmanager = started.map_err(|error| {
         let hint = match &error {
-            StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 takes a free one",
+            StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 picks a free port",
             StartError::Config(_) => "jobmanager.raft.peers lists all members as name=host:port, jobmanager.resource-id says which one this is",
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => "is jobmanager.data-dir mounted? Each JobManager needs a jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
@@ -111,7 +111,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         Some(tokens) => {
             if transport::members().is_none() {
                 warn!(
-                    "tokens are asked for at the REST port only: without TLS between processes the RPC port takes whoever reaches it"
+                    "only the REST port requires tokens: without TLS between processes, the RPC port accepts any connection"
                 );
             }
             perennial_web::guard(routes, tokens.with_own(transport::token()))

@@ -37,12 +37,12 @@ pub(crate) async fn bind(config: &Configuration) -> Result<TcpListener, Failure>
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!(
-                    "stop what listens there, or choose another port with -D rest.port={}; 0 takes a free one",
+                    "stop the process that uses the port, or choose another port with -D rest.port={}; 0 picks a free port",
                     port.wrapping_add(1).max(1024)
                 )
             }
             io::ErrorKind::PermissionDenied => {
-                "ports below 1024 need a privilege; choose one above with -D rest.port=8081".to_owned()
+                "ports below 1024 require privileges; choose a higher one with -D rest.port=8081".to_owned()
             }
             _ => "rest.bind-address has to be an address of this machine, such as 127.0.0.1 or 0.0.0.0".to_owned(),
         };

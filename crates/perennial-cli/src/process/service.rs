@@ -42,8 +42,8 @@ impl Service {
             Some(abstract_name) => SocketAddr::from_abstract_name(abstract_name),
             None => SocketAddr::from_pathname(name),
         };
-        let manager = manager.with_context(|| format!("NOTIFY_SOCKET={} is no socket", name.display()))?;
-        let own = UnixDatagram::unbound().context("cannot tell the service manager anything")?;
+        let manager = manager.with_context(|| format!("NOTIFY_SOCKET={} is not a socket", name.display()))?;
+        let own = UnixDatagram::unbound().context("cannot notify the service manager")?;
         own.set_nonblocking(true)?;
         let socket = Arc::new(Socket { own, manager });
         let watchdog =
@@ -72,7 +72,7 @@ impl Socket {
     /// A manager that does not listen is no reason to stop.
     fn tell(&self, state: &str) {
         if let Err(error) = self.own.send_to_addr(state.as_bytes(), &self.manager) {
-            warn!(%error, state, "the service manager was not told");
+            warn!(%error, state, "cannot notify the service manager");
         }
     }
 }

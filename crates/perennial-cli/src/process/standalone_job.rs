@@ -130,13 +130,17 @@ impl Application {
     /// Plans and submits it. What is made for that is in `directory`.
     async fn submit(&self, client: &Client, job: JobId, directory: &Path) -> Result<(), Failure> {
         let artifact = self.jars.artifact(directory, &self.config).await?;
-        let prepared = Prepared::new(&artifact, self.request.clone(), self.plan_timeout).await?;
+        let prepared = Prepared::new(&artifact, self.request.clone(), self.plan_timeout).await;
+        // The exit code of an application that cannot be planned is documented as 1, also if its artifact is missing.
+        let prepared = prepared.map_err(|error| Failure::from(error).with_exit(Exit::Failed))?;
         // Whoever submits it says the same request, so there is one job whatever happens to answers and leaders.
         match client.submit_as(&prepared, RequestId::from_bytes(*job.as_bytes()), Some(job), self.restore.clone()).await
         {
             Ok(_) => info!(%job, artifact = %artifact.display(), "the application's job is submitted"),
             Err(SubmitError::Submit(SubmitJobError::Duplicate { .. })) => {}
-            Err(SubmitError::Unavailable(error)) => warn!(%job, %error, "not submitted yet"),
+            Err(SubmitError::Unavailable(error)) => {
+                warn!(%job, %error, "cannot submit the application's job yet, retrying")
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(())

@@ -27,7 +27,7 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let service = Service::of_this_process()?;
     let taskmanager = TaskManager::start(config).await.map_err(|error| {
         Failure::new(Exit::Failed, error)
-            .hint("process.working-dir names the directory, taskmanager.resource-id what is below it")
+            .hint("the working directory is process.working-dir, with a subdirectory for taskmanager.resource-id")
     })?;
     let (tasks, metrics) = (TaskGroup::new(), taskmanager.metrics());
     reporter::start(config, &tasks, move || {
@@ -47,11 +47,11 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
         }
     };
     let (name, fatal) = {
-        let slots = config.get(&options::TASKMANAGER_SLOTS);
+        let slots = output::counted(config.get(&options::TASKMANAGER_SLOTS).get().into(), "slot");
         let told = async {
             if let Some((_, epoch)) = registered.await {
                 output::line(format_args!(
-                    "TaskManager {} ready: {slots} slots, registered at the leader (epoch {epoch})",
+                    "TaskManager {} ready: {slots}, registered at the leader (epoch {epoch})",
                     taskmanager.id()
                 ))?;
             }
@@ -70,6 +70,6 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     match fatal {
         None => Ok(Exit::Done),
         Some(fatal) => Err(Failure::new(Exit::Unavailable, fatal)
-            .hint("taskmanager.jobmanagers (or jobmanager.raft.peers) names the JobManagers to dial")),
+            .hint("taskmanager.jobmanagers (or jobmanager.raft.peers) must list the JobManagers' RPC addresses")),
     }
 }

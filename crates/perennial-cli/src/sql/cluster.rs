@@ -3,7 +3,8 @@
 use perennial_client::{Ask, query};
 use perennial_commands::args::{Format, Global, Restore};
 use perennial_commands::{Exit, Failure, output, restore_settings, settings, sql};
-use perennial_sql::Error;
+use perennial_sql::{Error, warnings};
+use perennial_sql_planner::physical::{Operator, Source};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::{Job, Session};
 use perennial_types::config::{Origin, options};
@@ -35,6 +36,15 @@ impl<'a> Cluster<'a> {
     fn request(&self, job: &Job) -> Result<PlanRequest, Failure> {
         perennial_sql::job::request(sql::JOB, job, sql::job_options(self.global, &self.config))
             .map_err(|error| Failure::new(Exit::Failed, Error::rendered(self.session, &error)))
+    }
+
+    pub(super) fn warn(&self, job: &Job) {
+        let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
+            Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
+            _ => None,
+        });
+        let parallelism = own.fold(self.config.get(&options::PARALLELISM_DEFAULT).get(), u32::max);
+        sql::warn(warnings(&job.plan), parallelism, &self.config);
     }
 
     pub(super) fn restore(&self) -> Result<Option<RestoreSettings>, Failure> {
@@ -69,9 +79,10 @@ impl<'a> Cluster<'a> {
     pub(super) async fn show_jobs(&self) -> Result<Exit, Failure> {
         let mut jobs = settings::client(self.global, &self.config)?.ask(query::Jobs).await?;
         jobs.sort_by_key(|job| job.start_ms);
+        let date = if self.format == Format::Json { output::flink_date } else { output::date };
         let rows = jobs
             .into_iter()
-            .map(|job| [job.job.to_string(), job.name, job.status.to_string(), output::date(job.start_ms) + " UTC"]);
+            .map(|job| [job.job.to_string(), job.name, job.status.to_string(), date(job.start_ms) + " UTC"]);
         print_rows(Rows::new(["job id", "job name", "status", "start time"], rows), self.format)?;
         Ok(Exit::Done)
     }

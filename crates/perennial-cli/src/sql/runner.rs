@@ -7,7 +7,7 @@ use anyhow::Context;
 use perennial_commands::args::{Format, Global, Sql};
 use perennial_commands::{Exit, Failure, StopSignals, output};
 use perennial_sql::print::{Printer, Style};
-use perennial_sql::{Error, describe_connector, execute, is_bounded, run_local, warnings};
+use perennial_sql::{Error, describe_connector, execute, is_bounded, run_local};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
 use perennial_sql_planner::{Action, Job, Session, SqlError};
@@ -27,7 +27,7 @@ pub(super) enum Flow {
 }
 
 pub(super) struct Runner<'a> {
-    session: Session,
+    pub(super) session: Session,
     arguments: &'a Sql,
     global: &'a Global,
     config: &'a Configuration,
@@ -97,7 +97,7 @@ impl<'a> Runner<'a> {
         let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
         let signals = &mut self.signals;
         if let Action::Insert(job) | Action::Explain(job) = &action {
-            warnings(&job.plan).iter().for_each(|warning| eprintln!("warning: {warning}"));
+            cluster.warn(job);
         }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
@@ -202,7 +202,7 @@ async fn interruptible(
         // Some requests listen for signals too. One that is not consumed here would interrupt the next statement.
         biased;
         flow = next_signal(signals) => {
-            eprintln!("interrupted; the cluster continues with what it has accepted, and SHOW JOBS lists its jobs");
+            eprintln!("interrupted; statements that the cluster has accepted keep running, and SHOW JOBS lists its jobs");
             Ok(flow)
         }
         exit = request => exit.map(|exit| if exit == Exit::Done { Flow::Continue } else { Flow::Exit(exit) }),

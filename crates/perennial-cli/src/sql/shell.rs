@@ -7,8 +7,9 @@ use perennial_commands::{Exit, Failure};
 use perennial_sql_planner::{script, secrets};
 use rustyline::error::ReadlineError;
 use rustyline::history::{FileHistory, History};
-use rustyline::{Config, DefaultEditor};
+use rustyline::{CompletionType, Config, Editor};
 
+use super::completion::Completion;
 use super::runner::{Flow, Runner, next_signal};
 
 /// In the user's home directory.
@@ -18,16 +19,17 @@ const HISTORY_ENTRIES: usize = 1000;
 
 struct Prompt {
     /// Its history has statements as they were typed, so that they can be corrected.
-    editor: DefaultEditor,
+    editor: Editor<Completion, FileHistory>,
     /// The history without passwords.
     saved: FileHistory,
     path: Option<PathBuf>,
 }
 
 pub(super) async fn run(runner: &mut Runner<'_>) -> Result<Exit, Failure> {
-    eprintln!("Statements end with a semicolon. HELP; lists them, Ctrl-C stops a query, Ctrl-D quits.");
+    eprintln!("Statements end with a semicolon. HELP; lists them, Tab completes, Ctrl-C stops a query, Ctrl-D quits.");
     let mut prompt = Prompt::new().context("cannot use the terminal")?;
     loop {
+        prompt.editor.set_helper(Some(Completion { tables: runner.session.tables(), earlier: String::new() }));
         let reading = perennial_base::spawn_blocking(move || (prompt.read(), prompt));
         let terminated = async { while next_signal(&mut runner.signals).await == Flow::Interrupted {} };
         let input;
@@ -50,9 +52,9 @@ pub(super) async fn run(runner: &mut Runner<'_>) -> Result<Exit, Failure> {
 
 impl Prompt {
     fn new() -> rustyline::Result<Self> {
-        let config = Config::builder().max_history_size(HISTORY_ENTRIES)?.build();
+        let config = Config::builder().max_history_size(HISTORY_ENTRIES)?.completion_type(CompletionType::List).build();
         let saved = FileHistory::with_config(&config);
-        let mut editor = DefaultEditor::with_config(config)?;
+        let mut editor = Editor::with_config(config)?;
         let path = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
         if let Some(path) = &path {
             // The first session finds none.
@@ -68,6 +70,9 @@ impl Prompt {
             return Ok(statement);
         }
         while !script::is_complete(&text) && text.len() <= script::BYTES_MAX {
+            if let Some(completion) = self.editor.helper_mut() {
+                completion.earlier.clone_from(&text);
+            }
             text = text + "\n" + &self.editor.readline("  -> ")?;
         }
         self.editor.add_history_entry(&text)?;

@@ -16,7 +16,7 @@ pub enum BackupCommand {
         /// Backup directory on this machine, or s3://bucket/path
         #[arg(value_name = "DIR")]
         directory: String,
-        /// Number of backups to retain. By default as many as the last backup retained, at first 3
+        /// Number of backups to retain. By default, the same as for the previous backup, or 3
         #[arg(long, value_name = "N")]
         keep: Option<NonZeroU32>,
     },

@@ -194,7 +194,7 @@ pub enum DebugCommand {
 pub enum EndpointCommand {
     /// Show the status of each endpoint; exit code 9 if one is unreachable
     Status {
-        /// Ask every member of the group, at its RPC port, instead of the endpoints
+        /// Show every member of the group instead of the endpoints. The leader reports on members that this machine cannot reach
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]

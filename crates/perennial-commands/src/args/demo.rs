@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 pub struct Demo {
     #[command(subcommand)]
     pub command: Option<DemoCommand>,
-    /// End after the leader was killed once; exit code 0 if no task noticed and every result is right
+    /// Exit after killing the leader once; exit code 0 if no task was affected and all results are correct
     #[arg(long)]
     pub once: bool,
     /// Number of JobManagers to start
@@ -21,7 +21,7 @@ pub struct Demo {
     /// Count the words in this file instead, without killing the leader
     #[arg(long, value_name = "FILE")]
     pub input: Option<PathBuf>,
-    /// Directory for everything that the processes write; it stays afterwards
+    /// Keep the logs and data of the processes in this directory
     #[arg(long, global = true, value_name = "DIR")]
     pub keep: Option<PathBuf>,
 }

@@ -9,9 +9,12 @@ use super::Output;
 /// Options of `deploy`.
 #[derive(Debug, Args)]
 pub struct Deploy {
-    /// YAML file with the job's name, artifact, arguments, parallelism and options
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    /// YAML file with the job's name, artifact or SQL script, arguments, parallelism and options
+    #[arg(value_name = "FILE", required_unless_present = "file_flag")]
+    pub file: Option<PathBuf>,
+    /// The same as FILE, as in `kubectl apply -f`
+    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+    pub file_flag: Option<PathBuf>,
     #[command(flatten)]
     pub change: Change,
 }
@@ -19,7 +22,7 @@ pub struct Deploy {
 /// Options of the commands that create a revision.
 #[derive(Debug, Args)]
 pub struct Change {
-    /// Start from this savepoint or checkpoint instead of the latest state, which is restored if the job fails
+    /// Start from this savepoint or checkpoint instead of the latest state. If the job fails, the latest state is restored
     #[arg(long, value_name = "PATH")]
     pub from_savepoint: Option<String>,
     /// Return when the change is accepted, without waiting for its outcome

@@ -12,6 +12,8 @@ use crate::job_name::JobName;
 /// Commands about one job.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
+    /// List jobs, as `list` does
+    List(List),
     /// Show a job with its vertices; with `-o wide`, also every subtask
     Get {
         /// Job name, id or unique id prefix
@@ -67,6 +69,8 @@ pub struct Run {
     #[command(flatten)]
     pub restore: Restore,
     #[command(flatten)]
+    pub output: Output,
+    #[command(flatten)]
     pub choice: JobChoice,
 }
 
@@ -79,7 +83,7 @@ pub struct JobChoice {
     /// Parallelism of operators that do not set their own
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub parallelism: Option<u32>,
-    /// Files that the job finds by name on every machine: paths, or addresses with http://, https:// or s3://
+    /// Files to distribute with the job, which opens them by name: paths, or URLs with http://, https:// or s3://
     #[arg(long, value_delimiter = ',', value_name = "FILE")]
     pub files: Vec<String>,
     /// Executable of the job
@@ -114,7 +118,7 @@ pub struct StandaloneJob {
     /// Id of the job. By default, a stable id derived from the cluster id
     #[arg(long, visible_alias = "jobid", value_name = "ID")]
     pub job_id: Option<JobId>,
-    /// Executable of the job, then files that the job finds by name on every machine: paths, or addresses with http://,
+    /// Executable of the job, then files to distribute with it: paths, or URLs with http://,
     /// https:// or s3://. By default, the files in /opt/perennial/usrlib or /opt/flink/usrlib
     #[arg(long, value_delimiter = ',', value_name = "FILE")]
     pub jars: Vec<String>,
@@ -164,10 +168,12 @@ pub struct Cancel {
     /// Job name, id or unique id prefix
     #[arg(value_name = "JOB", required_unless_present = "with_savepoint")]
     pub job: Option<JobName>,
-    /// Take a savepoint first, below this directory or execution.checkpointing.savepoint-dir. The job may write more
-    /// before it is cancelled; after `stop` it does not
+    /// Take a savepoint first, in this directory or execution.checkpointing.savepoint-dir. Unlike with `stop`, the job
+    /// may write more output after the savepoint
     #[arg(short = 's', long = "withSavepoint", value_name = "DIR", num_args = 0..=1)]
     pub with_savepoint: Option<Option<String>>,
+    #[command(flatten)]
+    pub output: Output,
 }
 
 /// Options of `rescale`.
@@ -176,7 +182,7 @@ pub struct Rescale {
     /// Job name, id or unique id prefix
     #[arg(value_name = "JOB")]
     pub job: JobName,
-    /// Number of subtasks of every vertex; a vertex that can only have one keeps it
+    /// New parallelism of every vertex, except non-parallel ones
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub parallelism: u32,
     /// Return without waiting until the job runs at the new parallelism

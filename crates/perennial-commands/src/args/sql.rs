@@ -12,7 +12,10 @@ use super::{Format, Restore};
 #[command(name = "sql")]
 #[non_exhaustive]
 pub struct Sql {
-    /// Script to run up to its first error; `-` is standard input
+    /// Script to run up to its first error; `-` is standard input. Without one, a shell starts
+    #[arg(value_name = "SCRIPT", conflicts_with_all = ["file", "execute"])]
+    pub script: Option<PathBuf>,
+    /// The same as SCRIPT, as in Flink's SQL client
     #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Script to run first, such as table definitions. May be repeated

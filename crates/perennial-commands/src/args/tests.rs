@@ -6,7 +6,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 
 #[test]
 fn the_definition_is_sound() {
-    commands().debug_assert();
+    definition().debug_assert();
 }
 
 #[test]
@@ -131,5 +131,120 @@ fn exit_codes_are_in_the_help() {
     assert!(all.render_long_help().to_string().contains("8 the job ended FAILED"));
     for command in all.get_subcommands_mut() {
         assert!(command.render_help().to_string().contains("8 the job ended FAILED"), "{}", command.get_name());
+    }
+}
+
+fn read(line: &str) -> Result<CommandLine, clap::Error> {
+    CommandLine::read(shlex::split(line).unwrap().into_iter().map(OsString::from).collect())
+}
+
+/// Every visible command with its path, such as `backup list`.
+fn all_commands() -> Vec<(String, clap::Command)> {
+    let mut root = definition();
+    root.build();
+    let (mut all, mut pending) = (Vec::new(), vec![(String::new(), root)]);
+    while let Some((parent, command)) = pending.pop() {
+        for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+            let found = (format!("{parent} {}", subcommand.get_name()).trim().to_owned(), subcommand.clone());
+            all.push(found.clone());
+            pending.push(found);
+        }
+    }
+    all
+}
+
+#[test]
+fn the_help_lists_every_command_in_a_group() {
+    let help = read("help").unwrap_err().to_string();
+    for (name, _) in all_commands().iter().filter(|(path, _)| !path.contains(' ')) {
+        assert_eq!(help.matches(&format!("\n  {name}  ")).count(), 1, "{name} in {help}");
+    }
+    assert!(help.lines().all(|line| line.chars().count() <= 110), "{help}");
+    for line in ["help job get", "job help get", "-m h:1 help job get"] {
+        let help = read(line).unwrap_err().to_string();
+        let (own, global) = help.split_once("Global flags:").unwrap();
+        assert!(own.contains("--output") && global.contains("--endpoints"), "{help}");
+        assert!(global.contains("Example:\n  perennial job get "), "{help}");
+    }
+    assert!(read("savepoint help").is_ok(), "a job can have this name");
+}
+
+#[test]
+fn every_command_has_an_example_that_parses() {
+    let all = all_commands();
+    for (path, command) in &all {
+        let lines = examples(command);
+        assert!(!lines.is_empty() || path.starts_with("chaos"), "`{path}` has no example");
+        for line in lines {
+            let line = line.strip_prefix("perennial ").unwrap();
+            assert!(line.starts_with(path), "{path}: {line}");
+            read(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
+    }
+    for (name, _) in examples::EXAMPLES {
+        assert!(all.iter().any(|(path, _)| path == name), "there is no command `{name}`");
+    }
+}
+
+/// `tests/it/command_line.rs` checks that the accepted flags have an effect.
+#[test]
+fn a_command_accepts_exactly_the_global_flags_that_its_help_shows() {
+    for (path, command) in all_commands().iter().filter(|(_, command)| !command.is_subcommand_required_set()) {
+        let Some(example) = examples(command).into_iter().next() else { continue };
+        let rest = example.strip_prefix(&format!("perennial {path}")).unwrap();
+        for (id, flag) in [("endpoints", "--endpoints"), ("config_dir", "--configDir"), ("options", "-D")] {
+            let is_hidden = command.get_arguments().find(|argument| argument.get_id() == id).unwrap().is_hide_set();
+            let rest = rest.replace("--configDir /etc/perennial", "");
+            match read(&format!("{path} {flag} a=b {rest}")) {
+                Ok(_) => assert!(!is_hidden, "{path} ignores {flag}"),
+                Err(error) => {
+                    let is_named = error.to_string().contains(&format!("does not take {flag}"));
+                    assert!(is_hidden && is_named && error.exit_code() == 2, "{path} {flag}: {error}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_wrapper_can_put_global_flags_in_front_unless_they_would_mislead() {
+    for (line, is_accepted) in [
+        ("-m h:1 --config c.yaml version", true),
+        ("-m h:1 config show", true),
+        ("version --config c.yaml", false),
+        ("-m h:1 taskmanager", false),
+        ("taskmanager --jobmanager h:1", false),
+        ("-m h:1 chaos run", false),
+        ("demo --input words.txt failover", false),
+    ] {
+        assert_eq!(read(line).is_ok(), is_accepted, "{line}");
+    }
+    let endpoints = |line| read(line).unwrap().into_cli().unwrap().global.endpoints;
+    assert_eq!((endpoints("health -m h:1").len(), endpoints("-m h:1,h:2 health").len()), (1, 0));
+}
+
+#[test]
+fn output_after_the_artifact_belongs_to_the_job() {
+    for (line, format, args) in [
+        ("run -o json ./job --output /out", Format::Json, "--output /out"),
+        ("-m h:1 run ./job -o json", Format::Table, "-o json"),
+        ("run -d -c run ./job -p 4 -D a=b --output=/out -d", Format::Table, "--output=/out -d"),
+        ("run --output yaml ./job --input x --output y", Format::Yaml, "--input x --output y"),
+        ("run ./job -p4 --output x", Format::Table, "-p4 --output x"),
+        ("run ./job -- -o x", Format::Table, "-o x"),
+    ] {
+        let cli = read(line).unwrap().into_cli().unwrap();
+        let Command::Client(ClientCommand::Run(run)) = cli.command else { panic!("{cli:?}") };
+        assert_eq!((run.output.format, run.choice.args.join(" ").as_str()), (format, args), "{line}");
+    }
+}
+
+#[test]
+fn a_file_is_an_argument_or_a_flag() {
+    for line in ["sql x.sql", "sql -f x.sql", "sql -", "deploy x.yaml", "deploy -f x.yaml"] {
+        assert!(read(line).is_ok(), "{line}");
+    }
+    for line in ["sql x.sql -f y.sql", "sql x.sql -e 'SELECT 1'", "deploy", "deploy x.yaml -f y.yaml"] {
+        assert!(read(line).is_err(), "{line}");
     }
 }

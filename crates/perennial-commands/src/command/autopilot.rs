@@ -54,7 +54,7 @@ fn files(health: &ClusterHealth) -> String {
         reasons.map(|Reason { problem, .. }| problem.trim_start_matches("checkpoints: ")).collect();
     match health.leader {
         None => "unknown".to_owned(),
-        Some(_) if problems.is_empty() => "all copies are there".to_owned(),
+        Some(_) if problems.is_empty() => "fully replicated".to_owned(),
         Some(_) => problems.join(", "),
     }
 }

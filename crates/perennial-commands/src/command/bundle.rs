@@ -57,7 +57,7 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
             }
         };
         let name = status.name_of(status.from);
-        shown.show(&format!("asks {name}"));
+        shown.show(&format!("querying {name}"));
         let client = Client::new(std::slice::from_ref(endpoint), PATIENCE)?;
         for path in OF_JOBMANAGER {
             bundle.ask(&client, path, &name).await.with_context(written)?;
@@ -65,13 +65,13 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
         reached.push((status.from, endpoint.clone()));
     }
     for member in view.members.iter().filter(|member| !reached.iter().any(|(id, _)| *id == member.id)) {
-        bundle.miss(&member.name, "its REST port is not among those reached; --endpoints names it".to_owned());
+        bundle.miss(&member.name, "not reached; add its REST address to --endpoints".to_owned());
     }
     let endpoints: Vec<String> = reached.into_iter().map(|(_, endpoint)| endpoint).collect();
     let client = Client::new(&endpoints, PATIENCE)?;
     let mut told = Vec::new();
     for path in OF_CLUSTER {
-        shown.show(&format!("asks for {path}"));
+        shown.show(&format!("querying {path}"));
         told.push(bundle.ask(&client, path, "").await.with_context(written)?);
     }
     for (list, id, about, parts) in
@@ -80,7 +80,7 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
         let items = told.iter().flatten().filter_map(|answer| answer.get(list)?.as_array()).flatten();
         let ids: Vec<&str> = items.filter_map(|item| item.get(id)?.as_str()).collect();
         for id in ids {
-            shown.show(&format!("asks about {id}"));
+            shown.show(&format!("querying {id}"));
             bundle.ask(&client, &format!("cluster/{about}/{id}"), "").await.with_context(written)?;
             for part in parts {
                 bundle.ask(&client, &format!("{about}/{id}/{part}"), "").await.with_context(written)?;
@@ -89,10 +89,7 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
     }
     drop(shown);
     let contents = bundle.finish().with_context(written)?;
-    output::line(format_args!(
-        "{contents}\n\nwrote {}; secrets among options are masked, logs are as they are",
-        file.display()
-    ))?;
+    output::line(format_args!("{contents}\n\nwrote {}; secret options are masked, but logs are not", file.display()))?;
     Ok(Exit::Done)
 }
 

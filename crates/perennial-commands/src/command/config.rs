@@ -24,7 +24,8 @@ pub(crate) fn run(command: ConfigCommand, config: &Configuration) -> Result<(), 
 
 /// Tells all that is wrong with a file, as the process that is given it would.
 pub(crate) fn check(file: &Path) -> Result<(), Failure> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
+    let text = text.map_err(|error| Failure::of_file(Exit::Failed, error))?;
     let mut loader = Loader::new();
     loader.file(&file.display().to_string(), &text);
     let wrong =
@@ -49,7 +50,7 @@ fn list(pattern: &str, format: Format) -> Result<(), Failure> {
         |option: &&AnyOption| [option.key, option.doc].iter().any(|text| text.to_lowercase().contains(&pattern));
     let found: Vec<&AnyOption> = options::all().filter(matches).collect();
     if found.is_empty() {
-        let error = anyhow::anyhow!("no option has `{pattern}` in its name or meaning");
+        let error = anyhow::anyhow!("no option has `{pattern}` in its name or description");
         return Err(Failure::new(Exit::NotFound, error).hint("perennial config list shows all of them"));
     }
     let answer = found.iter().map(|option| {
@@ -58,7 +59,7 @@ fn list(pattern: &str, format: Format) -> Result<(), Failure> {
     let answer: Vec<Value> = answer.collect();
     output::show(format, found.iter().map(|option| option.key), &answer, || {
         let rows = found.iter().map(|option| [option.key.to_owned(), written(option.default), option.doc.to_owned()]);
-        output::table(["OPTION", "DEFAULT", "MEANING"], rows)
+        output::table(["OPTION", "DEFAULT", "DESCRIPTION"], rows)
     })
 }
 

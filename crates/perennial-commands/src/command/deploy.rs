@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::deployment::{POLL, find};
 use super::run::{bring, connect_during, location, with_upload_progress};
 use super::signals::StopSignals;
+use super::sql;
 use crate::args::{Change, Deploy, Global, Rollback};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -38,14 +39,15 @@ struct Answer {
 }
 
 pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let file = spec::read(&options.file, config)?;
+    let path = options.file.or(options.file_flag).context("no job file was specified")?;
+    let file = spec::read(&path, config)?;
     let client = settings::client(global, config)?;
-    let scratch = tempfile::tempdir().context("no temporary directory")?;
+    let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
     let prepared = connect_during(&client, Box::pin(spec::prepare(&file, scratch.path(), config))).await?;
-    let operators = prepared.plan.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
-    for warning in operators.filter_map(|operator| operator.definition()).flat_map(|definition| definition.warnings) {
-        eprintln!("warning: {warning}");
-    }
+    let vertices = &prepared.plan.graph.vertices;
+    let definitions = vertices.iter().flat_map(|vertex| &vertex.operators).filter_map(|operator| operator.definition());
+    let parallelism = vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(1);
+    sql::warn(definitions.flat_map(|definition| definition.warnings).collect(), parallelism, &file.options);
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
     request.dry_run = options.change.dry_run;
     request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
@@ -65,7 +67,7 @@ pub(super) async fn roll_back(client: &Client, options: Rollback) -> Result<Exit
     request.dry_run = options.change.dry_run;
     let plan = client.roll_back_deployment(request).await.map_err(|error| match error {
         DeploymentError::CannotRestore { .. } => Failure::new(Exit::Refused, error).hint(
-            "nothing was changed; --from-savepoint restores one that `perennial savepoint list` shows, and \
+            "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows, and \
              --allow-non-restored-state drops the state of operators that the version does not have",
         ),
         error => error.into(),

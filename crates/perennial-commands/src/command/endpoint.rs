@@ -1,10 +1,12 @@
 //! `perennial endpoint status`, `perennial member list`, `perennial raft list-peers`: how the members stand.
 
+use perennial_client::query::ReasonKind;
 use perennial_client::{Client, ClusterStatus, MemberSummary};
 use perennial_types::{Configuration, format_duration};
 use serde_json::json;
 
-use super::survey;
+use super::survey::{self, Answer};
+use super::verdict;
 use crate::args::{Format, Global};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -43,18 +45,23 @@ pub(crate) async fn newest(client: &Client) -> Option<ClusterStatus> {
     survey::best(&client.survey().await).cloned()
 }
 
-/// Every endpoint, or with `cluster` every member at its RPC port.
+/// Every endpoint, or with `cluster` every member.
 pub(crate) async fn status(
     cluster: bool,
     format: Format,
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let mut answers = settings::client(global, config)?.survey().await;
+    let client = settings::client(global, config)?;
+    let mut answers = client.survey().await;
     if cluster {
-        let members = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?.members.clone();
-        let addresses: Vec<String> = members.into_iter().map(|member| member.address).collect();
-        answers = Client::survey_of(&addresses).await;
+        let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
+        let at_rpc_ports = survey::ask_unheard(view, &answers).await;
+        answers.extend(at_rpc_ports);
+        let rows = member_rows(&client, &answers, config).await?;
+        let all = rows.iter().all(|row| row.error.is_empty());
+        print(rows, format)?;
+        return Ok(if all { Exit::Done } else { Exit::Degraded });
     }
     let view = survey::best(&answers).cloned();
     let rows = answers.iter().map(|(address, answer)| match answer {
@@ -75,14 +82,32 @@ pub(crate) async fn status(
 
 /// Every member, as the leader sees it or else whoever knows most, with what those that answer say of themselves.
 pub(crate) async fn members(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let answers = settings::client(global, config)?.survey().await;
-    let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
-    let rows = view.members.iter().map(|member| {
-        let said = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).find(|said| said.from == member.id);
-        row(member.name.clone(), member.address.clone(), Some(member), said, Some(view), String::new())
-    });
-    print(rows.collect(), format)?;
+    let client = settings::client(global, config)?;
+    let answers = client.survey().await;
+    print(member_rows(&client, &answers, config).await?, format)?;
     Ok(Exit::Done)
+}
+
+/// A member that has not answered this client may only be behind a proxy or in a container network, so the health verdict decides
+/// whether it is unreachable.
+async fn member_rows<'a>(
+    client: &Client,
+    answers: &'a [Answer],
+    config: &Configuration,
+) -> Result<Vec<Row<'a>>, Failure> {
+    let view = survey::best(answers).ok_or_else(|| survey::nobody(answers))?;
+    let mut reasons = Vec::new();
+    if view.members.iter().any(|member| survey::said(member.id, answers).is_none()) {
+        reasons = verdict::assess_now(client, view, answers, config).await?.reasons;
+    }
+    let rows = view.members.iter().map(|member| {
+        let said = survey::said(member.id, answers);
+        let mut unreachable = reasons.iter().filter(|reason| reason.kind == ReasonKind::MemberUnreachable);
+        let reason = unreachable.find(|reason| said.is_none() && reason.subject == member.name);
+        let error = reason.map(|reason| format!("unreachable: {}", reason.detail)).unwrap_or_default();
+        row(member.name.clone(), member.address.clone(), Some(member), said, Some(view), error)
+    });
+    Ok(rows.collect())
 }
 
 fn row<'a>(

@@ -21,7 +21,7 @@ pub(crate) async fn run(
     };
     output::show(format, entries.iter().map(|entry| entry.root.kind.as_str()), &entries, || {
         match entries.as_slice() {
-            [] => format!("Nothing has failed of job {job}."),
+            [] => format!("Job {job} has had no failures."),
             entries => lines(entries).join("\n"),
         }
     })?;
@@ -35,7 +35,7 @@ fn lines(entries: &[ExceptionEntry]) -> Vec<String> {
         lines.push(format!("{} {}", output::date(entry.root.at_ms), headline(&entry.root)));
         lines.extend(entry.root.text.lines().map(|line| format!("    {line}")));
         for more in &entry.concurrent {
-            lines.push(format!("    with it: {}", headline(more)));
+            lines.push(format!("    concurrent: {}", headline(more)));
             if more.text != entry.root.text {
                 lines.extend(more.text.lines().map(|line| format!("        {line}")));
             }
@@ -77,13 +77,13 @@ mod tests {
         assert_eq!(
             lines(&[ExceptionEntry::new(1, whole), entry]),
             [
-                "30.11.2020 16:02:29 JobFailed: the job",
+                "2020-11-30 16:02:29 JobFailed: the job",
                 "    no slots",
-                "30.11.2020 16:02:29 TaskFailed: map (1/3) - execution #0 on tm-1",
+                "2020-11-30 16:02:29 TaskFailed: map (1/3) - execution #0 on tm-1",
                 "    oops",
                 "    at src/main.rs:7",
-                "    with it: TaskFailed: map (2/3) - execution #0 on tm-1",
-                "    with it: TaskFailed: map (3/3) - execution #0 on tm-1",
+                "    concurrent: TaskFailed: map (2/3) - execution #0 on tm-1",
+                "    concurrent: TaskFailed: map (3/3) - execution #0 on tm-1",
                 "        other",
             ]
         );

@@ -50,7 +50,7 @@ fn without_credentials(url: &str) -> String {
 }
 
 fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
-    let (directory, name) = address.rsplit_once('/').with_context(|| format!("{address} names no file"))?;
+    let (directory, name) = address.rsplit_once('/').with_context(|| format!("{address} has no file name"))?;
     let storage = places.open(directory)?;
     // Files come as a whole: the first byte too many is asked for before memory is taken.
     ensure!(storage.get(name, Some(bytes_max..bytes_max + 1)).is_err(), "{address} {}", too_large(bytes_max));
@@ -86,14 +86,14 @@ fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
 
 fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()> {
     let response = match agent.get(uri).call() {
-        Err(ureq::Error::TooManyRedirects) => bail!("it leads from one address to the next"),
-        Err(ureq::Error::RequireHttpsOnly(next)) => bail!("it leads to {next}, which anybody can change"),
+        Err(ureq::Error::TooManyRedirects) => bail!("too many redirects"),
+        Err(ureq::Error::RequireHttpsOnly(next)) => bail!("it redirects from HTTPS to the insecure URL {next}"),
         response => response?,
     };
     // `https_only` does not cover a chain of redirects that starts without TLS.
     let history = response.get_redirect_history().unwrap_or_default();
     if let Some(next) = history.iter().skip_while(|uri| !is_https(uri)).find(|uri| !is_https(uri)) {
-        bail!("it leads to {next}, which anybody can change");
+        bail!("it redirects from HTTPS to the insecure URL {next}");
     }
     ensure!(response.status() == StatusCode::OK, "the server answers {}", response.status());
     let mut file = File::create(to).with_context(|| format!("cannot write {}", to.display()))?;
@@ -158,7 +158,7 @@ mod tests {
         let small = config(&[("rest.server.max-content-length", "3 b")]);
         refused(&format!("{server}/new"), &to, &small, "more than 3 bytes").await;
         refused(&format!("{server}/gone"), &to, &small, "404").await;
-        refused(&format!("{server}/loop"), &to, &small, "from one address to the next").await;
+        refused(&format!("{server}/loop"), &to, &small, "too many redirects").await;
     }
 
     /// The CA is the cluster's; one that is not known is not believed, and TLS is not left for an address without.
@@ -194,8 +194,8 @@ mod tests {
         let to = dir.path().join("job");
         file(&format!("{server}/job"), &to, &known).await.unwrap();
         assert_eq!(std::fs::read(&to).unwrap(), b"program");
-        refused(&format!("{plain}/detour"), &to, &known, "anybody can change").await;
-        refused(&format!("{server}/away"), &to, &known, "anybody can change").await;
+        refused(&format!("{plain}/detour"), &to, &known, "insecure URL").await;
+        refused(&format!("{server}/away"), &to, &known, "insecure URL").await;
         refused(&format!("{server}/job"), &to, &other, "invalid peer certificate").await;
     }
 

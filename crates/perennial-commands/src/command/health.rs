@@ -1,6 +1,5 @@
 //! `perennial health`: does the JobManager of this machine serve?
 
-use anyhow::Context;
 use perennial_client::{Client, ClusterStatus};
 use perennial_types::config::options;
 use perennial_types::{Configuration, with_port};
@@ -9,20 +8,27 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::settings::rest_ports;
 
-pub(crate) async fn run(live: bool, config: &Configuration) -> Result<Exit, Failure> {
-    let client = Client::new(&[local_rest(config)], config.get(&options::CLIENT_TIMEOUT))?;
-    let (_, answer) = client.survey().await.pop().context("one endpoint has one answer")?;
-    let (exit, text) = verdict(&answer?, live);
-    output::line(text)?;
-    Ok(exit)
+/// Checks each of `endpoints`, or without any the local JobManager.
+pub(crate) async fn run(live: bool, endpoints: &[String], config: &Configuration) -> Result<Exit, Failure> {
+    let local = [local_rest(config)];
+    let endpoints = if endpoints.is_empty() { &local[..] } else { endpoints };
+    let mut worst = Exit::Done;
+    for (_, answer) in Client::new(endpoints, config.get(&options::CLIENT_TIMEOUT))?.survey().await {
+        let (exit, text) = verdict(&answer?, live);
+        output::line(output::highlight(&text, &std::io::stdout()))?;
+        if exit != Exit::Done {
+            worst = exit;
+        }
+    }
+    Ok(worst)
 }
 
 fn verdict(status: &ClusterStatus, live: bool) -> (Exit, String) {
     let name = status.name_of(status.from);
     match status.leader {
-        _ if live => (Exit::Done, format!("alive: {name} answers")),
-        Some(leader) => (Exit::Done, format!("healthy: {name} serves, {} leads", status.name_of(leader))),
-        None => (Exit::Degraded, format!("degraded: {name} knows no leader")),
+        _ if live => (Exit::Done, format!("alive: {name} responds")),
+        Some(leader) => (Exit::Done, format!("healthy: {name} is ready, the leader is {}", status.name_of(leader))),
+        None => (Exit::Degraded, format!("degraded: {name} has no leader")),
     }
 }
 

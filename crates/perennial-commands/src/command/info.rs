@@ -50,11 +50,12 @@ fn about(manifest: &ArtifactManifest) -> String {
 /// The graph as text: each vertex with its operators and where its input comes from.
 fn tree(graph: &JobGraph) -> String {
     let mut text = format!(
-        "{}: {} tasks in {} vertices, {} slots, hash {:016x}",
+        "{}: {} in {} {}, {}, hash {:016x}",
         graph.name,
-        graph.task_count(),
+        output::counted(graph.task_count().into(), "task"),
         graph.vertices.len(),
-        graph.slots_needed(),
+        if graph.vertices.len() == 1 { "vertex" } else { "vertices" },
+        output::counted(graph.slots_needed().into(), "slot"),
         graph.structural_hash
     );
     for (index, vertex) in graph.vertices.iter().enumerate() {

@@ -52,9 +52,15 @@ impl Jar {
             }
         };
         let name = Path::new(path).file_name().and_then(|name| name.to_str());
-        let name = name.ok_or_else(|| usage(format!("`{named}` names no file"), "name one, not a directory"))?;
+        let name =
+            name.ok_or_else(|| usage(format!("`{named}` has no file name"), "specify a file, not a directory"))?;
         Ok(Self { name: name.to_owned(), place })
     }
+}
+
+/// The name under which a job finds the file at this path or URL.
+pub(super) fn file_name(location: &str) -> Result<String, Failure> {
+    Jar::new(location).map(|jar| jar.name)
 }
 
 impl Jars {
@@ -75,9 +81,10 @@ impl Jars {
     fn distinct(jars: Vec<Jar>) -> Result<Self, Failure> {
         let mut names = BTreeSet::new();
         match jars.iter().find(|jar| !names.insert(&jar.name)) {
-            Some(Jar { name, .. }) => {
-                Err(usage(format!("two files are named `{name}`"), "the job finds them by name: rename one"))
-            }
+            Some(Jar { name, .. }) => Err(usage(
+                format!("two files are named `{name}`"),
+                "the job opens its files by name, so rename one of them",
+            )),
             None => Ok(Self(jars)),
         }
     }
@@ -87,7 +94,7 @@ impl Jars {
         // A program may have any name.
         let [fetched, made] = ["fetched", "made"].map(|name| directory.join(name));
         for directory in [&fetched, &made] {
-            std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+            std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
         }
         let mut files = Vec::new();
         for Jar { name, place } in &self.0 {
@@ -141,8 +148,11 @@ fn found(directories: &[&Path]) -> Result<Vec<String>, Failure> {
     if let [_, _, ..] = files.as_slice() {
         let programs = files.iter().filter(|(is_data, _)| !is_data).count();
         if programs != 1 {
-            let problem = format!("the directory of the application has several files, and {programs} are executable");
-            return Err(usage(problem, "name the job's executable with --jars FILE, and what else it needs behind it"));
+            let problem = format!("the application directory has several files, and {programs} are executable");
+            return Err(usage(
+                problem,
+                "name the job's executable with --jars FILE, followed by any other files it needs",
+            ));
         }
     }
     Ok(files.into_iter().map(|(_, path)| path).collect())
@@ -194,8 +204,8 @@ mod tests {
     fn what_cannot_be_a_file_of_a_job_is_refused_with_the_reason() {
         for (named, reason) in [
             (&["/opt/job", "http://host/a/job?version=2"][..], "two files are named `job`"),
-            (&["https://host/"], "`https://host/` names no file"),
-            (&["https://host"], "names no file"),
+            (&["https://host/"], "`https://host/` has no file name"),
+            (&["https://host"], "has no file name"),
             (&["gs://bucket/job"], "no storage of scheme `gs`"),
             #[cfg(not(feature = "s3"))]
             (&["s3://bucket/job"], "without the feature `s3`"),

@@ -8,7 +8,7 @@ use perennial_client::{Ask, Client};
 use perennial_types::{Configuration, JobId};
 use serde_json::{Map, Value, json};
 
-use super::{exceptions, log};
+use super::{exceptions, list, log};
 use crate::args::{Format, Global, JobCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -16,6 +16,7 @@ use crate::{output, settings};
 pub(crate) async fn run(command: JobCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
     match command {
+        JobCommand::List(options) => return list::run(options, global, config).await,
         JobCommand::Get { job, output } => get(&client, job.find(&client).await?, output.format).await?,
         JobCommand::Explain { job, output } => explain(&client, job.find(&client).await?, output.format).await?,
         JobCommand::Exceptions { job, output } => return exceptions::run(job, output.format, global, config).await,
@@ -26,8 +27,8 @@ pub(crate) async fn run(command: JobCommand, global: &Global, config: &Configura
 }
 
 pub(crate) fn unknown(job: JobId) -> Failure {
-    let error = anyhow::anyhow!("no job {job}");
-    Failure::new(Exit::NotFound, error).hint("perennial list -a shows the jobs there are")
+    let error = anyhow::anyhow!("job {job} not found");
+    Failure::new(Exit::NotFound, error).hint("perennial list -a shows all jobs")
 }
 
 /// As REST answers, so that there is one form of a job for programs.
@@ -48,7 +49,7 @@ fn causes(Explanation { name, status, is_measured, causes, .. }: &Explanation) -
         return match status {
             status if status.is_globally_terminal() => format!("Job {name} has ended: it is {status}."),
             _ if *is_measured => format!("Nothing holds job {name} up."),
-            _ => format!("Job {name} is {status}, and its tasks are not measured yet: ask again in some seconds."),
+            _ => format!("Job {name} is {status}, and has no task metrics yet: try again in a few seconds."),
         };
     }
     let line = |Cause { cause, next_step, .. }: &Cause| format!("{cause}\n    {next_step}");

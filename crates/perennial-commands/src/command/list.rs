@@ -138,10 +138,10 @@ fn lines(jobs: &[JobSummary], wanted: Wanted) -> Vec<String> {
         }
         lines.push(title.to_owned());
         for job in of_part {
-            lines.push(format!("{} : {} : {} ({})", output::date(job.start_ms), job.job, job.name, job.status));
+            lines.push(format!("{} : {} : {} ({})", output::flink_date(job.start_ms), job.job, job.name, job.status));
             if job.restarts > 0 {
-                let id = job.job;
-                lines.push(format!("    restarted {} times: perennial exceptions {id} shows why", job.restarts));
+                let times = output::counted(job.restarts.into(), "time");
+                lines.push(format!("    restarted {times}: perennial exceptions {} shows why", job.job));
             }
             for more in [("waits for", &job.waiting_for), ("failed", &job.failure)] {
                 lines.extend(more.1.lines().next().map(|text| format!("    {}: {text}", more.0)));

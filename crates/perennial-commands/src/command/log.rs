@@ -34,9 +34,11 @@ pub(crate) async fn level(
     let mut result = Ok(Exit::Done);
     for (name, node) in nodes {
         match client.instruct(node, Instruction::LogLevel(level.clone())).await {
-            Ok(()) => {
-                output::line(format_args!("{name} logs `{}` for {}", level.filter, format_duration(level.lasts)))?
-            }
+            Ok(()) => output::line(format_args!(
+                "{name} logs at level `{}` for {}",
+                level.filter,
+                format_duration(level.lasts)
+            ))?,
             // The others are told all the same.
             Err(error) => result = Err(error.into()),
         }
@@ -64,7 +66,7 @@ async fn read(client: &Client, node: &Node, file: &LogName, offset: u64) -> Resu
     match client.ask(query::Inspect(node.clone(), Inquiry::ReadLog { file: file.clone(), offset })).await? {
         Some(Finding::Chunk { bytes, size }) => Ok(Some((bytes.into(), size))),
         Some(Finding::Missing(what)) => Err(Failure::new(Exit::NotFound, anyhow::anyhow!(what))),
-        Some(_) => Err(Unavailable::Store { reason: "the answer makes no sense".to_owned() }.into()),
+        Some(_) => Err(Unavailable::Store { reason: "unexpected response".to_owned() }.into()),
         None => Ok(None),
     }
 }
@@ -82,8 +84,8 @@ pub(crate) async fn whole(client: &Client, name: &str, node: &Node) -> Result<Ve
 }
 
 fn away(name: &str) -> Failure {
-    let error = anyhow::anyhow!("no JobManager or TaskManager {name} is there");
-    Failure::new(Exit::NotFound, error).hint("perennial status shows who is")
+    let error = anyhow::anyhow!("unknown process {name}: no JobManager or TaskManager has this name");
+    Failure::new(Exit::NotFound, error).hint("perennial status lists the JobManagers and TaskManagers")
 }
 
 /// Prints the last lines of a log, and then what is added to it.

@@ -21,12 +21,12 @@ pub(crate) async fn run(command: MaintenanceCommand, global: &Global, config: &C
         MaintenanceCommand::Enable { member } => {
             client.instruct(Node::JobManager(member.clone()), Instruction::Maintenance(true)).await?;
             output::line(format_args!(
-                "{member} is in maintenance: it votes and does not lead, until its process ends or: perennial maintenance disable {member}"
+                "{member} is in maintenance: it votes but does not become leader, until it restarts or you run perennial maintenance disable {member}"
             ))?;
         }
         MaintenanceCommand::Disable { member } => {
             client.instruct(Node::JobManager(member.clone()), Instruction::Maintenance(false)).await?;
-            output::line(format_args!("{member} may lead again"))?;
+            output::line(format_args!("{member} can become leader again"))?;
         }
         MaintenanceCommand::Status { output } => status(&client, output.format).await?,
     }
@@ -52,7 +52,12 @@ async fn status(client: &Client, format: Format) -> Result<(), Failure> {
         )
         .collect();
     output::show(format, rows.iter().map(|[name, ..]| name), &answer, || {
-        output::table(["NAME", "ADDRESS", "STATE", "ERROR"], rows.iter().cloned())
+        // The JSON keeps its released wording.
+        let reworded = |state: String| {
+            state.replace("leads", "leader").replace("serves", "follower").replace("away", "unreachable")
+        };
+        let rows = rows.iter().cloned().map(|[name, address, state, error]| [name, address, reworded(state), error]);
+        output::table(["NAME", "ADDRESS", "STATE", "ERROR"], rows)
     })
 }
 
@@ -78,10 +83,11 @@ pub(crate) async fn drain(client: &Client, id: String, undo: bool, config: &Conf
         Ok(emptied) => emptied?,
         Err(_) => {
             let error = anyhow::anyhow!("jobs still hold slots of {id} after {}", format_duration(limit));
-            return Err(Failure::new(Exit::TimedOut, error).hint("it goes on; perennial tm list -o wide shows which"));
+            return Err(Failure::new(Exit::TimedOut, error)
+                .hint("the drain continues; perennial tm list -o wide shows these jobs"));
         }
     }
     output::line(format_args!(
-        "{id} is drained: stop it now, or take it back with perennial tm drain --undo {id}; one that is started again offers its slots"
+        "{id} is drained: stop it now, or undo this with perennial tm drain --undo {id}; after a restart it offers its slots again"
     ))
 }

@@ -19,12 +19,12 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
         MemberCommand::Add { member } => {
             let Some((name, address)) = member.split_once('=') else {
                 let error = anyhow::anyhow!("`{member}` is not a valid member: expected NAME=HOST:PORT");
-                return Err(Failure::new(Exit::Usage, error).hint("the address is that of its jobmanager.rpc.port"));
+                return Err(Failure::new(Exit::Usage, error).hint("PORT is the new member's jobmanager.rpc.port"));
             };
             let change = MemberChange::Add { name: name.trim().to_owned(), address: address.trim().to_owned() };
             let added = client.change_member(change).await?;
             let name = &added.member.name;
-            let how = if added.was_so { "is a member already" } else { "added, without a vote" };
+            let how = if added.was_so { "is already a member" } else { "added as a non-voting learner" };
             output::line(format_args!("{} {how}", who(&added.member)))?;
             let peers: Vec<String> = match endpoint::newest(&client).await {
                 Some(status) => {
@@ -35,27 +35,27 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
             };
             let (host, port) = added.member.address.rsplit_once(':').unwrap_or((&added.member.address, "6123"));
             output::line(format_args!(
-                "start it there, with an empty data directory:\n  perennial jobmanager -D jobmanager.resource-id={name} \\\n    \
+                "start it on its machine, with an empty data directory:\n  perennial jobmanager -D jobmanager.resource-id={name} \\\n    \
                  -D jobmanager.rpc.address={host} -D jobmanager.rpc.port={port} \\\n    \
-                 -D jobmanager.raft.peers={}\nthen give it a vote: perennial member promote {name}",
+                 -D jobmanager.raft.peers={}\nthen make it a voter: perennial member promote {name}",
                 peers.join(",")
             ))?;
         }
         MemberCommand::Promote { member } => {
             let promoted = client.change_member(MemberChange::Promote(member)).await?;
-            let how = if promoted.was_so { "votes already" } else { "votes now" };
+            let how = if promoted.was_so { "is already a voter" } else { "is now a voter" };
             output::line(format_args!("{} {how}", who(&promoted.member)))?;
         }
         MemberCommand::Replace { member } => {
             let new = client.change_member(MemberChange::Replace(member)).await?;
             output::line(format_args!(
-                "{} takes the place of the lost member: start it as before, with an empty data directory",
+                "{} replaces the lost member: start it as before, with an empty data directory",
                 who(&new.member)
             ))?;
         }
         MemberCommand::Remove { member } => {
             let removed = client.change_member(MemberChange::Remove(member)).await?;
-            let how = if removed.was_so { "was removed before" } else { "removed; its process ends by itself" };
+            let how = if removed.was_so { "was already removed" } else { "removed; its process will exit" };
             output::line(format_args!("{} {how}", who(&removed.member)))?;
         }
     }

@@ -26,14 +26,14 @@ pub(super) fn new(options: &New, sources: &[u8]) -> Result<Exit, Failure> {
     let name = options.path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if !is_crate_name(name) {
         let error = anyhow!("`{name}` is not a valid crate name");
-        return Err(Failure::new(Exit::Usage, error).hint("take letters, digits, `-` and `_`, and begin with a letter"));
+        return Err(Failure::new(Exit::Usage, error).hint("use letters, digits, `-` and `_`, and start with a letter"));
     }
     let perennial = Dependencies::find(options.perennial.as_deref(), !sources.is_empty())?;
     match fs::create_dir(&options.path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return Err(Failure::new(Exit::Refused, anyhow!("{} is there already", options.path.display())));
+            return Err(Failure::new(Exit::Refused, anyhow!("{} already exists", options.path.display())));
         }
-        made => made.with_context(|| format!("cannot make {}", options.path.display()))?,
+        made => made.with_context(|| format!("cannot create {}", options.path.display()))?,
     }
     for (path, text) in FILES {
         let is_rust = path.ends_with(".rs");
@@ -87,7 +87,8 @@ impl Dependencies {
     /// The repository or checkout that was named, else the sources that this program brings.
     fn find(named: Option<&str>, has_sources: bool) -> Result<Self, Failure> {
         let Some(named) = named else {
-            let none = || Failure::new(Exit::Usage, anyhow!("this program was built without the sources of jobs"));
+            let none =
+                || Failure::new(Exit::Usage, anyhow!("this binary was built without the bundled library sources"));
             let hint = "name Perennial's repository or a checkout of it: --perennial URL";
             return has_sources.then_some(Self::Sources).ok_or_else(|| none().hint(hint));
         };

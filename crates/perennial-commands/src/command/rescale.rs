@@ -37,7 +37,7 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
     let (request, begun) = (RequestId::random(), Instant::now());
     client.rescale_job(job, request, Parallelism::Job(parallelism)).await?;
     let goes_on =
-        format!("the rescale goes on; perennial list shows what the job waits for, perennial cancel {job} ends it");
+        format!("the rescale continues; perennial list shows what the job waits for, perennial cancel {job} ends it");
     let end = async {
         match detached {
             true => details(&client, job).await,
@@ -54,7 +54,7 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
     };
     if let (false, Some(reason)) = (detached, details.rescale.as_ref().and_then(|wish| wish.given_up.as_ref())) {
         let error = anyhow::anyhow!("job {job} keeps its parallelism: {reason}");
-        return Err(Failure::new(Exit::Refused, error).hint("perennial status shows the slots there are"));
+        return Err(Failure::new(Exit::Refused, error).hint("perennial status shows the available slots"));
     }
     let vertices = details.rescale.map(|wish| changes(&details.graph, &wish)).unwrap_or_default();
     let took_ms = (!detached).then(|| begun.elapsed().as_millis() as u64);
@@ -71,7 +71,7 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
 }
 
 async fn details(client: &Client, job: JobId) -> Result<JobDetails, Failure> {
-    let gone = || Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is not listed any more"));
+    let gone = || Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is no longer listed"));
     client.ask(query::Job(job)).await?.ok_or_else(gone)
 }
 

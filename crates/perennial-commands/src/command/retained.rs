@@ -10,7 +10,7 @@ use crate::output;
 
 pub(super) async fn list(client: &Client, format: Format) -> Result<Exit, Failure> {
     let retained = client.retained_snapshots().await?.ok_or_else(|| {
-        Failure::new(Exit::Refused, anyhow!("the cluster is of an older version, which cannot list its savepoints"))
+        Failure::new(Exit::Refused, anyhow!("the cluster runs an older version, which cannot list its savepoints"))
     })?;
     retained.problems.iter().for_each(|problem| eprintln!("warning: the list may be incomplete: {problem}"));
     let locations = retained.snapshots.iter().map(|snapshot| &snapshot.location);

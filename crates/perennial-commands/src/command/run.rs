@@ -13,6 +13,7 @@ use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::read_metadata;
 use perennial_types::config::options;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
@@ -20,7 +21,7 @@ use tokio_stream::StreamExt;
 use super::jars::Jars;
 use super::kept;
 use super::signals::StopSignals;
-use crate::args::{Global, JobChoice, Restore, Run};
+use crate::args::{Format, Global, JobChoice, Restore, Run};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
@@ -35,11 +36,41 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
     let (prepared, made) = connect_during(&client, Box::pin(prepare(&run.choice, global, config))).await?;
     let job = submit_with_savepoint(&client, &prepared, restore, config).await?;
     drop(made);
-    output::line(format_args!("Job has been submitted with JobID {job}"))?;
+    let format = run.output.format;
+    let is_document = matches!(format, Format::Json | Format::Yaml);
+    if run.detached || !is_document {
+        output::show(format, [job], &json!({ "job": job }), || format!("Job has been submitted with JobID {job}"))?;
+    }
     if run.detached {
         return say_what_it_waits_for(&client, job).await;
     }
-    follow(&client, job, run.cancel_on_exit).await
+    let ended = wait_until_ended(&client, job, run.cancel_on_exit).await;
+    if is_document {
+        // Also after an error or an interrupt, because a script needs the id.
+        output::show(format, [job], &outcome(job, ended.as_ref().ok().and_then(Option::as_ref)), String::new)?;
+    }
+    let Some(summary) = ended? else { return Ok(Exit::Interrupted) };
+    require_finished(&summary)?;
+    if format.is_for_people() {
+        output::line("Program execution finished")?;
+        output::line(format_args!("Job with JobID {job} has finished."))?;
+        output::line(format_args!("Job Runtime: {} ms", runtime_ms(&summary)))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The result of an attached `run`. `end` is `None` if the command has stopped waiting.
+fn outcome(job: JobId, end: Option<&JobSummary>) -> serde_json::Value {
+    json!({
+        "job": job,
+        "state": end.map(|end| end.status),
+        "runtime-ms": end.map(runtime_ms),
+        "failure": end.map(|end| &end.failure).filter(|failure| !failure.is_empty()),
+    })
+}
+
+fn runtime_ms(summary: &JobSummary) -> u64 {
+    summary.end_ms.unwrap_or(summary.start_ms).saturating_sub(summary.start_ms)
 }
 
 /// Submits the job, and uploads its savepoint if only this machine has it.
@@ -100,7 +131,7 @@ pub(super) async fn bring(
     let path = restore.path.clone();
     let brought = perennial_base::spawn_blocking(move || kept::bring(&places, &path)).await;
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
-    let path = brought.map_err(|error| not_accepted(format!("{refused}; and it is not taken there: {error}")))?;
+    let path = brought.map_err(|error| not_accepted(format!("{refused}; uploading it failed too: {error}")))?;
     Ok(RestoreSettings { path, ..restore })
 }
 
@@ -140,17 +171,19 @@ pub(super) async fn with_upload_progress<T>(artifact: &Artifact, mut request: Bo
 /// How far an upload is.
 fn upload(name: &str, sent: u64, size: u64) -> String {
     match sent * 100 / size.max(1) {
-        100.. => format!("uploaded {name}: waiting for a majority of the JobManagers to have it"),
+        100.. => format!("uploaded {name}: waiting for a majority of the JobManagers to store it"),
         percent => format!("uploading {name}: {percent} % of {} bytes", output::thousands(size)),
     }
 }
 
 /// Why there is no `run-application`.
 pub(crate) fn no_application() -> Failure {
-    let problem = anyhow::anyhow!("run-application starts a cluster through Kubernetes or YARN, which this does not");
+    let problem = anyhow::anyhow!(
+        "run-application is not supported: Perennial does not start clusters through Kubernetes or YARN"
+    );
     Failure::new(Exit::Usage, problem).hint(
-        "start the cluster of one job with perennial standalone-job --jars ARTIFACT, and its TaskManagers with perennial taskmanager; \
-         or run the job on a cluster that is there: perennial run ARTIFACT",
+        "start an application cluster with perennial standalone-job --jars ARTIFACT, and its TaskManagers with perennial taskmanager; \
+         or run the job on an existing cluster: perennial run ARTIFACT",
     )
 }
 
@@ -185,8 +218,9 @@ pub(crate) async fn prepare(
     global: &Global,
     config: &Configuration,
 ) -> Result<(Prepared, TempDir), Failure> {
-    let made = tempfile::tempdir().context("no temporary directory")?;
-    let artifact = Jars::of(&choice.artifact, &choice.files)?.artifact(made.path(), config).await?;
+    let made = tempfile::tempdir().context("cannot create a temporary directory")?;
+    let artifact = Jars::of(&choice.artifact, &choice.files)?.artifact(made.path(), config).await;
+    let artifact = artifact.map_err(|error| Failure::of_file(Exit::Failed, error))?;
     let limit = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Ok((Prepared::new(&artifact, request(choice, &global.options, config), limit).await?, made))
 }
@@ -231,18 +265,8 @@ pub(super) async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result
     Ok(Exit::Done)
 }
 
-/// Follows a job to its end and tells how it goes.
-async fn follow(client: &Client, job: JobId, cancel_on_exit: bool) -> Result<Exit, Failure> {
-    let Some(summary) = wait_until_finished(client, job, cancel_on_exit).await? else { return Ok(Exit::Interrupted) };
-    let runtime_ms = summary.end_ms.unwrap_or(summary.start_ms).saturating_sub(summary.start_ms);
-    output::line("Program execution finished")?;
-    output::line(format_args!("Job with JobID {job} has finished."))?;
-    output::line(format_args!("Job Runtime: {runtime_ms} ms"))?;
-    Ok(Exit::Done)
-}
-
-/// `None` if the wait is interrupted. Any end but FINISHED is an error.
-pub(super) async fn wait_until_finished(
+/// Follows a job to its end. `None` if the wait is interrupted.
+pub(super) async fn wait_until_ended(
     client: &Client,
     job: JobId,
     cancel_on_exit: bool,
@@ -263,7 +287,10 @@ pub(super) async fn wait_until_finished(
                 return Ok(summary);
             }
         }
-        Err(Failure::new(Exit::Unavailable, anyhow::anyhow!("the cluster no longer tells how job {job} goes")))
+        Err(Failure::new(
+            Exit::Unavailable,
+            anyhow::anyhow!("lost contact with the cluster while waiting for job {job}"),
+        ))
     };
     let summary = tokio::select! {
         end = end => match end {
@@ -280,8 +307,14 @@ pub(super) async fn wait_until_finished(
             return Ok(None);
         }
     };
+    Ok(Some(summary))
+}
+
+/// Any end but FINISHED is an error.
+pub(super) fn require_finished(summary: &JobSummary) -> Result<(), Failure> {
+    let job = summary.job;
     match summary.status {
-        JobStatus::Finished => Ok(Some(summary)),
+        JobStatus::Finished => Ok(()),
         JobStatus::Failed => {
             Err(Failure::new(Exit::JobFailed, anyhow::anyhow!("job {job} FAILED: {}", summary.failure))
                 .hint(format!("perennial exceptions {job} shows all its failures")))

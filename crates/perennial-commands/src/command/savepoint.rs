@@ -156,7 +156,7 @@ fn get(places: &Places, path: &str, directory: &str) -> Result<Exit, Failure> {
     }
     copy_files(places, &place, &metadata, &to, &|| true).map_err(refused)?;
     write_metadata(places, &to, stand_alone(metadata)).map_err(refused)?;
-    output::line(format_args!("{place} is in {to}"))?;
+    output::line(format_args!("copied {place} to {to}"))?;
     Ok(Exit::Done)
 }
 
@@ -166,7 +166,7 @@ fn inspect(places: &Places, path: &str, format: Format) -> Result<Exit, Failure>
     let kind = match metadata.kind {
         SnapshotKind::Checkpoint | SnapshotKind::FullCheckpoint => "checkpoint",
         SnapshotKind::Savepoint => "savepoint",
-        SnapshotKind::Suspend { .. } => "savepoint of a job that was stopped",
+        SnapshotKind::Suspend { .. } => "savepoint of a stopped job",
     };
     let answer = serde_json::json!({
         "location": place, "kind": kind, "job": metadata.job, "checkpoint": metadata.checkpoint.0,
@@ -250,7 +250,11 @@ async fn check(
     let refused = adapted.as_ref().err().map(ToString::to_string);
     let answer = serde_json::json!({ "operators": operators, "refused": refused });
     output::show(format, fits.iter().map(|fit| &fit.uid), &answer, || {
-        output::table(["UID", "TAKEN AT", "NOW AT", "STATE"], lines.iter().cloned())
+        // The JSON keeps its released wording.
+        let reworded =
+            |fate: String| fate.replace("spread anew", "redistributed").replace("starts anew", "starts empty");
+        let rows = lines.iter().cloned().map(|[uid, taken, wanted, fate]| [uid, taken, wanted, reworded(fate)]);
+        output::table(["UID", "OLD PARALLELISM", "NEW PARALLELISM", "STATE"], rows)
     })?;
     match adapted {
         Ok(()) => {

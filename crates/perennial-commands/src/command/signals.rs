@@ -34,9 +34,9 @@ impl StopSignals {
                 _ = self.interrupt.recv() => return ("SIGINT", 130),
                 _ = self.hangup.recv() => match stdin().is_terminal() {
                     true => return ("SIGHUP", 129),
-                    false => info!("SIGHUP changes nothing: options are read at the start, and log files that were moved away are made anew"),
+                    false => info!("SIGHUP is ignored: options are read only at startup, and moved log files are recreated automatically"),
                 },
-                _ = self.quit.recv() => info!("SIGQUIT changes nothing: REST shows the threads (thread-dump)"),
+                _ = self.quit.recv() => info!("SIGQUIT is ignored: the REST API provides thread dumps"),
             }
         }
     }
@@ -46,7 +46,7 @@ impl StopSignals {
         tokio::select! {
             () = work => {}
             (name, code) = self.next() => {
-                eprintln!("{name} again: ending at once");
+                eprintln!("second {name}: exiting immediately");
                 std::process::exit(code);
             }
         }

@@ -22,7 +22,18 @@ pub fn job_options(global: &Global, config: &Configuration) -> BTreeMap<String, 
     run::job_options(&global.options, config)
 }
 
-fn executable() -> anyhow::Result<PathBuf> {
+/// Prints the warnings of a plan whose sources have at most this parallelism, for a job with these options.
+///
+/// The planner cannot leave out those about parallel sources: warnings are part of the job graph, and a deployment whose
+/// operators change is upgraded instead of rescaled.
+pub fn warn(warnings: Vec<String>, parallelism: u32, config: &Configuration) {
+    let is_parallel = parallelism > 1 || config.get(&options::AUTOSCALER_ENABLED);
+    for warning in warnings.iter().filter(|warning| is_parallel || !warning.starts_with("at a parallelism above 1")) {
+        eprintln!("warning: {warning}");
+    }
+}
+
+pub(super) fn executable() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("cannot find this executable")
 }
 
@@ -81,8 +92,8 @@ pub async fn detach(job: JobId, global: &Global, config: &Configuration) -> Resu
 
 /// Waits until a job has finished.
 pub async fn wait(job: JobId, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let finished = run::wait_until_finished(&settings::client(global, config)?, job, false).await?;
-    Ok(finished.map_or(Exit::Interrupted, |_| Exit::Done))
+    let ended = run::wait_until_ended(&settings::client(global, config)?, job, false).await?;
+    ended.map_or(Ok(Exit::Interrupted), |summary| run::require_finished(&summary).map(|()| Exit::Done))
 }
 
 /// Cancels the job with this name, id or id prefix.

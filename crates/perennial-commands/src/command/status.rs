@@ -33,27 +33,25 @@ pub(crate) async fn run(options: Status, global: &Global, config: &Configuration
         Some(limit) => wait(&client, options.stale, accepted, limit, config).await?,
         None => Seen::look(&client, options.stale, config).await?,
     };
-    seen.print(format)?;
+    output::text(seen.render(format)?.as_bytes())?;
     Ok(if seen.health.verdict() <= accepted { Exit::Done } else { Exit::Degraded })
 }
 
-/// Shows the cluster until Ctrl-C: as a whole on a terminal, else a line each time.
+/// Shows the cluster until Ctrl-C or until the reader closes the pipe: as a whole on a terminal, else a line each time.
 async fn watch(client: &Client, stale: bool, format: Format, config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let is_terminal = std::io::stdout().is_terminal();
     let show = async {
         loop {
-            let seen = Seen::look(client, stale, config).await;
-            match seen {
-                Ok(seen) if is_terminal || !format.is_for_people() => {
-                    if is_terminal {
-                        // Home, and nothing below.
-                        output::line("\x1b[H\x1b[2J")?;
-                    }
-                    seen.print(format)?;
-                }
-                Ok(seen) => output::line(seen.summary())?,
-                Err(error) => output::line(format_args!("unavailable: {error}"))?,
+            let text = match Seen::look(client, stale, config).await {
+                // Clears the screen first.
+                Ok(seen) if is_terminal => format!("\x1b[H\x1b[2J\n{}", seen.render(format)?),
+                Ok(seen) if !format.is_for_people() => seen.render(format)?,
+                Ok(seen) => seen.summary() + "\n",
+                Err(error) => output::highlight(&format!("unavailable: {error}\n"), &std::io::stdout()),
+            };
+            if !output::text(text.as_bytes())? {
+                return Ok(Exit::Done);
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
@@ -73,7 +71,7 @@ async fn wait(
     config: &Configuration,
 ) -> Result<Seen, Failure> {
     let deadline = tokio::time::Instant::now() + limit;
-    let mut last = "nothing was heard yet".to_owned();
+    let mut last = "no response yet".to_owned();
     loop {
         match tokio::time::timeout_at(deadline, Seen::look(client, stale, config)).await {
             Ok(Ok(seen)) if seen.health.verdict() <= accepted => return Ok(seen),
@@ -140,8 +138,8 @@ impl Seen {
         if self.missing.is_empty() { summary } else { format!("{summary}; not reached: {}", self.missing.join(", ")) }
     }
 
-    fn print(&self, format: Format) -> Result<(), Failure> {
-        output::show(format, self.cluster.cluster, &answer(self), || tables(self))
+    fn render(&self, format: Format) -> Result<String, Failure> {
+        output::render(format, self.cluster.cluster, &answer(self), || tables(self))
     }
 }
 
@@ -191,18 +189,18 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster:
     match age_ms {
         Some(age_ms) => {
             format!(
-                "stale: as {from} has applied it, log index {applied}; it last heard from a leader {} ago",
+                "stale: read from {from} at log index {applied}; it last heard from a leader {} ago",
                 age_of(*age_ms)
             )
         }
-        None => format!("stale: as {from} has applied it, log index {applied}; it has not heard from a leader yet"),
+        None => format!("stale: read from {from} at log index {applied}; it has not heard from a leader yet"),
     }
 }
 
 fn tables(seen: &Seen) -> String {
     let Seen { cluster, health, taskmanagers, jobs, age, .. } = seen;
     let mut parts: Vec<String> = age.iter().map(|age| stale_line(age, cluster)).collect();
-    parts.push(seen.summary() + &verdict::details(health));
+    parts.push(output::highlight(&seen.summary(), &std::io::stdout()) + &verdict::details(health));
     let id = cluster.cluster.map_or_else(|| "not bootstrapped".to_owned(), |cluster| cluster.to_string());
     let from = cluster.name_of(cluster.from);
     parts.push(format!("cluster {id}, as {from} sees it at log index {}\n", cluster.applied));
@@ -247,11 +245,12 @@ fn tables(seen: &Seen) -> String {
     let refused = taskmanagers.iter().filter(|taskmanager| taskmanager.stale_commands > 0);
     let refused: Vec<String> = refused.map(|one| format!("{} by {}", one.stale_commands, one.id)).collect();
     if !refused.is_empty() {
-        parts.push(format!("\ncommands of deposed leaders refused: {}", refused.join(", ")));
+        parts.push(format!("\nrejected commands from former leaders: {}", refused.join(", ")));
     }
     if let Some(stored) = seen.stored.as_ref().filter(|stored| stored.needed > 0) {
         let at = stored.members.iter().map(|at| format!("{} on {}", rounded(at.bytes), cluster.name_of(at.id)));
-        parts.push(format!("\ncheckpoints: {} files, {}", stored.needed, at.collect::<Vec<_>>().join(", ")));
+        let files = output::counted(stored.needed, "file");
+        parts.push(format!("\ncheckpoints: {files}, {}", at.collect::<Vec<_>>().join(", ")));
     }
     let counts: Vec<String> = counts(jobs).iter().map(|(status, count)| format!("{count} {status}")).collect();
     if !counts.is_empty() {

@@ -47,12 +47,12 @@ async fn statuses(view: &ClusterStatus, answers: &[Answer]) -> Vec<Result<Cluste
 }
 
 /// What a member says itself.
-fn said(id: JobManagerId, answers: &[Answer]) -> Option<&ClusterStatus> {
+pub(super) fn said(id: JobManagerId, answers: &[Answer]) -> Option<&ClusterStatus> {
     answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).find(|said| said.from == id)
 }
 
 /// Asks the members at their RPC port that have not answered.
-async fn ask_unheard(view: &ClusterStatus, answers: &[Answer]) -> Vec<Answer> {
+pub(super) async fn ask_unheard(view: &ClusterStatus, answers: &[Answer]) -> Vec<Answer> {
     let unheard = view.members.iter().filter(|member| said(member.id, answers).is_none());
     let unheard: Vec<String> = unheard.map(|member| member.address.clone()).collect();
     Client::survey_of(&unheard).await
@@ -101,7 +101,7 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
         voters.len() / 2 + 1
     );
     let start = match missing.as_slice() {
-        [] => "all are reached: wait for the election, or look into their logs".to_owned(),
+        [] => "all are reachable: wait for the election, or check their logs".to_owned(),
         [one] => format!("start {one}, or name its endpoint with --endpoints"),
         many => format!("start one of {}, or name its endpoint with --endpoints", many.join(", ")),
     };

@@ -14,7 +14,7 @@ use perennial_types::{Configuration, JobId, RequestId, SnapshotKind};
 
 use super::run::location;
 use super::signals::StopSignals;
-use crate::args::{Format, Global, Output, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
+use crate::args::{Format, Global, SavepointType, SnapshotWait, Stop, TakeCheckpoint, TakeSavepoint};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
@@ -26,36 +26,49 @@ pub(crate) async fn savepoint(take: TakeSavepoint, global: &Global, config: &Con
     if let Some(path) = dispose {
         return delete(&path, wait.output.format, global, config).await;
     }
-    let job = job.ok_or_else(|| Failure::new(Exit::Usage, anyhow::anyhow!("no job is named")))?;
+    let job = job.ok_or_else(|| Failure::new(Exit::Usage, anyhow::anyhow!("no job was specified")))?;
     let job = job.find(&settings::client(global, config)?).await?;
     let directory = directory.as_deref().map(location).transpose()?;
-    let mode = if wait.detached { " in detached mode" } else { "" };
-    let words = Words {
+    let (wanted, words) =
+        (Wanted { job, kind: SnapshotKind::Savepoint, directory }, savepoint_words(job, wait.detached));
+    request(wanted, &words, wait, |_, path| savepoint_completed(path), global, config).await
+}
+
+fn savepoint_words(job: JobId, is_detached: bool) -> Words {
+    let mode = if is_detached { " in detached mode" } else { "" };
+    Words {
         intro: vec![format!("Triggering savepoint{mode} for job {job}.")],
         detached: "Successfully trigger manual savepoint",
         what: "savepoint",
         again: format!("perennial savepoint {job}"),
-    };
-    let wanted = Wanted { job, kind: SnapshotKind::Savepoint, directory };
-    let completed = |_: u64, path: &str| {
-        vec![
-            format!("Savepoint completed. Path: {}", uri(path)),
-            "You can resume your program from this savepoint with the run command.".to_owned(),
-        ]
-    };
-    request(wanted, &words, wait, completed, global, config).await
+    }
 }
 
-/// The savepoint of `perennial cancel --withSavepoint`.
+fn savepoint_completed(path: &str) -> Vec<String> {
+    vec![
+        format!("Savepoint completed. Path: {}", uri(path)),
+        "You can resume your program from this savepoint with the run command.".to_owned(),
+    ]
+}
+
+/// Takes the savepoint of `perennial cancel --withSavepoint`, and returns its location. `None` if the wait is interrupted.
 pub(crate) async fn before_cancel(
+    client: &Client,
     job: JobId,
     directory: Option<String>,
-    global: &Global,
-    config: &Configuration,
-) -> Result<Exit, Failure> {
-    let output = Output { format: Format::Table };
-    let wait = SnapshotWait { detached: false, form: SavepointType::Canonical, trigger_id: None, output };
-    savepoint(TakeSavepoint { job: Some(job.into()), dispose: None, directory, wait }, global, config).await
+    format: Format,
+) -> Result<Option<String>, Failure> {
+    let directory = directory.as_deref().map(location).transpose()?;
+    let (words, request) = (savepoint_words(job, false), RequestId::random());
+    if format.is_for_people() {
+        words.intro.iter().try_for_each(output::line)?;
+    }
+    client.request_snapshot(TakeSnapshot { job, request, kind: SnapshotKind::Savepoint, directory }).await?;
+    let Some((_, path)) = completion(client, job, request, &words, format).await? else { return Ok(None) };
+    if format.is_for_people() {
+        savepoint_completed(&path).iter().try_for_each(output::line)?;
+    }
+    Ok(Some(path))
 }
 
 /// `perennial savepoint --dispose PATH`.
@@ -155,30 +168,41 @@ async fn request(
         output::show(format, [request], &answer, || format!("{}, triggerId: {request}", words.detached))?;
         return Ok(Exit::Done);
     }
+    let Some((checkpoint, location)) = completion(&client, job, request, words, format).await? else {
+        return Ok(Exit::Interrupted);
+    };
+    let answer =
+        serde_json::json!({ "job": job, "trigger-id": request, "checkpoint": checkpoint, "location": location });
+    output::show(format, [&location], &answer, || completed(checkpoint, &location).join("\n"))?;
+    Ok(Exit::Done)
+}
+
+/// Waits for a requested snapshot, and returns its number and location. `None` if the wait is interrupted.
+async fn completion(
+    client: &Client,
+    job: JobId,
+    request: RequestId,
+    words: &Words,
+    format: Format,
+) -> Result<Option<(u64, String)>, Failure> {
     if format.is_for_people() {
         output::line("Waiting for response...")?;
     }
     let mut signals = StopSignals::listen()?;
-    let goes_on = format!("the {} goes on; {} --trigger-id {request} waits for it again", words.what, words.again);
+    let goes_on = format!("the {} continues; {} --trigger-id {request} waits for it again", words.what, words.again);
     let operation = tokio::select! {
-        operation = follow(&client, job, request, words.what) => match operation {
+        operation = follow(client, job, request, words.what) => match operation {
             Ok(operation) => operation,
             Err(error) => return Err(Failure::from(error).hint(goes_on)),
         },
         _ = signals.next() => {
             eprintln!("interrupted; {goes_on}");
-            return Ok(Exit::Interrupted);
+            return Ok(None);
         }
     };
     match operation.map(|operation| operation.status) {
         None | Some(SnapshotStatus::InProgress(_)) => Err(RequestSnapshotError::UnknownJob { job }.into()),
-        Some(SnapshotStatus::Completed { checkpoint, location }) => {
-            let answer = serde_json::json!({
-                "job": job, "trigger-id": request, "checkpoint": checkpoint.0, "location": location,
-            });
-            output::show(format, [&location], &answer, || completed(checkpoint.0, &location).join("\n"))?;
-            Ok(Exit::Done)
-        }
+        Some(SnapshotStatus::Completed { checkpoint, location }) => Ok(Some((checkpoint.0, location))),
         Some(SnapshotStatus::Failed { reason }) => {
             Err(Failure::new(Exit::Failed, anyhow::anyhow!("the {} of job {job} failed: {reason}", words.what)).hint(
                 format!("perennial exceptions {job} shows the failures of the job, perennial list -a its status"),
@@ -212,7 +236,7 @@ fn describe(what: &str, now: SnapshotProgress) -> String {
         return format!("{what}: waiting for the job to be ready");
     };
     let bytes = output::thousands(bytes);
-    format!("{what} {checkpoint}: {acknowledged} of {subtasks} subtasks have written theirs, {bytes} bytes")
+    format!("{what} {checkpoint}: {acknowledged} of {subtasks} subtasks have acknowledged, {bytes} bytes")
 }
 
 #[cfg(test)]
@@ -226,6 +250,6 @@ mod tests {
         let none = SnapshotProgress::default();
         let now = SnapshotProgress { checkpoint: Some(CheckpointId(7)), subtasks: 8, acknowledged: 3, bytes: 1234 };
         assert_eq!(describe("savepoint", none), "savepoint: waiting for the job to be ready");
-        assert_eq!(describe("savepoint", now), "savepoint 7: 3 of 8 subtasks have written theirs, 1,234 bytes");
+        assert_eq!(describe("savepoint", now), "savepoint 7: 3 of 8 subtasks have acknowledged, 1,234 bytes");
     }
 }

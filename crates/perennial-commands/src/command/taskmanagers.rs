@@ -34,8 +34,8 @@ pub(crate) async fn run(
 }
 
 fn unknown(id: &str) -> Failure {
-    let error = anyhow::anyhow!("there is no TaskManager {id}");
-    Failure::new(Exit::NotFound, error).hint("perennial tm list shows those there are")
+    let error = anyhow::anyhow!("TaskManager {id} not found");
+    Failure::new(Exit::NotFound, error).hint("perennial tm list shows the TaskManagers")
 }
 
 fn answer(at: &TaskManagerSummary) -> Value {
@@ -66,10 +66,10 @@ fn list(taskmanagers: &[TaskManagerSummary], format: Format) -> Result<(), Failu
     };
     output::show(format, taskmanagers.iter().map(|at| &at.id), &answers, || match format {
         Format::Wide => output::table(
-            ["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARD", "PROCESSORS", "BYTES", "JOBS"],
+            ["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT", "CPUS", "MEMORY (BYTES)", "JOBS"],
             taskmanagers.iter().map(wide),
         ),
-        _ => output::table(["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARD"], taskmanagers.iter().map(row)),
+        _ => output::table(["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT"], taskmanagers.iter().map(row)),
     })
 }
 
@@ -100,7 +100,7 @@ fn jobs(at: &TaskManagerSummary) -> String {
 
 fn about(at: &TaskManagerSummary) -> String {
     let memory = format!(
-        "{} bytes used, of {} the machine has",
+        "{} bytes used, of {} on the machine",
         output::thousands(at.process.data_bytes),
         output::thousands(at.hardware.memory_bytes)
     );
@@ -108,10 +108,10 @@ fn about(at: &TaskManagerSummary) -> String {
         ("Name", at.id.to_string()),
         ("Process", format!("{} on {}", at.pid, at.host)),
         ("Slots", at.unfit.clone().unwrap_or_else(|| format!("{}, {} free", at.slots, at.free_slots))),
-        ("Last heard", last_heard(at)),
-        ("Processors", format!("{} busy", processors(at))),
+        ("Last heartbeat", last_heard(at)),
+        ("CPUs", format!("{} busy", processors(at))),
         ("Memory", memory),
-        ("Processor time", format_duration(Duration::from_millis(at.process.cpu_ns / 1_000_000))),
+        ("CPU time", format_duration(Duration::from_millis(at.process.cpu_ns / 1_000_000))),
         ("Jobs", jobs(at)),
     ])
 }

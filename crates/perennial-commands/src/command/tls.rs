@@ -64,7 +64,7 @@ fn init(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     let all = [&files.ca, &files.ca_key, &files.certificate, &files.key];
     if let Some(there) = all.into_iter().find(|path| path.exists()) {
         let error = anyhow::anyhow!("{} exists; nothing was changed", there.display());
-        let hint = "perennial tls renew makes a new certificate by the same CA; for another CA choose another --dir";
+        let hint = "perennial tls renew issues a new certificate from the same CA; for another CA choose another --dir";
         return Err(Failure::new(Exit::Refused, error).hint(hint));
     }
     hosts.extend(THIS_MACHINE.map(str::to_owned));
@@ -72,7 +72,7 @@ fn init(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     let now = OffsetDateTime::now_utc();
     let (ca_key, key) = (new_key()?, new_key()?);
     let ca = authority(now);
-    let ca_text = ca.self_signed(&ca_key).context("cannot make a CA")?.pem();
+    let ca_text = ca.self_signed(&ca_key).context("cannot create a CA")?.pem();
     let ca_until = ca.not_after.date();
     let ca_key_text = ca_key.serialize_pem();
     let certificate = certificate(&key, &Issuer::new(ca, ca_key), &distinct(hosts), now)?;
@@ -83,11 +83,11 @@ fn init(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     write(&files.ca, PUBLIC, &ca_text)?;
     let (dir, until, hosts) = (files.dir.display(), certificate.until, certificate.hosts.join(", "));
     output::line(format_args!(
-        "Made a certificate authority and a certificate in {dir}:\n\
-         \x20 ca.crt   by which processes and clients know the cluster, until {ca_until}\n\
-         \x20 tls.crt  what its processes show, until {until}, for {hosts}\n\
-         \x20 tls.key  the key to it: whoever has it is a process of the cluster\n\
-         \x20 ca.key   makes more of them: keep it safe, and off the cluster's machines\n\
+        "Created a certificate authority and a certificate in {dir}:\n\
+         \x20 ca.crt   the CA certificate that processes and clients trust, valid until {ca_until}\n\
+         \x20 tls.crt  the certificate of all processes, valid until {until}, for {hosts}\n\
+         \x20 tls.key  its private key: anyone who has it can join the cluster\n\
+         \x20 ca.key   the CA's private key, needed for renewals: keep it safe, and off the cluster's machines\n\
          \n\
          Copy ca.crt, tls.crt and tls.key to every machine of the cluster and add to each configuration:\n\
          \n\
@@ -108,18 +108,18 @@ fn init(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
 fn renew(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     let read = |path: &Path| {
         let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
-        let hint = "--dir names the directory that perennial tls init has made, with its ca.key";
-        text.map_err(|error| Failure::from(error).hint(hint))
+        let hint = "set --dir to the directory that perennial tls init created, including its ca.key";
+        text.map_err(|error| Failure::of_file(Exit::Failed, error).hint(hint))
     };
     let key_of = |path: &Path| -> Result<KeyPair, Failure> {
-        Ok(KeyPair::from_pem(&read(path)?).with_context(|| format!("{} is no key", path.display()))?)
+        Ok(KeyPair::from_pem(&read(path)?).with_context(|| format!("{} is not a valid key", path.display()))?)
     };
     let (ca_key, key) = (key_of(&files.ca_key)?, key_of(&files.key)?);
     if hosts.is_empty() {
         let before = read(&files.certificate)?;
         let names = before.lines().next().and_then(|line| line.split_once(FOR)).map(|(_, names)| names);
         let Some(names) = names else {
-            let error = anyhow::anyhow!("{} does not say for which hosts it is", files.certificate.display());
+            let error = anyhow::anyhow!("{} does not list its hosts", files.certificate.display());
             return Err(Failure::new(Exit::Usage, error).hint("name them: --hosts NAME,…"));
         };
         hosts = names.split(',').map(str::to_owned).collect();
@@ -136,7 +136,7 @@ fn renew(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     replaced.with_context(|| format!("cannot replace {}", files.certificate.display()))?;
     output::line(format_args!(
         "Renewed {} until {}, for {}.\n\
-         Copy it to every machine of the cluster. Processes read it by themselves; nothing has to be started again.",
+         Copy it to every machine of the cluster. Processes reload it automatically, without a restart.",
         files.certificate.display(),
         certificate.until,
         certificate.hosts.join(", ")
@@ -145,7 +145,7 @@ fn renew(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
 }
 
 fn new_key() -> anyhow::Result<KeyPair> {
-    KeyPair::generate().context("cannot make a key")
+    KeyPair::generate().context("cannot generate a key")
 }
 
 /// The same each time but for its days, so that its key is all that a renewal needs.
@@ -172,7 +172,7 @@ fn certificate(
     now: OffsetDateTime,
 ) -> Result<Certificate, Failure> {
     let wrong = |error: rcgen::Error| {
-        let error = anyhow::Error::from(error).context(format!("cannot make a certificate for {}", hosts.join(",")));
+        let error = anyhow::Error::from(error).context(format!("cannot create a certificate for {}", hosts.join(",")));
         Failure::new(Exit::Usage, error)
             .hint("--hosts takes names and addresses without ports, such as jm-1,*.example.org,10.0.0.7")
     };

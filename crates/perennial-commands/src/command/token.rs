@@ -21,14 +21,11 @@ pub(crate) fn run(command: TokenCommand, config: &Configuration) -> Result<Exit,
         return usage(format!("`{name}` cannot be the name of a token"), "a name is one word, such as grafana");
     }
     let Some(path) = file.or_else(|| config.get(&options::TOKENS_FILE).map(PathBuf::from)) else {
-        return usage(
-            "nobody says where tokens are kept".to_owned(),
-            "--file FILE, or security.tokens.file in the configuration",
-        );
+        return usage("no token file is configured".to_owned(), "pass --file FILE, or set security.tokens.file");
     };
     if path.exists() && TokenEntry::read_all(&path)?.iter().any(|entry| entry.name == name) {
-        let error = anyhow::anyhow!("{} has a token of {name}", path.display());
-        return Err(Failure::new(Exit::Refused, error).hint("delete its line first: the old token then counts no more"));
+        let error = anyhow::anyhow!("{} already has a token named {name}", path.display());
+        return Err(Failure::new(Exit::Refused, error).hint("delete its line first, which revokes the old token"));
     }
     let token = settings::new_token()?;
     let written = OpenOptions::new().create(true).append(true).mode(0o600).open(&path).and_then(|mut file| {
@@ -37,8 +34,8 @@ pub(crate) fn run(command: TokenCommand, config: &Configuration) -> Result<Exit,
     });
     written.with_context(|| format!("cannot write {}", path.display()))?;
     eprintln!(
-        "The token of {name} ({role}). It is shown this once; {} knows only its hash.\n\
-         Every JobManager needs that file (security.tokens.file) and reads changes by itself. Clients: PERENNIAL_TOKEN=…",
+        "The token of {name} ({role}). It is shown only once; {} stores only its hash.\n\
+         Every JobManager needs that file (security.tokens.file) and reloads it automatically. Clients set PERENNIAL_TOKEN=…",
         path.display()
     );
     output::line(token)?;

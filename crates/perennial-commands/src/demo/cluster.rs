@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts all processes, each with a directory below `dir`. Those already started end if one cannot be.
     pub(crate) fn start(dir: &Path, jobmanagers: u16, taskmanagers: u16) -> Result<Self, Failure> {
-        let program = std::env::current_exe().context("cannot find this program's file")?;
+        let program = std::env::current_exe().context("cannot find this executable")?;
         let builder = ClusterBuilder::new(program).directory(dir).attended();
         let mut processes =
             builder.jobmanagers(jobmanagers.into()).taskmanagers(taskmanagers.into(), SLOTS).prepare()?;
@@ -132,7 +132,7 @@ impl Cluster {
     pub(crate) fn table(&self, status: &ClusterStatus) -> String {
         let rows = self.processes.processes().enumerate().map(|(index, process)| {
             let (name, pid) = (process.name().to_owned(), process.pid().to_string());
-            let role = if leader_name(status) == Some(&name) { "JobManager, leads" } else { "JobManager" };
+            let role = if leader_name(status) == Some(&name) { "JobManager, leader" } else { "JobManager" };
             match (self.processes.rpc_address(index), self.processes.rest_address(index)) {
                 (Ok(rpc), Ok(rest)) => [name, role.to_owned(), pid, rpc, format!("http://{rest}")],
                 _ => [name, format!("TaskManager, {SLOTS} slots"), pid, "-".to_owned(), "-".to_owned()],

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output;
 
 /// What is counted.
@@ -27,7 +27,7 @@ impl Input {
         let source = file.display();
         let bytes = fs::read(file)
             .with_context(|| format!("cannot read {source}"))
-            .map_err(|error| Failure::from(error).hint("name a text file with --input FILE"))?;
+            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("name a text file with --input FILE"))?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         if !text.contains(char::is_alphanumeric) {
             return Err(anyhow::anyhow!("{source} has no words to count").into());
@@ -35,7 +35,7 @@ impl Input {
         let path = dir.join("text");
         fs::write(&path, &text).with_context(|| format!("cannot write {}", path.display()))?;
         let line_count = text.lines().count() as u64;
-        let what = format!("{source}: {} lines, again and again", output::thousands(line_count));
+        let what = format!("{source}: {} lines, in a loop", output::thousands(line_count));
         Ok(Self { path, text, line_count, what })
     }
 }

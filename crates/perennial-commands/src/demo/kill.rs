@@ -108,7 +108,7 @@ impl Before {
     /// Looks at everything. Pauses count from `from_ms` on, in milliseconds of the Unix epoch.
     pub(super) async fn look(stage: &Stage<'_>, job: JobId, from_ms: u64) -> Result<Self, Failure> {
         let status = stage.client.ask(query::Cluster).await?;
-        let leader = leader(&status).ok_or_else(|| anyhow::anyhow!("nobody leads"))?;
+        let leader = leader(&status).ok_or_else(|| anyhow::anyhow!("there is no leader"))?;
         let details = details(stage, job).await?;
         Ok(Self {
             leader,
@@ -196,7 +196,7 @@ async fn caught_up(stage: &Stage<'_>, name: &str) -> Result<(), Failure> {
             tokio::time::sleep(POLL).await;
         }
     };
-    let late = || anyhow::anyhow!("{name} was started again and did not catch up within {} s", LIMIT.as_secs());
+    let late = || anyhow::anyhow!("{name} was restarted and did not catch up within {} s", LIMIT.as_secs());
     Ok(tokio::time::timeout(LIMIT, caught_up).await.map_err(|_| late())?)
 }
 

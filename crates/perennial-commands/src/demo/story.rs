@@ -42,7 +42,7 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
     live.show_for(stage, QUIET + SHOW_INTERVAL).await?;
     let mut clean = true;
     if stage.jobmanagers < GROUP_MIN {
-        output::line(format_args!("nobody is killed: {} JobManagers cannot do without one", stage.jobmanagers))?;
+        output::line(format_args!("the leader is not killed: a group of {} would lose its quorum", stage.jobmanagers))?;
     } else {
         clean = act(stage, job, &mut live).await?.is_clean();
         live.show_for(stage, SHOW_INTERVAL * 2).await?;
@@ -59,7 +59,7 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
 /// Runs the job, kills the leader so often, and shows what each time cost.
 pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Failure> {
     if stage.jobmanagers < GROUP_MIN {
-        let error = anyhow::anyhow!("{} JobManagers cannot do without one", stage.jobmanagers);
+        let error = anyhow::anyhow!("a group of {} loses its quorum when the leader is killed", stage.jobmanagers);
         return Err(Failure::new(Exit::Usage, error).hint("start more with --jobmanagers 3"));
     }
     let (job, mut live) = begin(stage, true).await?;
@@ -73,7 +73,7 @@ pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Fa
         stage.cluster.start_again(&before.leader.name)?;
         let verdict = before.judge(stage, job).await?;
         noticed_in += usize::from(!verdict.is_clean());
-        let said = if verdict.is_clean() { "nobody noticed".to_owned() } else { sentence(&verdict) };
+        let said = if verdict.is_clean() { "no task affected".to_owned() } else { sentence(&verdict) };
         output::line(format_args!(
             "{number:4}  {} -> {}  leader {}  write {}  attached {}  RUNNING {}  pause {} (before {})  {said}",
             before.leader.name,
@@ -93,7 +93,7 @@ pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Fa
 }
 
 fn noticed(kills: usize) -> Failure {
-    let error = anyhow::anyhow!("the job noticed {kills} of the leader's deaths");
+    let error = anyhow::anyhow!("the job was affected by {kills} of the failovers");
     Failure::new(Exit::Failed, error).hint("--keep DIR keeps the logs of all processes")
 }
 
@@ -127,9 +127,9 @@ async fn act(stage: &mut Stage<'_>, job: JobId, live: &mut Live) -> Result<Verdi
     let from_ms = unix_ms().saturating_sub(QUIET.as_millis() as u64);
     let mut before = Before::look(stage, job, from_ms).await?;
     let old = before.leader.name.clone();
-    output::line(format_args!("{}  killing {old}, which leads, with SIGKILL", live.clock()))?;
+    output::line(format_args!("{}  killing the leader {old} with SIGKILL", live.clock()))?;
     let (pid, phases) = before.kill(stage, job).await?;
-    let attached = format!("{} TaskManagers attached to it", stage.cluster.taskmanager_count());
+    let attached = output::counted(stage.cluster.taskmanager_count() as u64, "TaskManager") + " attached to it";
     let next = format!("{} leads in epoch {}", phases.next.name, phases.next.epoch);
     let lines = [
         (format!("process {pid} is dead"), Duration::ZERO),
@@ -161,7 +161,7 @@ fn sentence(verdict: &Verdict) -> String {
     let wrong = if *miscounted > 0 { format!(", {miscounted} counts wrong") } else { String::new() };
     format!(
         "{restarts} task restarts, {attempts_changed} attempts changed, {executors_restarted} executors restarted, \
-         {lost} records lost, {doubled} doubled{wrong}"
+         {lost} records lost, {doubled} duplicated{wrong}"
     )
 }
 
@@ -185,13 +185,15 @@ async fn verify(stage: &mut Stage<'_>, job: JobId) -> Result<(), Failure> {
     let (made, arrived, lost, doubled) = (seen.made(), seen.arrived(), seen.lost(), seen.doubled());
     if made != arrived || (lost, doubled, seen.miscounted()) != (0, 0, 0) {
         let error = anyhow::anyhow!(
-            "{made} records were made, {arrived} arrived; {lost} were lost, {doubled} came twice, {} counts are wrong",
+            "{made} records were generated, {arrived} arrived; {lost} were lost, {doubled} were duplicated, {} counts are wrong",
             seen.miscounted()
         );
         return Err(error.into());
     }
     let made = output::thousands(made);
-    output::line(format_args!("verified: {made} records made, {made} counted, every count is right; 0 lost, 0 doubled"))
+    output::line(format_args!(
+        "verified: {made} records generated, {made} counted, every count is right; 0 lost, 0 duplicated"
+    ))
 }
 
 /// What is shown while the job runs.
@@ -230,7 +232,7 @@ impl Live {
             self.shown = Some((arrived, now));
             let pause = seen.longest_pause(unix_ms().saturating_sub(SHOW_INTERVAL.as_millis() as u64), u64::MAX);
             output::line(format_args!(
-                "{}  {} records{rate}, {} lost, {} doubled, longest pause {}",
+                "{}  {} records{rate}, {} lost, {} duplicated, longest pause {}",
                 self.clock(),
                 output::thousands(arrived),
                 seen.lost(),

@@ -92,7 +92,7 @@ fn refused_options(page: &str, line: usize, text: &str) -> Vec<(usize, String)> 
     }
     // So that the texts name lines of the page.
     let text = "\n".repeat(line) + text;
-    if text.lines().any(|line| line.starts_with("artifact:")) {
+    if text.lines().any(|line| line.starts_with("artifact:") || line.starts_with("sql:")) {
         return Vec::from_iter(JobFile::parse(page, text.as_bytes()).err().map(|error| (0, error.to_string())));
     }
     let mut loader = Loader::new();

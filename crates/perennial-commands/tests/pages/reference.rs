@@ -2,35 +2,7 @@
 
 use clap::builder::PossibleValue;
 use clap::{Arg, Command, ValueEnum};
-use perennial_commands::args::{Format, definition};
-
-/// Parts of the page with their commands.
-const SUBJECTS: [(&str, &[&str]); 6] = [
-    (
-        "Jobs",
-        &[
-            "new",
-            "run",
-            "sql",
-            "deploy",
-            "deployment",
-            "list",
-            "job",
-            "exceptions",
-            "cancel",
-            "stop",
-            "savepoint",
-            "checkpoint",
-            "rescale",
-            "info",
-        ],
-    ),
-    ("Processes", &["jobmanager", "taskmanager", "standalone-job", "history-server", "demo", "chaos"]),
-    ("The cluster", &["status", "health", "tm", "log", "debug"]),
-    ("The JobManager group", &["member", "maintenance", "raft", "endpoint", "backup", "snapshot", "recover"]),
-    ("Security", &["tls", "token"]),
-    ("Configuration and tools", &["config", "completion", "man", "version"]),
-];
+use perennial_commands::args::{Format, GROUPS, definition, examples};
 
 /// The whole page.
 pub(crate) fn page() -> String {
@@ -44,16 +16,19 @@ pub(crate) fn page() -> String {
          command shows what this page says.\n\n\
          {}\n\
          ## Global flags\n\n{}\n\
-         [Configuration](configuration.md) lists the keys for `-D`.\n\n\
+         [Configuration](configuration.md) lists the keys for `-D`. A command rejects a global flag that it does not use, and its\n\
+         help omits the flag. Commands that start no process ignore such a flag in front of their name, where an alias puts it.\n\
+         Environment variables are never rejected.\n\n\
          ## Output formats\n\n\
          Commands with `-o FORMAT`, or `--output FORMAT`, support these formats:\n\n{}\n\
+         For `run`, the flag must precede the artifact. Verdicts and errors are coloured on a terminal, unless `NO_COLOR` is set.\n\n\
          ## Exit codes\n\n{}",
         overview(&definition),
         table_of_arguments(definition.get_arguments()),
         table_of_formats(),
         table_of_exit_codes(&exit_codes)
     );
-    for (subject, names) in SUBJECTS {
+    for (subject, names) in GROUPS {
         page += &format!("\n## {subject}\n");
         page.extend(names.iter().map(|name| section(named(&definition, name), "", 3)));
     }
@@ -63,10 +38,10 @@ pub(crate) fn page() -> String {
 /// Every command with its meaning.
 fn overview(definition: &Command) -> String {
     let all = definition.get_subcommands().filter(|command| !command.is_hide_set());
-    let listed = |name: &str| SUBJECTS.iter().any(|(_, names)| names.contains(&name));
+    let listed = |name: &str| GROUPS.iter().any(|(_, names)| names.contains(&name));
     assert_eq!(all.map(Command::get_name).find(|name| !listed(name)), None, "no subject has this command");
     let mut table = "| Subject | Command | Description |\n| --- | --- | --- |\n".to_owned();
-    for (subject, names) in SUBJECTS {
+    for (subject, names) in GROUPS {
         for (at, name) in names.iter().enumerate() {
             let subject = if at == 0 { subject } else { "" };
             table += &format!("| {subject} | [`{name}`](#{name}) | {} |\n", cell(&about(named(definition, name))));
@@ -98,6 +73,10 @@ fn section(command: &Command, above: &str, depth: usize) -> String {
     let (arguments, flags): (Vec<&Arg>, Vec<&Arg>) = shown.partition(|argument| argument.is_positional());
     if !(arguments.is_empty() && flags.is_empty()) {
         text += &format!("\n{}", table_of_arguments(arguments.into_iter().chain(flags)));
+    }
+    let lines = examples(command);
+    if !command.is_subcommand_required_set() && !lines.is_empty() {
+        text += &format!("\n```console\n{}\n```\n", lines.join("\n"));
     }
     text.extend(command.get_subcommands().map(|below| section(below, &format!("{name} "), depth + 1)));
     text

@@ -104,3 +104,12 @@ fn files_from_windows_are_read() {
 fn a_carriage_return_ends_a_comment() {
     assert_eq!(JobFile::parse("job.yaml", b"# orders\rname: a\rartifact: b\r").unwrap().artifact, "b");
 }
+
+#[test]
+fn a_script_replaces_the_artifact_with_its_entry_and_arguments() {
+    assert_eq!(parse("name: a\nsql: a.sql").unwrap().sql.as_deref(), Some("a.sql"));
+    for (line, key) in [("jarURI: job", "artifact"), ("entry: sql", "entry"), ("args: [x]", "arguments")] {
+        let error = parse(&format!("name: a\nsql: a.sql\n{line}")).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("job.yaml:3: `{key}` cannot be combined with `sql`")), "{error}");
+    }
+}

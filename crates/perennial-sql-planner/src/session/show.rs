@@ -1,6 +1,6 @@
 //! The results of `SHOW`, `DESCRIBE` and `SET` without a key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Field, Row, Value, Zone, functions};
 use sqlparser::ast::ObjectName;
@@ -46,6 +46,23 @@ impl Rows {
 }
 
 impl Session {
+    /// The tables and views of the current database, with the names of their columns.
+    pub fn tables(&self) -> BTreeMap<String, Vec<String>> {
+        let columns = |entry: &Entry| -> Vec<String> {
+            match entry {
+                Entry::Table(table) => table.columns.iter().map(|column| column.name.clone()).collect(),
+                Entry::View(view) => view.columns.iter().map(|column| column.name.clone()).collect(),
+            }
+        };
+        let entries = self.catalog.entries(&self.catalog.namespaces.current);
+        entries.map(|(name, entry)| (name.clone(), columns(entry))).collect()
+    }
+
+    /// The names of all built-in functions.
+    pub fn function_names() -> impl Iterator<Item = &'static str> {
+        functions::all().iter().map(|function| function.name).chain(bind::AGGREGATES.iter().map(|(name, _)| *name))
+    }
+
     pub(super) fn show(&self, listing: Listing, filter: Option<Filter>) -> Result<Rows, SqlError> {
         let namespaces = &self.catalog.namespaces;
         let current = &namespaces.current;
@@ -70,10 +87,7 @@ impl Session {
                 ["name", "type", "null", "key", "extras", "watermark"],
                 columns(self.catalog.definition(&name)?),
             ),
-            Listing::Functions => {
-                let aggregates = bind::AGGREGATES.iter().map(|(name, _)| *name);
-                Rows::names("function name", functions::all().iter().map(|function| function.name).chain(aggregates))
-            }
+            Listing::Functions => Rows::names("function name", Self::function_names()),
             Listing::Options => Rows::new(
                 ["key", "value"],
                 self.options.iter().map(|(key, value)| [key.clone(), secrets::shown(key, value)]),

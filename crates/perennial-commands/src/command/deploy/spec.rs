@@ -11,7 +11,8 @@ use perennial_types::config::{Origin, options};
 use perennial_types::deployment::DeploymentSpec;
 use perennial_types::{Configuration, PlanRequest, local_path};
 
-use crate::command::jars::Jars;
+use crate::command::jars::{self, Jars};
+use crate::command::sql;
 use crate::failure::{Exit, Failure};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -19,7 +20,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Parses a job file and makes its paths absolute.
 pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failure> {
     let name = path.display().to_string();
-    let usage = |error| Failure::new(Exit::Usage, error).hint("name a YAML file with at least `name` and `artifact`");
+    let usage =
+        |error| Failure::of_file(Exit::Usage, error).hint("name a YAML file with `name`, and `artifact` or `sql`");
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.with_context(|| format!("cannot read {name}")).map_err(usage)? as u64 > FILE_BYTES_MAX {
@@ -35,19 +37,27 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
 
     let mut directory = std::path::absolute(path).with_context(|| format!("`{name}` is not a valid path"))?;
     directory.pop();
-    for location in [&mut file.artifact].into_iter().chain(&mut file.files).chain(&mut file.initial_savepoint) {
+    if let Some(script) = &file.sql {
+        let name = jars::file_name(script).map_err(|failure| failure.at(file.origin(Field::Sql)))?;
+        file.artifact = sql::executable()?.display().to_string();
+        (file.entry, file.args) = (Some(sql::JOB.to_owned()), vec!["--file".to_owned(), name]);
+    }
+    let locations = [&mut file.artifact].into_iter().chain(&mut file.sql).chain(&mut file.files);
+    for location in locations.chain(&mut file.initial_savepoint) {
         if let Some(local) = location.strip_prefix("local://").or(local_path(location).ok()) {
             *location = directory.join(local).display().to_string();
         }
     }
-    let attached = file.files.iter().map(|location| (Field::Files, location));
+    let script = file.sql.iter().map(|location| (Field::Sql, location));
+    let attached = script.chain(file.files.iter().map(|location| (Field::Files, location)));
     for (field, location) in [(Field::Artifact, &file.artifact)].into_iter().chain(attached) {
         Jars::new(std::slice::from_ref(location), &[]).map_err(|failure| failure.at(file.origin(field)))?;
         // Only a read fails for a directory.
         if let Ok(Err(error)) = local_path(location).map(|path| File::open(path).and_then(|mut it| it.read(&mut [0]))) {
             let error = anyhow!("{}: cannot read {location}: {error}", file.origin(field));
-            return Err(Failure::new(Exit::Usage, error)
-                .hint("build it first, or correct the path; it is relative to the job file"));
+            let build = if field == Field::Artifact { "build it first, or " } else { "" };
+            let hint = format!("{build}correct the path; it is relative to the job file");
+            return Err(Failure::new(Exit::Usage, error).hint(hint));
         }
     }
     Ok(file)
@@ -55,7 +65,7 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
 
 /// Assembles the artifact in `scratch` and plans its job. An error names the line that probably caused it.
 pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configuration) -> Result<Prepared, Failure> {
-    let locations: Vec<String> = [&file.artifact].into_iter().chain(&file.files).cloned().collect();
+    let locations: Vec<String> = [&file.artifact].into_iter().chain(&file.sql).chain(&file.files).cloned().collect();
     let jars = Jars::new(&locations, &[]).map_err(|failure| failure.at(file.origin(Field::Files)))?;
     let artifact = jars
         .artifact(scratch, config)
@@ -68,6 +78,9 @@ pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configurati
                 .at(file.origin(Field::Entry))
                 .hint(format!("its jobs are: {}", jobs.join(", ")))
         }
+        PrepareError::Role(RoleError::Failed { .. }) if file.sql.is_some() => Failure::new(Exit::Usage, error)
+            .at(file.origin(Field::Sql))
+            .hint("nothing was changed; fix the script and run this again"),
         PrepareError::Role(RoleError::Failed { .. }) => Failure::new(Exit::Usage, error)
             .at(file.origin(Field::Args))
             .hint("nothing was changed; check `arguments` and `options`"),
@@ -149,5 +162,20 @@ mod tests {
         let options: Vec<String> = request(&file).config.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(options, ["execution.checkpointing.interval=2s", "parallelism.default=3", "pipeline.name=a"]);
         assert_eq!(file.initial_savepoint.as_deref(), Some("/s/1"));
+    }
+
+    #[test]
+    fn a_script_is_the_sql_job_of_this_executable() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, script) = (directory.path().join("job.yaml"), directory.path().join("revenue.sql"));
+        std::fs::write(&path, "name: a\nsql: ./revenue.sql\n").unwrap();
+        let failure = read(&path, &flags(&[])).unwrap_err();
+        assert!(failure.reason().contains("job.yaml:2: cannot read"), "{failure}");
+        std::fs::write(&script, "").unwrap();
+        let file = read(&path, &flags(&[])).unwrap();
+        assert_eq!(Path::new(&file.artifact), std::env::current_exe().unwrap());
+        assert_eq!(file.sql.as_deref().map(Path::new), Some(script.as_path()));
+        let request = request(&file);
+        assert_eq!((request.job.as_deref(), request.args.join(" ").as_str()), (Some("sql"), "--file revenue.sql"));
     }
 }
