@@ -1,5 +1,5 @@
 -- A workload with SQL's stateful operators, whose final table does not depend on the order of arrival:
---   perennial chaos explore --job chaos/operators.sql --upsert-key 2 --rate 200
+--   perennial chaos explore --job chaos/operators.sql
 CREATE TABLE events (
   id BIGINT,
   account AS MOD(id * 7919, 503),

@@ -1,4 +1,4 @@
-about: The leader and one follower do not hear each other; the third member hears both
+about: The leader is partitioned from one follower; the third member reaches both
 steps:
   - cut leader from follower for 20s
   - wait 20 checkpoints

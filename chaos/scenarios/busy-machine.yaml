@@ -1,4 +1,4 @@
-about: Other programs keep all processors and the disk busy
+about: Other programs keep all CPUs and the disk busy
 needs: [processes]
 steps:
   - |

@@ -1,4 +1,4 @@
-about: The leader's disk fills up, so it hands over
+about: The leader's disk fills up, so it transfers leadership
 cluster: {disks: true}
 steps:
   - let old = leader

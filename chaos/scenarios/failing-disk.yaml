@@ -1,4 +1,4 @@
-about: A sync of the leader fails, so its process ends at once
+about: A sync of the leader fails, so its process exits at once
 needs: [processes, root, strace]
 steps:
   - arm nowhere

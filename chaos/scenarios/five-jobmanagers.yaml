@@ -1,4 +1,4 @@
-about: Two of five JobManagers are lost, the leader among them; then the next leader is cut off
+about: Two of five JobManagers are lost, including the leader; then the next leader is partitioned
 cluster: {jobmanagers: 5}
 steps:
   - kill leader,follower

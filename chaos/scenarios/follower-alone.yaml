@@ -1,4 +1,4 @@
-about: A follower is cut off while clients ask it
+about: A follower is partitioned while clients query it
 tier: quick
 finds: [FollowerAnswersReads]
 steps:

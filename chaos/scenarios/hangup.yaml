@@ -1,4 +1,4 @@
-about: Every process gets SIGHUP, as from logrotate, and SIGQUIT, as from somebody who knows Java
+about: Every process gets SIGHUP, as from logrotate, and SIGQUIT, as for a Java thread dump
 needs: [processes]
 steps:
   - let all = jobmanagers,taskmanagers

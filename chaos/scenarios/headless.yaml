@@ -1,4 +1,4 @@
-about: All JobManagers are away for a minute; one job runs at full speed, and one ends meanwhile
+about: All JobManagers are down for a minute; one job runs at full speed, and another finishes
 needs: [processes]
 cluster: {slots: 3}
 # The sink holds its results until a checkpoint comes, so it gets few.

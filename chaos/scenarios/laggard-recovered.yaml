@@ -1,4 +1,4 @@
-about: A member that has lagged for long is all that is left, and is made the only one
+about: Only a member that has lagged for a long time survives, and the quorum is recovered from it
 needs: [processes]
 cluster:
   options: {execution.checkpointing.dir: $DIR/checkpoints}

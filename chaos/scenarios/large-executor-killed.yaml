@@ -1,4 +1,4 @@
-about: Executors with a million keys are killed 30 times, and output goes on within fractions of a second
+about: Executors with a million keys are killed 30 times, and output resumes within a second
 tier: long
 load:
   rate: 400000

@@ -1,4 +1,4 @@
-about: Machines with a million keys fall silent, five times
+about: Machines with a million keys are paused, five times
 tier: long
 load:
   rate: 400000

@@ -1,4 +1,4 @@
-about: The leader and the other JobManagers do not hear each other
+about: The leader is partitioned from the other JobManagers
 steps:
   - let old = leader
   - cut $old from followers for 20s

@@ -1,4 +1,4 @@
-about: The other JobManagers hear the leader, and it does not hear them
+about: The leader can send to the other JobManagers, but not receive from them
 steps:
   - let old = leader
   - mute followers to $old for 20s

@@ -1,4 +1,4 @@
-about: The leader hears the other JobManagers, and they do not hear it
+about: The leader can receive from the other JobManagers, but not send to them
 steps:
   - let old = leader
   - mute $old to followers for 20s

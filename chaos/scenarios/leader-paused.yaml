@@ -1,4 +1,4 @@
-about: The leader is paused for 20 s, and wakes as a follower
+about: The leader is paused for 20 s, and resumes as a follower
 steps:
   - let old = leader
   - pause $old for 20s

@@ -1,4 +1,4 @@
-about: The leader is paused for times around the election timeout
+about: The leader is paused repeatedly for about the election timeout
 tier: quick
 steps:
   - each: [75ms, 150ms, 300ms]

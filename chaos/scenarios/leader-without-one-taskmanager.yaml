@@ -1,4 +1,4 @@
-about: The leader and one TaskManager do not hear each other, so it hands over
+about: The leader is partitioned from one TaskManager, so it transfers leadership
 # With a second between checkpoints, the next trigger comes while the way is silent.
 load:
   options: {execution.checkpointing.interval: 1s}

@@ -1,4 +1,4 @@
-about: The leader and the TaskManagers do not hear each other, so it hands over
+about: The leader is partitioned from all TaskManagers, so it transfers leadership
 steps:
   - let old = leader
   - cut $old from taskmanagers for 20s

@@ -1,4 +1,4 @@
-about: Each port of each JobManager gets 3,000 connections that say nothing, and it may open 1,024 files
+about: Each port of each JobManager gets 3,000 idle connections, with a limit of 1,024 open files
 needs: [prlimit]
 cluster:
   wrapper: [prlimit, "--nofile=1024:1024"]

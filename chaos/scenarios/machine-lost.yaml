@@ -1,4 +1,4 @@
-about: A TaskManager and its executors are killed, and the job goes on without them
+about: A TaskManager and its executors are killed, and the job continues without them
 tier: quick
 steps:
   - kill machine

@@ -1,4 +1,4 @@
-about: A machine is paused until its tasks were replaced, and wakes with them
+about: A machine is paused until its tasks are replaced, and then resumes
 steps:
   - pause machine for 10s
   - wait restart

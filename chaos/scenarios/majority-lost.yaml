@@ -1,4 +1,4 @@
-about: Two of three JobManagers are away for 5 s
+about: Two of three JobManagers are down for 5 s
 tier: quick
 steps:
   - kill leader,follower for 5s

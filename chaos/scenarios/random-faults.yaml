@@ -1,4 +1,4 @@
-about: Processes are killed and paused at random, some for so long that they are given up
+about: Processes are killed and paused at random, some for longer than the timeouts
 cluster: {taskmanagers: 3, slots: 4}
 load:
   rate: 500000

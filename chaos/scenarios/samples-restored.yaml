@@ -1,4 +1,4 @@
-about: Five sample jobs lose executors, and go on from a checkpoint and from a savepoint at other parallelisms
+about: Five sample jobs lose executors, and restore a checkpoint and a savepoint at other parallelisms
 needs: [processes]
 cluster:
   taskmanagers: 1

@@ -1,4 +1,4 @@
-about: The leader dies at each step of a savepoint, alone and with an executor; the savepoint comes all the same
+about: The leader dies at each step of a savepoint, alone and with an executor; the savepoint still completes
 load:
   clients: false
   options: {restart-strategy.type: fixed-delay, restart-strategy.fixed-delay.attempts: 100, restart-strategy.fixed-delay.delay: 50ms}

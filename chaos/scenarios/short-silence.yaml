@@ -1,4 +1,4 @@
-about: The leader is cut off for a second, and all that was held arrives afterwards
+about: The leader is partitioned for a second, and the held traffic arrives afterwards
 steps:
   - let old = leader
   - cut $old from all

@@ -1,4 +1,4 @@
-about: A second job reads at full speed before a slow sink for a minute; it follows the sink in at most 64 MB
+about: A second job reads at full speed into a slow sink for a minute; backpressure keeps it within 64 MB
 tier: long
 needs: [processes, curl]
 load: {rate: 1000, clients: false}

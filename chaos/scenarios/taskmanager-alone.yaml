@@ -1,4 +1,4 @@
-about: A TaskManager is cut off from all JobManagers, and its tasks still reach the sink
+about: A TaskManager is partitioned from all JobManagers, and its tasks still reach the sink
 steps:
   - cut taskmanager from jobmanagers
   - wait restart

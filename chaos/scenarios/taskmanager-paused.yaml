@@ -1,4 +1,4 @@
-about: A TaskManager is paused until its tasks were replaced; its executors run on
+about: A TaskManager is paused until its tasks are replaced; its executors keep running
 finds: [ReplacedTasksRunOn]
 steps:
   - pause taskmanager for 10s

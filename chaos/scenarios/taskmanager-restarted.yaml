@@ -1,4 +1,4 @@
-about: A TaskManager's process is killed and started again; its executors live on
+about: A TaskManager's process is killed and restarted; its executors survive
 tier: quick
 steps:
   - kill taskmanager for 200ms

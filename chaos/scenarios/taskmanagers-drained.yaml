@@ -1,4 +1,4 @@
-about: Each TaskManager is drained and restarted, as for work on its machine
+about: Each TaskManager is drained and restarted, as for maintenance
 needs: [processes]
 steps:
   - each: [tm-1, tm-2]

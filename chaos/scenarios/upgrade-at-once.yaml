@@ -1,4 +1,4 @@
-about: All processes of a release are killed, and today's start on their directories; one old member comes back and leads
+about: All processes of a release are killed, and the current version starts on their directories; one old member returns and leads
 cluster: {released: true, slots: 4}
 load: {files: checkpoint}
 steps:

@@ -1,4 +1,4 @@
-about: The processes of a release are replaced by today's one by one, and back before the last JobManager
+about: The processes of a release are upgraded one by one, and rolled back before the last JobManager
 cluster: {released: true, slots: 4}
 load: {files: checkpoint}
 steps:

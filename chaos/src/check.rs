@@ -1,6 +1,7 @@
 //! From evidence to a verdict. Everything here is a pure function.
 
 mod bounds;
+mod changelog;
 mod comparison;
 mod coverage;
 mod metadata;
@@ -15,13 +16,16 @@ use std::fmt;
 use serde::Serialize;
 
 pub(crate) use self::bounds::excess;
+pub(crate) use self::changelog::final_rows;
 pub(crate) use self::comparison::Comparison;
 use self::coverage::Exercised;
+pub(crate) use self::output::results_of;
 pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};
+use crate::wording::counted;
 
 /// Begins the reason of a run that has finished, but has not tested a rule.
-pub(crate) const NOT_SHOWN: &str = "not shown";
+pub(crate) const NOT_SHOWN: &str = "not tested";
 
 /// The best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -90,13 +94,14 @@ impl Judgement {
 
 impl Finding {
     /// A check that has looked at nothing is untested.
-    fn new(rule: impl Into<String>, count: usize, what: &str, witness: Option<String>) -> Self {
+    fn new(rule: impl Into<String>, count: usize, noun: &str, witness: Option<String>) -> Self {
         let outcome = witness.map_or(if count == 0 { Outcome::Untested } else { Outcome::Holds }, Outcome::Broken);
-        Self {
-            rule: rule.into(),
-            seen: format!("{} {what}", perennial_commands::output::thousands(count as u64)),
-            outcome,
-        }
+        Self { rule: rule.into(), seen: counted(count, noun), outcome }
+    }
+
+    /// Appends text to the count.
+    fn with_detail(self, detail: &str) -> Self {
+        Self { seen: self.seen + detail, ..self }
     }
 }
 
@@ -112,8 +117,8 @@ impl Outcome {
         match self {
             Self::Holds => "yes",
             Self::Broken(_) => "NO",
-            Self::Untested => "not shown",
-            Self::Untimed => "no, not judged",
+            Self::Untested => "not tested",
+            Self::Untimed => "no (--untimed)",
         }
     }
 }
@@ -143,15 +148,13 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         (_, Some(Stop::Harness(why)), _) => (Verdict::Harness, why.clone()),
         (_, Some(Stop::Skipped(why)), _) => (Verdict::Skipped, why.clone()),
         (_, Some(Stop::Inconclusive(why)), _) => (Verdict::Inconclusive, why.clone()),
-        _ if !is_whole || evidence.expected.is_none() => {
-            (Verdict::Harness, "the evidence ends before the run".to_owned())
-        }
+        _ if !is_whole || evidence.expected.is_none() => (Verdict::Harness, "the evidence is incomplete".to_owned()),
         (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("{NOT_SHOWN}: {rule} ({seen})")),
         _ => (Verdict::Pass, String::new()),
     };
     let exercised = Exercised::of(evidence, timeline);
     let notes = match verdict {
-        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence.sink.is_some()),
+        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence),
         Verdict::Pass => Vec::new(),
         _ => diagnosis.into_iter().chain(exception(evidence)).collect(),
     };

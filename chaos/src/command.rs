@@ -6,30 +6,38 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use perennial_commands::args::{ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, Cli, Command, Global};
+use perennial_commands::args::{
+    ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, Cli, Command, Format, Global, Output,
+};
 use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::planted;
 
 use crate::backend::{Compose, relay, word};
-use crate::check::{Comparison, NOT_SHOWN, Verdict};
+use crate::check::NOT_SHOWN;
+use crate::conclusion::{Conclusion, announce};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
+use crate::flags::{check_global, check_run};
 use crate::job::Job;
 use crate::report::{self, Report};
 use crate::runner::{Runner, in_parallel};
 use crate::scenario::{self, BUILT_IN, Scenario};
+use crate::sql::PlanScript;
 use crate::{console, doctor, explore, fresh_seed};
 
 /// Carries out `perennial chaos`.
-pub fn run(mut command: ChaosCommand, global: &Global) -> Result<Exit, Failure> {
+pub fn run(mut command: ChaosCommand, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
+    check_global(&command, global, |name| std::env::var(name).ok()).map_err(usage)?;
     if let ChaosCommand::Run(options) = &mut command {
         find_project(options)?;
     }
     match command {
-        ChaosCommand::Run(options) if options.faults.is_empty() => run_all(&find(&chosen(&options))?, *options, global),
-        ChaosCommand::Run(options) => {
-            run_all(&[scenario::of_faults(&options.faults).map_err(usage)?], *options, global)
+        ChaosCommand::Run(options) if options.faults.is_empty() => {
+            run_all(&find(&chosen(&options))?, *options, global, plan_script)
         }
-        ChaosCommand::Explore(options) => explore(&options, global),
+        ChaosCommand::Run(options) => {
+            run_all(&[scenario::of_faults(&options.faults).map_err(usage)?], *options, global, plan_script)
+        }
+        ChaosCommand::Explore(options) => explore(&options, global, plan_script),
         ChaosCommand::List { scenario: Some(name) } => {
             find(&[name])?.iter().try_for_each(|scenario| output::line(scenario.text.trim_end())).map(|()| Exit::Done)
         }
@@ -48,9 +56,9 @@ pub fn run(mut command: ChaosCommand, global: &Global) -> Result<Exit, Failure> 
             Ok(Exit::Done)
         }
         ChaosCommand::NetworkRelay => Ok(relay::run().map(|()| Exit::Done)?),
-        ChaosCommand::Check { runs } => judge_again(&runs, false),
-        ChaosCommand::Report { runs } => judge_again(&runs, true),
-        ChaosCommand::Replay { run } => replay(&run, global),
+        ChaosCommand::Check { runs, output } => judge_again(&runs, false, output.format),
+        ChaosCommand::Report { runs, output } => judge_again(&runs, true, output.format),
+        ChaosCommand::Replay { run, output } => replay(&run, output, global, plan_script),
         ChaosCommand::Doctor => output::line(doctor::table()).map(|()| Exit::Done),
     }
 }
@@ -79,7 +87,7 @@ fn chosen(options: &ChaosRun) -> Vec<String> {
     vec![if options.workload.job.is_some() && has_crash_points { "job-recovery" } else { "tour" }.to_owned()]
 }
 
-fn has_driver(options: &ChaosRun) -> bool {
+pub(crate) fn has_driver(options: &ChaosRun) -> bool {
     !options.cluster.is_empty() || options.backend != ChaosBackend::Proc
 }
 
@@ -100,18 +108,23 @@ fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
         .concat())
 }
 
-fn judge_again(runs: &[PathBuf], is_written: bool) -> Result<Exit, Failure> {
+fn judge_again(runs: &[PathBuf], is_written: bool, format: Format) -> Result<Exit, Failure> {
     let reports = runs.iter().map(|run| Report::of(run, is_written)).collect::<Result<Vec<_>>>().map_err(usage)?;
-    reports.iter().filter(|_| reports.len() > 1).try_for_each(|report| output::line(report.headline()))?;
-    conclude(&reports)
+    reports.iter().filter(|_| reports.len() > 1).for_each(|report| announce(format, &report.headline()));
+    conclude(&reports, format)
 }
 
-fn replay(directory: &Path, global: &Global) -> Result<Exit, Failure> {
+fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(usage)?;
     let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
         .ok_or_else(|| usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))))?;
     find_project(&mut options)?;
-    run_all(&[scenario], ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), ..options }, global)
+    run_all(
+        &[scenario],
+        ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), output, ..options },
+        global,
+        plan_script,
+    )
 }
 
 /// The options of `chaos run` with these flags.
@@ -123,18 +136,20 @@ fn parse_flags(flags: &[String]) -> Option<ChaosRun> {
     }
 }
 
-fn explore(options: &ChaosExplore, global: &Global) -> Result<Exit, Failure> {
+fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     check_planted_bug()?;
     let defaults = parse_flags(&[]).context("`chaos run` has no defaults")?;
     let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
+    check_run(&each, &[]).map_err(usage)?;
     resolve_paths(&mut each)?;
-    let runner = Runner::new(Job::of(&each).map_err(usage)?.without_own_sinks(), &each, global)?;
-    let reports = explore::explore(&runner, options);
+    let runner = Runner::new(Job::of(&each, plan_script).map_err(usage)?.without_own_sinks(), &each, global)?;
+    let explored = explore::explore(&runner, options);
     runner.shut_down();
-    let reports = write_junit(reports, &options.out)?;
+    let (reports, shrunk) = explored.map_err(|error| Failure::new(Exit::Harness, error))?;
+    let reports = write_junit(Ok(reports), &options.out)?;
     // Some random faults find nothing to hit. Such a run says nothing against the others.
-    let judgements = reports.iter().map(|report| &report.judgement);
-    let exit = exit_code(judgements.filter(|it| !it.reason.starts_with(NOT_SHOWN)).map(|it| it.verdict));
+    let counts = |report: &Report| !report.judgement.reason.starts_with(NOT_SHOWN);
+    let exit = Conclusion::of(&reports, shrunk.as_ref(), counts).print(options.output.format)?;
     Ok(if console::is_interrupted() { Exit::Interrupted } else { exit })
 }
 
@@ -166,8 +181,14 @@ fn write_junit(reports: Result<Vec<Report>>, out: &Path) -> Result<Vec<Report>, 
     written.map_err(|error| Failure::new(Exit::Harness, error))
 }
 
-fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Result<Exit, Failure> {
+fn run_all(
+    scenarios: &[Scenario],
+    mut options: ChaosRun,
+    global: &Global,
+    plan_script: PlanScript,
+) -> Result<Exit, Failure> {
     check_planted_bug()?;
+    check_run(&options, scenarios).map_err(usage)?;
     // An existing cluster has other members and slots than the scenario describes.
     if options.cluster.is_empty() {
         scenarios.iter().flat_map(mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
@@ -185,21 +206,28 @@ fn run_all(scenarios: &[Scenario], mut options: ChaosRun, global: &Global) -> Re
     if !options.cluster.is_empty() {
         confirm(scenarios, &options)?;
     }
-    let runner = Runner::new(Job::of(&options).map_err(usage)?, &options, global)?;
+    let job = Job::of(&options, plan_script).map_err(usage)?;
+    for table in job.sql().iter().flat_map(|sql| &sql.copied) {
+        eprintln!("the job writes to a temporary copy of `{table}`");
+    }
+    let (runner, format) = (Runner::new(job, &options, global)?, options.output.format);
     let first = options.seed.map_or_else(fresh_seed, u64::from);
     let runs = scenarios
         .iter()
         .flat_map(|scenario| (first..first + u64::from(options.seeds)).map(move |seed| (scenario, seed)));
     let reports = in_parallel(options.parallel, runs, |(scenario, seed)| {
+        if !is_single {
+            eprintln!("running {}, seed {seed}", scenario.name);
+        }
         let report = runner.run(scenario, seed, is_single)?;
         if !is_single {
-            _ = output::line(report.headline());
+            announce(format, &report.headline());
         }
         Ok(report)
     });
     runner.shut_down();
     let reports = write_junit(reports, &options.out)?;
-    conclude(&reports).map(|exit| if console::is_interrupted() { Exit::Interrupted } else { exit })
+    conclude(&reports, format).map(|exit| if console::is_interrupted() { Exit::Interrupted } else { exit })
 }
 
 /// Says what will happen to a cluster that already runs, and asks.
@@ -213,21 +241,21 @@ fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
         options.cluster.join(", ")
     );
     eprintln!(
-        "Faults hit only these JobManagers and the TaskManagers that run the job. Other jobs there notice them too."
+        "Faults hit only these JobManagers and the TaskManagers that run the job. They also affect other jobs there."
     );
     scenarios.iter().for_each(|scenario| eprintln!("\n{}", scenario.text.trim_end()));
     ask_to_continue(options)
 }
 
 fn ask_to_continue(options: &ChaosRun) -> Result<(), Failure> {
-    if options.yes || matches!(console::ask("\nGo on? [y/N]")?.trim(), "y" | "Y" | "yes") {
+    if options.yes || matches!(console::ask("\nContinue? [y/N]")?.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
-    Err(Failure::new(Exit::Refused, anyhow!("nothing was touched")))
+    Err(Failure::new(Exit::Refused, anyhow!("cancelled; nothing was changed")))
 }
 
 /// Makes a new directory for a run, with all that is known before it.
-pub(crate) fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Result<PathBuf> {
+pub(crate) fn prepare(scenario: &Scenario, seed: u64, job: &Job, options: &ChaosRun) -> Result<PathBuf> {
     let make = || {
         fs::create_dir_all(&options.out)?;
         let name = |nth| {
@@ -247,7 +275,9 @@ pub(crate) fn prepare(scenario: &Scenario, seed: u64, options: &ChaosRun) -> Res
             is_timed: !options.untimed,
             has_driver: has_driver(options),
             has_user_job: options.workload.job.is_some(),
-            comparison: Comparison::of(options),
+            is_sql: job.sql().is_some(),
+            untested: job.sql_with_sinks().map(|sql| sql.untested.clone()).unwrap_or_default(),
+            comparison: job.comparison(options),
             flags: flags(options),
         };
         fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;
@@ -289,20 +319,11 @@ fn flags(options: &ChaosRun) -> Vec<String> {
     flags
 }
 
-/// Prints the results, and gives the exit code of the worst. A skipped run counts only if no other has run.
-fn conclude(reports: &[Report]) -> Result<Exit, Failure> {
+/// Prints the results, and gives the exit code of the worst.
+fn conclude(reports: &[Report], format: Format) -> Result<Exit, Failure> {
     match reports {
-        [single] => output::line(single.text())?,
-        _ => output::line(format_args!("\n{}", report::summary(reports)))?,
+        [single] => announce(format, &single.text()),
+        _ => announce(format, &format!("\n{}", report::summary(reports))),
     }
-    Ok(exit_code(reports.iter().map(|report| report.judgement.verdict)))
-}
-
-fn exit_code(verdicts: impl Iterator<Item = Verdict>) -> Exit {
-    match verdicts.filter(|verdict| *verdict != Verdict::Skipped).max() {
-        Some(Verdict::Pass) => Exit::Done,
-        Some(Verdict::Fail) => Exit::Failed,
-        Some(Verdict::Harness) => Exit::Harness,
-        Some(Verdict::Inconclusive | Verdict::Skipped) | None => Exit::Inconclusive,
-    }
+    Conclusion::of(reports, None, |_| true).print(format)
 }

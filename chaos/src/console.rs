@@ -35,7 +35,7 @@ pub(crate) fn ask(question: &str) -> Result<String> {
         match answered.recv_timeout(Duration::from_millis(50)) {
             Ok(Some(line)) => return Ok(line?),
             Err(RecvTimeoutError::Timeout) => {}
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => bail!("nobody answers: standard input has ended"),
+            Ok(None) | Err(RecvTimeoutError::Disconnected) => bail!("cannot ask: standard input is closed"),
         }
     }
     eprintln!();

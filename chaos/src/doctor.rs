@@ -49,7 +49,10 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
         );
     }
     if let Some(script) = script {
-        ensure!(!scenario.faults().any(parts_a_container), "a container cannot lose or pause a part of its processes");
+        ensure!(
+            !scenario.faults().any(parts_a_container),
+            "this backend cannot kill or pause only some processes of a container"
+        );
         script.check()?;
     }
     ensure!(!file.cluster.released || options.released.is_some(), "it needs --released BINARY");
@@ -150,7 +153,9 @@ fn root() -> Result<()> {
 /// The proxy asks the kernel which process has dialled.
 pub(crate) fn network() -> Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    Socket::between(listener.local_addr()?.port(), 0).map(drop).context("the kernel does not say who holds a socket")
+    Socket::between(listener.local_addr()?.port(), 0)
+        .map(drop)
+        .context("the kernel does not report the owners of sockets")
 }
 
 pub(crate) fn disks() -> Result<()> {

@@ -9,7 +9,7 @@
 //! | `expected.txt` | the lines of a run without faults; missing if the input never ended |
 //! | `results.txt` | the committed lines, for the script of `--check` |
 //! | `parts.txt` | the finished parts of the job with the file sink |
-//! | `sink.txt`, `sink-expected.txt` | what the scripts for another sink have printed |
+//! | `sink.txt`, `sink-expected.txt` | what the scripts for another sink have printed, or the rows of a SQL job's tables |
 
 use std::fs;
 use std::io::ErrorKind;
@@ -47,6 +47,12 @@ pub(crate) struct Run {
     pub(crate) has_driver: bool,
     #[serde(default)]
     pub(crate) has_user_job: bool,
+    /// The job's results are changes, and only the rows that remain are compared.
+    #[serde(default)]
+    pub(crate) is_sql: bool,
+    /// The sinks of a SQL job that the run does not write, each with the reason.
+    #[serde(default)]
+    pub(crate) untested: Vec<String>,
     #[serde(default)]
     pub(crate) comparison: Comparison,
     /// The flags of `chaos run` that repeat it.

@@ -20,19 +20,20 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use perennial_commands::args::ChaosExplore;
-use perennial_commands::output;
 
 use self::case::Case;
 use self::generate::Space;
 use self::shrink::Shrinker;
 use crate::check::Verdict;
+use crate::conclusion::announce;
 use crate::report::Report;
 use crate::runner::{Runner, in_parallel};
 use crate::scenario::Scenario;
+use crate::wording::counted;
 use crate::{console, doctor, fresh_seed};
 
-/// Returns the report of each run. Only runs that did not pass keep their directories.
-pub(crate) fn explore(runner: &Runner<'_>, options: &ChaosExplore) -> Result<Vec<Report>> {
+/// Returns the report of each run, and of the shrunk failure. Only runs that did not pass keep their directories.
+pub(crate) fn explore(runner: &Runner<'_>, options: &ChaosExplore) -> Result<(Vec<Report>, Option<Report>)> {
     let space = space(options);
     let start = Instant::now();
     let has_failed = AtomicBool::new(false);
@@ -45,17 +46,18 @@ pub(crate) fn explore(runner: &Runner<'_>, options: &ChaosExplore) -> Result<Vec
         has_failed
             .fetch_or(!report.as_ref().is_ok_and(|it| it.judgement.verdict < Verdict::Harness), Ordering::Relaxed);
         let report = report?;
-        _ = output::line(report.headline());
+        announce(options.output.format, &report.headline());
         if report.judgement.verdict == Verdict::Pass {
             fs::remove_dir_all(&report.directory)?;
         }
         Ok(report)
     })?;
-    _ = output::line(summary(&reports));
-    if let Some((seed, failed)) = (first..).zip(&reports).find(|(_, it)| it.judgement.verdict == Verdict::Fail) {
-        _ = output::line(shrink(runner, generate::case(seed, &space), failed, options)?.text());
-    }
-    Ok(reports)
+    announce(options.output.format, &summary(&reports));
+    let failed = (first..).zip(&reports).find(|(_, it)| it.judgement.verdict == Verdict::Fail);
+    let shrunk =
+        failed.map(|(seed, failed)| shrink(runner, generate::case(seed, &space), failed, options)).transpose()?;
+    shrunk.iter().for_each(|report| announce(options.output.format, &report.text()));
+    Ok((reports, shrunk))
 }
 
 fn space(options: &ChaosExplore) -> Space {
@@ -81,7 +83,8 @@ fn summary(reports: &[Report]) -> String {
     let verdicts = Vec::from_iter(verdicts.iter().map(|(verdict, count)| format!("{count} {verdict}")));
     let faults = Vec::from_iter(reports.iter().flat_map(|report| &report.judgement.faults));
     let restarts: u64 = faults.iter().map(|fault| fault.restarts).sum();
-    format!("\n{} runs with {} faults and {restarts} restarts: {}", reports.len(), faults.len(), verdicts.join(", "))
+    let (runs, faults) = (counted(reports.len(), "run"), counted(faults.len(), "fault"));
+    format!("\n{runs} with {faults} and {}: {}", counted(restarts, "restart"), verdicts.join(", "))
 }
 
 /// Returns the report of the smallest case that fails in the same way.

@@ -17,11 +17,13 @@ use perennial_types::attach_files;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::check::{Comparison, final_rows};
 use crate::console;
 use crate::evidence::PREPARED;
 use crate::journal::Journal;
 use crate::scenario::Load;
 use crate::shell::Program;
+use crate::sql::{PlanScript, SinkCopies, Sql, is_script};
 use crate::store::Store;
 
 /// Time for a run without faults.
@@ -34,35 +36,26 @@ pub(crate) struct Job {
     name: String,
     /// The user's arguments. `None` for the built-in job, whose arguments follow from the scenario.
     args: Option<Vec<String>>,
-    /// For a SQL job: holds its artifact and a copy of its script.
-    sql_directory: Option<Arc<TempDir>>,
+    /// For a SQL job. The directory holds its artifact and a copy of its script.
+    sql: Option<Arc<(Sql, TempDir)>>,
 }
 
 impl Job {
     /// Compiles the user's crate if `--job` names a directory.
-    pub(crate) fn of(options: &ChaosRun) -> Result<Self> {
+    pub(crate) fn of(options: &ChaosRun, plan_script: PlanScript) -> Result<Self> {
         let Some(path) = &options.workload.job else {
-            return Ok(Self {
-                artifact: std::env::current_exe()?,
-                name: "verified_sums".to_owned(),
-                args: None,
-                sql_directory: None,
-            });
+            let (artifact, name) = (std::env::current_exe()?, "verified_sums".to_owned());
+            return Ok(Self { artifact, name, args: None, sql: None });
         };
-        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
-            return Self::of_script(path);
+        if is_script(path) {
+            return Self::of_script(path, Sql::new(plan_script(path)?, options)?, options);
         }
         let artifact = if path.is_dir() { compile(path)? } else { path.clone() };
-        Ok(Self {
-            artifact,
-            name: options.workload.name.clone(),
-            args: Some(options.workload.args.clone()),
-            sql_directory: None,
-        })
+        Ok(Self { artifact, name: options.workload.name.clone(), args: Some(options.workload.args.clone()), sql: None })
     }
 
     /// This executable with the script attached, so that the script reaches every machine.
-    fn of_script(path: &Path) -> Result<Self> {
+    fn of_script(path: &Path, sql: Sql, options: &ChaosRun) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let script = directory.path().join(&name);
@@ -73,18 +66,42 @@ impl Job {
         Ok(Self {
             artifact,
             name: perennial_commands::sql::JOB.to_owned(),
-            args: Some(vec![format!("--file={name}")]),
-            sql_directory: Some(Arc::new(directory)),
+            args: Some([vec![format!("--file={name}")], sql.script.arguments(options.committed.is_some())].concat()),
+            sql: Some(Arc::new((sql, directory))),
         })
+    }
+
+    pub(crate) fn sql(&self) -> Option<&Sql> {
+        self.sql.as_deref().map(|(sql, _)| sql)
+    }
+
+    /// The script, if the run is meant to test its sinks.
+    pub(crate) fn sql_with_sinks(&self) -> Option<&Sql> {
+        self.sql().filter(|_| !self.args.iter().flatten().any(|argument| *argument == reference_argument()))
     }
 
     /// The job without the sinks that it wraps, which would get the same results from each run.
     pub(crate) fn without_own_sinks(mut self) -> Self {
-        let argument = format!("--{REFERENCE}=true");
+        let argument = reference_argument();
         if let Some(args) = self.args.as_mut().filter(|args| !args.contains(&argument)) {
             args.insert(0, argument);
         }
         self
+    }
+
+    /// The job that writes to new copies of its SQL sinks, and those copies. Files go below `scratch`.
+    pub(crate) fn with_copies(&self, scratch: &Path) -> Result<(Self, Option<Box<dyn SinkCopies>>)> {
+        let mut job = self.clone();
+        let Some(sql) = self.sql_with_sinks().filter(|sql| !sql.copied.is_empty()) else { return Ok((job, None)) };
+        let directory = std::path::absolute(scratch.join("tables"))?;
+        let copies = sql.script.create_copies(sql.has_directory.then_some(&directory))?;
+        job.args.get_or_insert_default().extend(copies.arguments());
+        Ok((job, Some(copies)))
+    }
+
+    pub(crate) fn comparison(&self, options: &ChaosRun) -> Comparison {
+        let given = Comparison::of(options);
+        Comparison { tolerance: given.tolerance.or_else(|| self.sql()?.script.tolerance()), ..given }
     }
 
     pub(crate) fn name(&self, load: &Load) -> &str {
@@ -107,27 +124,11 @@ impl Job {
         self.args.is_some()
     }
 
-    /// Writes the output of so many records without faults. A user's job runs for that in a process of its own, without a cluster.
+    /// Writes the output of so many records without faults.
     pub(crate) fn write_expected(&self, load: &Load, records: u64, file: &Path) -> Result<()> {
         let draft = file.with_extension("draft");
         if self.is_its_own_reference() {
-            let directory = tempfile::tempdir()?;
-            let journal = Journal::create(directory.path())?;
-            let store = Store::start(Ipv4Addr::LOCALHOST.into(), load.rate, &journal)?;
-            store.end(records, 1);
-            let mut command = Command::new(&self.artifact);
-            // Without a cluster, a job finds its attached files in the working directory.
-            command.current_dir(self.sql_directory.as_deref().unwrap_or(&directory));
-            command.args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
-            let mut program = Program::start(command.args(self.clone().without_own_sinks().arguments(load, &store)))?;
-            program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job does not run without faults")?;
-            let now = journal.now();
-            ensure!(now.broken.is_none(), "{}", now.broken.clone().unwrap_or_default());
-            ensure!(
-                now.transactions.iter().all(|(_, is_committed)| *is_committed),
-                "the job has restarted without a fault"
-            );
-            fs::copy(directory.path().join(PREPARED), &draft)?;
+            fs::write(&draft, self.clone().without_own_sinks().run_locally(load, records)?)?;
         } else {
             let mut lines = BufWriter::new(File::create(&draft)?);
             match load.parse_graph()? {
@@ -140,6 +141,29 @@ impl Job {
         }
         Ok(fs::rename(draft, file)?)
     }
+
+    /// The results of a user's job in a process of its own, without a cluster.
+    pub(crate) fn run_locally(&self, load: &Load, records: u64) -> Result<String> {
+        let directory = tempfile::tempdir()?;
+        let journal = Journal::create(directory.path())?;
+        let store = Store::start(Ipv4Addr::LOCALHOST.into(), load.rate, &journal)?;
+        store.end(records, 1);
+        let mut command = Command::new(&self.artifact);
+        // Without a cluster, a job finds its attached files in the working directory.
+        command.current_dir(self.sql.as_deref().map_or(&directory, |(_, files)| files));
+        command.args(["-c", &self.name, "-p", &load.parallelism.to_string(), "--"]);
+        let mut program = Program::start(command.args(self.arguments(load, &store)))?;
+        program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job fails even without faults")?;
+        let now = journal.now();
+        ensure!(now.broken.is_none(), "{}", now.broken.clone().unwrap_or_default());
+        ensure!(now.transactions.iter().all(|(_, is_committed)| *is_committed), "the job restarted without a fault");
+        let lines = fs::read_to_string(directory.path().join(PREPARED))?;
+        Ok(if self.sql.is_some() { final_rows(&lines) } else { lines })
+    }
+}
+
+fn reference_argument() -> String {
+    format!("--{REFERENCE}=true")
 }
 
 /// Compiles a crate in the shortest time: without optimisation and debug information, in a profile of its own.

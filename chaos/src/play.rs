@@ -9,6 +9,7 @@ mod containers;
 mod deploy;
 mod faults;
 mod health;
+mod script;
 mod steps;
 mod targets;
 mod user_check;
@@ -65,7 +66,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) global: &'a Global,
     /// Where the evidence goes.
     pub(crate) directory: &'a Path,
-    /// Whether each fault is printed.
+    /// Whether each phase and fault is printed.
     pub(crate) is_told: bool,
 }
 
@@ -118,7 +119,7 @@ struct Play<'a> {
 pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
     let journal = Journal::create(plan.directory)?;
     let played = catch_unwind(AssertUnwindSafe(|| play_in_scratch(plan, &journal)));
-    let played = played.unwrap_or_else(|_| Err(Stop::Harness("the command has panicked".to_owned())));
+    let played = played.unwrap_or_else(|_| Err(Stop::Harness("the command panicked".to_owned())));
     let broken = journal.now().broken.clone();
     if let Err(stop) = played {
         journal.record(What::Stopped(stop));
@@ -130,18 +131,32 @@ fn play_in_scratch(plan: Plan<'_>, journal: &Journal) -> Result<(), Stop> {
     doctor::admit(plan.scenario, plan.options).map_err(|why| Stop::Skipped(format!("{why:#}")))?;
     let scratch =
         tempfile::Builder::new().prefix("perennial-chaos-").tempdir().context("cannot make a temporary directory")?;
-    let played = Play::new(plan, scratch.path(), journal).map_err(Stop::from).and_then(|mut play| {
-        let records = play.all_phases()?;
-        Ok((play.load.clone(), records))
-    });
-    let kept = keep_logs(scratch.path(), &plan.directory.join("logs"));
-    let (load, records) = played?;
-    kept.context("cannot keep the logs")?;
+    if plan.job.sql().is_some() && plan.options.workload.check.is_none() {
+        return script::play(plan, scratch.path(), journal);
+    }
+    let (load, records) = play_phases(plan, scratch.path(), journal)?;
+    plan.tell(journal, "computing the expected results");
     let Some(script) = &plan.options.workload.check else { return write_expected(plan, &load, records) };
     let reference = plan.directory.join("expected-first.txt");
     plan.job.write_expected(&load, records, &reference)?;
     journal.record(user_check::run(script, plan.directory, &reference, records)?);
     Ok(())
+}
+
+/// Returns the load at the end of the run, and the length of the input. The cluster is gone afterwards.
+fn play_phases(plan: Plan<'_>, scratch: &Path, journal: &Journal) -> Result<(Load, u64), Stop> {
+    plan.tell(
+        journal,
+        if plan.options.cluster.is_empty() { "starting the cluster" } else { "connecting to the cluster" },
+    );
+    let played = Play::new(plan, scratch, journal).map_err(Stop::from).and_then(|mut play| {
+        let records = play.all_phases()?;
+        Ok((play.load.clone(), records))
+    });
+    let kept = keep_logs(scratch, &plan.directory.join("logs"));
+    let played = played?;
+    kept.context("cannot keep the logs")?;
+    Ok(played)
 }
 
 fn keep_logs(from: &Path, to: &Path) -> Result<()> {
@@ -155,27 +170,49 @@ fn keep_logs(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A job that is its own reference runs twice. If the two outputs differ, a difference under faults proves nothing.
+/// A job that is its own reference runs twice.
 fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop> {
-    let (expected, second) = (plan.directory.join(EXPECTED), plan.directory.join("expected-again.txt"));
-    plan.job.write_expected(load, records, &expected)?;
+    let file = plan.directory.join(EXPECTED);
     if !plan.job.is_its_own_reference() {
-        return Ok(());
+        return Ok(plan.job.write_expected(load, records, &file)?);
     }
-    plan.job.write_expected(load, records, &second)?;
-    let read = |path| fs::read_to_string(path).context("cannot read the expected output");
-    let witness = Comparison { at_least_once: false, ..Comparison::of(plan.options) }
-        .with(&read(&expected)?)
-        .difference([((), read(&second)?.as_str())])
+    let job = plan.job.clone().without_own_sinks();
+    let expected = job.run_locally(load, records)?;
+    require_deterministic(plan, &expected, &job.run_locally(load, records)?)?;
+    Ok(fs::write(file, expected).context("cannot write the evidence")?)
+}
+
+/// If two outputs without faults differ, a difference under faults proves nothing.
+fn require_deterministic(plan: Plan<'_>, first: &str, second: &str) -> Result<(), Stop> {
+    let witness = Comparison { at_least_once: false, ..plan.job.comparison(plan.options) }
+        .with(first)
+        .difference([((), second)])
         .witness(|()| String::new(), |_| String::new());
     if witness.is_none() {
-        return Ok(fs::remove_file(second).context("cannot remove a file")?);
+        return Ok(());
     }
-    fs::rename(&expected, plan.directory.join("expected-first.txt")).context("cannot rename a file")?;
-    let text = "two runs without faults give different results, so the job depends on a clock or on the order of its input; \
-                compare expected-first.txt with expected-again.txt. Use `Verifier::source_by_key` or --upsert-key for running \
-                aggregates, --tolerance for floats, or --check";
-    Err(Stop::Inconclusive(text.to_owned()))
+    for (name, lines) in [("expected-first.txt", first), ("expected-again.txt", second)] {
+        fs::write(plan.directory.join(name), lines).context("cannot write the evidence")?;
+    }
+    let advice = match plan.job.sql() {
+        Some(_) => "Avoid random datagen fields, processing time and late rows, or use --check",
+        None => {
+            "Use `Verifier::source_by_key` or --upsert-key for running aggregates, --tolerance for floats, or --check"
+        }
+    };
+    Err(Stop::Inconclusive(format!(
+        "two runs without faults give different results, so the job depends on a clock, on randomness or on the order of its input; \
+         compare expected-first.txt with expected-again.txt. {advice}"
+    )))
+}
+
+impl Plan<'_> {
+    /// Prints a line of progress.
+    fn tell(&self, journal: &Journal, text: &str) {
+        if self.is_told {
+            eprintln!("{:7.1} s  {text}", journal.us() as f64 / 1e6);
+        }
+    }
 }
 
 impl<'a> Play<'a> {
@@ -204,6 +241,8 @@ impl<'a> Play<'a> {
             (None, Backend::Processes(_)) => Ipv4Addr::LOCALHOST.into(),
         };
         let load = Load { rate: options.workload.rate.unwrap_or(file.load.rate), ..file.load.clone() };
+        let store = Store::start(ip, load.rate, journal)?;
+        plan.job.sql().and_then(|sql| sql.input_rows).into_iter().for_each(|rows| store.spread(rows));
         Ok(Self {
             plan,
             scratch,
@@ -213,7 +252,7 @@ impl<'a> Play<'a> {
             clients: None,
             programs: Vec::new(),
             backend,
-            store: Store::start(ip, load.rate, journal)?,
+            store,
             load,
             files: None,
             jobmanagers: BTreeSet::new(),
@@ -269,7 +308,7 @@ impl<'a> Play<'a> {
         self.check_cluster_size()?;
         let setup = &self.plan.scenario.file.cluster;
         if let Some(script) = &setup.before {
-            self.script(script)?.context("the script `before` has failed")?;
+            self.script(script)?.context("the script `before` failed")?;
         }
         if let Backend::Processes(processes) = &mut self.backend {
             processes.start()?;
@@ -298,10 +337,11 @@ impl<'a> Play<'a> {
             Ok(names)
         })?;
         if let Some(endpoint) = members.last().filter(|_| self.plan.is_told && !self.is_given()) {
-            eprintln!("watch it in a browser: http://{}/ui/cluster", endpoint.endpoint);
+            self.plan.tell(&self.journal, &format!("web UI: http://{}/ui/cluster", endpoint.endpoint));
         }
         let slots = self.wait_for_taskmanagers(&members)?;
         self.expect_empty_sink()?;
+        self.plan.tell(&self.journal, "submitting the job");
         self.submit(None)?;
         self.submit_files()?;
         if self.load.clients {
@@ -319,7 +359,7 @@ impl<'a> Play<'a> {
         };
         let member = members.first().context("there is no JobManager")?;
         self.wait_unlocked("all TaskManagers to register", |_| {
-            let known = Handle::current().block_on(member.ask(query::TaskManagers)).context("nobody answers")?;
+            let known = Handle::current().block_on(member.ask(query::TaskManagers)).context("no JobManager answers")?;
             anyhow::ensure!(known.len() >= wanted, "only {} of {wanted} TaskManagers have registered", known.len());
             Ok(known.iter().map(|taskmanager| taskmanager.slots).sum())
         })
@@ -342,6 +382,7 @@ impl<'a> Play<'a> {
     }
 
     fn baseline(&mut self) -> Result<(), Stop> {
+        self.plan.tell(&self.journal, "waiting for the first checkpoints");
         self.wait_checkpoints(2)?;
         self.wait("the job to process a record", |play, now| {
             // A user's job or a window may have no result until its input ends.
@@ -361,6 +402,7 @@ impl<'a> Play<'a> {
 
     /// Ends the input, and waits until all output is committed.
     fn drain(&mut self) -> Result<u64, Stop> {
+        self.plan.tell(&self.journal, "the faults are over; waiting for the job to finish");
         self.stop_clients()?;
         self.journal.record(What::Phase(Phase::Drain));
         let reads_numbers = !self.journal.now().has_wrapper;
@@ -371,7 +413,7 @@ impl<'a> Play<'a> {
         let mut bytes = 0;
         // The job has its time anew whenever its output grows.
         while let Some(more) = self.wait("the job to finish", |_, now| {
-            let status = now.seen.as_ref().context("nobody has answered")?.status;
+            let status = now.seen.as_ref().context("no JobManager has answered")?.status;
             anyhow::ensure!(status == JobStatus::Finished || now.prepared_bytes > bytes, "it is {status}");
             Ok((status != JobStatus::Finished).then_some(now.prepared_bytes))
         })? {

@@ -18,8 +18,9 @@ use crate::scenario::BUILT_IN;
 /// Faults that a table lists. Of more, it lists those with the longest pauses.
 const FAULTS_LISTED: usize = 40;
 
-const FAULT_HEAD: [&str; 7] =
-    ["At", "Fault", "Next leader", "Restarts", "Processing paused", "Output paused", "Late records"];
+const FAULT_HEAD: [&str; 7] = ["At", "Fault", "Failover", "Restarts", "Processing paused", "Output paused", "Delayed"];
+
+const FINDING_HEAD: [&str; 3] = ["Invariant", "Observed", "Holds"];
 
 /// The content of `result.json`.
 #[derive(Debug, Clone, Serialize)]
@@ -85,8 +86,7 @@ impl Report {
     pub(crate) fn text(&self) -> String {
         let findings =
             self.judgement.findings.iter().map(|it| [it.rule.clone(), it.seen.clone(), it.outcome.word().to_owned()]);
-        let tables =
-            format!("\n{}\n\n{}\n\n", table(FAULT_HEAD, self.fault_rows()), table(["Rule", "Seen", "Holds"], findings));
+        let tables = format!("\n{}\n\n{}\n\n", table(FAULT_HEAD, self.fault_rows()), table(FINDING_HEAD, findings));
         let tables = if self.judgement.findings.is_empty() { "" } else { &tables };
         format!(
             "{tables}{}\nreport: {}\nrepeat: {}",

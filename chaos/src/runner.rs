@@ -28,11 +28,11 @@ impl<'a> Runner<'a> {
         Ok(Self { job, options, global, runtime })
     }
 
-    /// With `is_told`, each fault is printed.
+    /// With `is_told`, each phase and fault is printed.
     pub(crate) fn run(&self, scenario: &Scenario, seed: u64, is_told: bool) -> Result<Report> {
         let Self { job, options, global, runtime } = self;
         let _inside = runtime.enter();
-        let directory = &prepare(scenario, seed, options)?;
+        let directory = &prepare(scenario, seed, job, options)?;
         play(Plan { scenario, seed, job, options, global, directory, is_told })?;
         Report::of(directory, true)
     }

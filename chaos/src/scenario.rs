@@ -230,21 +230,21 @@ impl Scenario {
             let file: File = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
             let (cluster, load) = (&file.cluster, &file.load);
             let counts = [cluster.jobmanagers.into(), cluster.taskmanagers.into(), cluster.slots, load.parallelism];
-            ensure!(!counts.contains(&0) && load.rate > 0, "counts of the cluster and the load are at least 1");
-            ensure!((1..=100_000_000).contains(&load.keys), "a load has from 1 to 100,000,000 keys");
-            ensure!((1..=1_000_000).contains(&load.every), "`every` is from 1 to 1,000,000");
+            ensure!(!counts.contains(&0) && load.rate > 0, "the counts in `cluster` and `load` must be at least 1");
+            ensure!((1..=100_000_000).contains(&load.keys), "`keys` must be from 1 to 100,000,000");
+            ensure!((1..=1_000_000).contains(&load.every), "`every` must be from 1 to 1,000,000");
             let jobs = 1 + u64::from(load.files.is_some());
             let (wanted, slots) =
                 (jobs * u64::from(load.parallelism), u64::from(cluster.taskmanagers) * u64::from(cluster.slots));
             ensure!(wanted <= slots, "the load needs {wanted} slots, and the cluster has {slots}");
             ensure!(
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
-                "with `files` the parallelism divides {KEYS}"
+                "with `files` the parallelism must divide {KEYS}"
             );
-            ensure!((10..=200).contains(&file.poll.most_ms), "`poll` is from 10ms to 200ms");
+            ensure!((10..=200).contains(&file.poll.most_ms), "`poll` must be from 10ms to 200ms");
             load.parse_graph()?;
             let (steps, unitless) = step::compile(&file.steps)?;
-            ensure!(!steps.is_empty(), "a scenario has at least one step");
+            ensure!(!steps.is_empty(), "a scenario needs at least one step");
             Ok(Self { name: name.to_owned(), text: text.to_owned(), file, steps, unitless })
         };
         parse().with_context(|| format!("scenario {name} is not valid"))

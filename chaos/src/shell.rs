@@ -68,7 +68,7 @@ impl Program {
             match self.ended() {
                 Some(ended) => return ended,
                 None if give_up() => bail!("interrupted"),
-                None if start.elapsed() > limit => bail!("it has not ended within {} s", limit.as_secs()),
+                None if start.elapsed() > limit => bail!("timed out after {} s", limit.as_secs()),
                 None => std::thread::sleep(Duration::from_millis(5)),
             }
         }

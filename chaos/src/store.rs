@@ -38,6 +38,9 @@ const CONNECTIONS_MAX: usize = 1024;
 /// Bytes of one transaction.
 const TRANSACTION_MAX: u64 = 1 << 30;
 
+/// A bounded input is half read after this time.
+const HALF_READ: Duration = Duration::from_secs(60);
+
 /// Dropped, it ends its threads and connections.
 pub(crate) struct Store {
     address: SocketAddr,
@@ -57,6 +60,8 @@ struct Topic {
     began: Option<Instant>,
     /// The time that the numbers before `began` would have taken at the current rate.
     earlier: Duration,
+    /// The length of a bounded input that has to last, and the highest rate for it.
+    spread: Option<(u64, u64)>,
     sources: Vec<TcpStream>,
     is_closed: bool,
 }
@@ -66,8 +71,14 @@ impl Store {
         let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen at {ip}"))?;
         sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(ACCEPT_TIMEOUT))?;
         let input = Input { rate, elapsed_us: 0, limit: 0, is_whole: false };
-        let topic =
-            Mutex::new(Topic { input, began: None, earlier: Duration::ZERO, sources: Vec::new(), is_closed: false });
+        let topic = Mutex::new(Topic {
+            input,
+            began: None,
+            earlier: Duration::ZERO,
+            spread: None,
+            sources: Vec::new(),
+            is_closed: false,
+        });
         let (address, shared) = (listener.local_addr()?, Arc::new(Shared { journal: journal.clone(), topic }));
         let serving = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || serving.serve(&listener))?;
@@ -79,6 +90,12 @@ impl Store {
         [format!("--{}", wire::ARGUMENT), self.address.to_string()]
     }
 
+    /// Lowers the rate continuously, so that an input of this length outlasts the faults, however long they take.
+    pub(crate) fn spread(&self, records: u64) {
+        let mut topic = self.shared.topic();
+        topic.spread = Some((records, topic.input.rate));
+    }
+
     /// Changes the rate from now on. Sources multiply rate and elapsed time, so the time is scaled to keep that product.
     pub(crate) fn set_rate(&self, rate: NonZeroU64) {
         let mut topic = self.shared.topic();
@@ -87,6 +104,7 @@ impl Store {
             topic.began = Some(Instant::now());
         }
         topic.input.rate = rate.get();
+        topic.spread = None;
         topic.tell();
     }
 
@@ -111,6 +129,9 @@ impl Topic {
     fn tell(&mut self) {
         let Some(elapsed) = self.began.map(|began| self.earlier + began.elapsed()) else { return };
         self.input.elapsed_us = elapsed.as_micros() as u64;
+        if let Some((records, rate_max)) = self.spread {
+            self.input.rate = spread_rate(records, elapsed).min(rate_max);
+        }
         if !self.input.is_whole {
             // A source may have read up to the limit of a higher rate.
             self.input.limit = self.input.limit.max(((elapsed + AHEAD).as_secs_f64() * self.input.rate as f64) as u64);
@@ -118,6 +139,12 @@ impl Topic {
         let input = self.input;
         self.sources.retain(|source| wire::send(source, &input).is_ok());
     }
+}
+
+/// The integral of this rate approaches `records`. It is at least 1, so a very long run can still exhaust a small input.
+fn spread_rate(records: u64, elapsed: Duration) -> u64 {
+    let rate = records as f64 * HALF_READ.as_secs_f64() / (HALF_READ + elapsed).as_secs_f64().powi(2);
+    (rate as u64).max(1)
 }
 
 impl Shared {
@@ -217,5 +244,18 @@ impl Shared {
         let is_repeated = std::mem::replace(&mut now.transactions.get_mut(transaction)?.1, true);
         now.record(if is_repeated { What::Recommitted(transaction) } else { What::Committed(transaction) });
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spread_input_outlasts_the_run() {
+        for (records, seconds) in [(100, 90), (20_000, 600), (10_000_000, 3600)] {
+            let read: u64 = (0..seconds).map(|second| spread_rate(records, Duration::from_secs(second))).sum();
+            assert!((records / 2..records).contains(&read), "{read} of {records}");
+        }
     }
 }

@@ -76,6 +76,50 @@ fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
     Ok(())
 }
 
+/// The input has a relative path, and would be read in one second at the scenario's rate.
+#[test]
+fn a_sql_job_passes_without_flags_and_leaves_its_sinks_alone() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let script = "
+        CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'filesystem', 'path' = 'numbers.csv', 'format' = 'csv');
+        CREATE TABLE copied (n BIGINT) WITH ('connector' = 'filesystem', 'path' = 'OUT/copied', 'format' = 'json');
+        CREATE TABLE sums (total BIGINT, k BIGINT) WITH ('connector' = 'filesystem', 'path' = 'OUT/sums', 'format' = 'debezium-json');
+        EXECUTE STATEMENT SET BEGIN
+          INSERT INTO copied SELECT n FROM numbers;
+          INSERT INTO sums SELECT SUM(n), MOD(n, 7) FROM numbers GROUP BY MOD(n, 7);
+        END;";
+    let out = directory.path().join("out");
+    fs::write(directory.path().join("job.sql"), script.replace("OUT", &out.to_string_lossy()))?;
+    fs::write(directory.path().join("numbers.csv"), (0..2000).map(|n| n.to_string() + "\n").collect::<String>())?;
+    let args = ["run", "--job", "job.sql", "--fault", "kill executor", "--untimed", "-o", "json"];
+    let output = chaos(directory.path(), &args)?.output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && said.contains("reading the tables back"), "{said}");
+    let printed: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(printed["verdict"] == "PASS", "{printed}");
+    let run = directory.path().join(printed["runs"][0]["directory"].as_str().context("a directory")?);
+    assert_eq!(fs::read_to_string(run.join("sink.txt"))?.lines().count(), 2007);
+    ensure!(!out.exists() && fs::read_dir(directory.path())?.count() == 3, "something is left beside the runs");
+    Ok(())
+}
+
+#[test]
+fn a_sql_job_whose_input_is_endless_or_tiny_is_refused_at_once() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for (option, expected) in [("rows-per-second", "the table `numbers` is unbounded"), ("number-of-rows", "has 1 row")]
+    {
+        let script = format!(
+            "CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen', '{option}' = '1');
+             CREATE TABLE dropped (n INT) WITH ('connector' = 'blackhole');
+             INSERT INTO dropped SELECT n FROM numbers;"
+        );
+        fs::write(directory.path().join("job.sql"), script)?;
+        let said = ends_with(2, chaos(directory.path(), &["run", "--job", "job.sql"])?)?;
+        ensure!(said.contains(expected) && !directory.path().join("chaos-runs").exists(), "{said}");
+    }
+    Ok(())
+}
+
 #[test]
 fn ctrl_c_leaves_no_process_and_no_directory() -> Result<()> {
     let (directory, logs) = (tempfile::tempdir()?, tempfile::tempdir()?);
@@ -104,7 +148,7 @@ fn a_cluster_that_runs_is_asked_for_and_healed() -> Result<()> {
     fs::write(&driver, script)?;
     fs::set_permissions(&driver, fs::Permissions::from_mode(0o755))?;
     let args = ["run", "--cluster", &endpoints, "--driver", "driver", "--fault", "pause jm-3 for 1h", "--rate", "2000"];
-    ensure!(ends_with(1, chaos(directory.path(), &args)?)?.contains("Go on? [y/N]"));
+    ensure!(ends_with(1, chaos(directory.path(), &args)?)?.contains("Continue? [y/N]"));
     ensure!(cluster.rest("/jobs")?["jobs"] == serde_json::json!([]), "a job was submitted without consent");
 
     let command = chaos(directory.path(), &[&args[..], &["--yes"]].concat())?;

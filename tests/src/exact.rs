@@ -77,10 +77,10 @@ mod tests {
         assert_eq!(exact.keys, BTreeMap::from([(1, 2), (2, 1)]));
         assert_eq!((exact.indices, exact.hidden.len()), (vec![1, 2, 4], 1));
         for (lines, expect) in [
-            ("1,1,1\n1,1,2\n", "`key 1, count 1` is doubled in part-0-1"),
+            ("1,1,1\n1,1,2\n", "`key 1, count 1` is duplicated in part-0-1"),
             ("1,1,1\n1,3,2\n", "`key 1, count 3` is wrong in part-0-1"),
-            ("1,2,1\n", "1 lost, 0 doubled, 1 wrong"),
-            ("1,1,7\n2,1,7\n", "`index 7` is doubled"),
+            ("1,2,1\n", "1 lost, 0 duplicate, 1 wrong"),
+            ("1,1,7\n2,1,7\n", "`index 7` is duplicated"),
             ("1,1\n", "is not `key,count,index`"),
             ("1,1,x\n", "part-0-1: `1,1,x`"),
         ] {

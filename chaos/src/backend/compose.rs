@@ -59,12 +59,12 @@ impl Compose {
 
     /// Fails with what this machine lacks to start a project, from the user's file or a generated one.
     pub(crate) fn check(file: Option<&Path>) -> Result<()> {
-        docker(["version"]).map_err(|_| anyhow!("no Docker engine is reached"))?;
+        docker(["version"]).map_err(|_| anyhow!("cannot reach a Docker engine"))?;
         docker::compose()?;
         let image = file::image();
         ensure!(
             file.is_some() || docker(["image", "inspect", &image]).is_ok(),
-            "there is no image {image}; PERENNIAL_IMAGE names another"
+            "there is no image {image}; set PERENNIAL_IMAGE to use another"
         );
         Ok(())
     }

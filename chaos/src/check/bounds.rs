@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Effect, Finding, Outcome, Timeline, at};
 use crate::evidence::{Evidence, What};
 use crate::scenario::{Expect, Size};
+use crate::wording::counted;
 
 /// Growth of a process that still counts as flat: a tenth, or what an allocator keeps at hand.
 const GROWTH_KIB: u64 = 8 << 10;
@@ -16,7 +17,9 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
     if let Some(count) = expect.restarts {
         let seen = timeline.restarts.len() as u64;
         let outcome = match seen {
-            _ if seen > count.most => Outcome::Broken(format!("the job has restarted {seen} times, not {count}")),
+            _ if seen > count.most => {
+                Outcome::Broken(format!("the job restarted {}; expected: {count}", counted(seen, "time")))
+            }
             _ if seen < count.least => Outcome::Untested,
             _ => Outcome::Holds,
         };
@@ -26,21 +29,23 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         let seen = timeline.elections().count() as u64;
         let outcome = match seen {
             // An overloaded machine loses leaders by itself.
-            _ if seen > count.most => missed(format!("the leader has changed {seen} times, not {count}")),
+            _ if seen > count.most => {
+                missed(format!("the leader changed {}; expected: {count}", counted(seen, "time")))
+            }
             _ if seen < count.least => Outcome::Untested,
             _ => Outcome::Holds,
         };
-        findings.push(Finding { rule: format!("changes of leader: {count}"), seen: seen.to_string(), outcome });
+        findings.push(Finding { rule: format!("leader changes: {count}"), seen: seen.to_string(), outcome });
     }
     type Measure = fn(&Effect) -> Option<u64>;
     // The last of each says whether the median counts, or the longest.
     let times: [(_, &str, Measure, bool); 5] = [
         // With a driver the time from the event to the fault is not known.
-        (expect.failover.filter(|_| !evidence.run.has_driver), "the next leader", |effect| effect.failover_ms, false),
-        (expect.processing_pause, "a pause of processing", |effect| Some(effect.processing_pause_ms), false),
+        (expect.failover.filter(|_| !evidence.run.has_driver), "a failover", |effect| effect.failover_ms, false),
+        (expect.processing_pause, "a processing pause", |effect| Some(effect.processing_pause_ms), false),
         (expect.median_processing_pause, "the median pause", |effect| Some(effect.processing_pause_ms), true),
-        (expect.output_pause, "a pause of output", |effect| Some(effect.output_pause_ms), false),
-        (expect.late, "a record's wait for the job", |effect| Some(effect.waited_ms), false),
+        (expect.output_pause, "an output pause", |effect| Some(effect.output_pause_ms), false),
+        (expect.late, "a delay at the source", |effect| Some(effect.waited_ms), false),
     ];
     for (bound, what, measure, is_median) in times {
         let Some(most) = bound.map(|bound| bound.most_ms) else { continue };
@@ -50,7 +55,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
             None => ("none".to_owned(), Outcome::Untested),
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
             Some((ms, fault)) => {
-                (format!("{ms} ms"), missed(format!("{what} takes {ms} ms, not {most}, after {fault}")))
+                (format!("{ms} ms"), missed(format!("{what} took {ms} ms after {fault}; the limit is {most} ms")))
             }
         };
         findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen, outcome });
@@ -60,7 +65,8 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
             None => ("none".to_owned(), Outcome::Untested),
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
             Some((ms, start_us)) => {
-                let witness = format!("from {} nothing is committed for {ms} ms, not {most}", at(start_us));
+                let witness =
+                    format!("from {}, nothing was committed for {ms} ms; the limit is {most} ms", at(start_us));
                 (format!("{ms} ms"), missed(witness))
             }
         };
@@ -77,10 +83,10 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         } else if tries <= most {
             Outcome::Holds
         } else {
-            missed(format!("a request needs {tries} tries, not {most}"))
+            missed(format!("a request needed {tries} attempts; the limit is {most}"))
         };
         findings.push(Finding {
-            rule: format!("a request needs at most {most} tries"),
+            rule: format!("a request needs at most {}", counted(most, "attempt")),
             seen: tries.to_string(),
             outcome,
         });
@@ -104,7 +110,7 @@ fn usage(evidence: &Evidence) -> Finding {
     let events = evidence.events.iter().map(|event| &event.what);
     let samples = Vec::from_iter(events.filter(|what| matches!(what, What::Memory { .. } | What::Disk { .. })));
     let witness = samples.iter().find_map(|sample| excess(sample, &evidence.scenario.file.expect));
-    Finding::new("memory and disk space stay within their bounds", samples.len(), "samples", witness)
+    Finding::new("memory and disk space stay within their bounds", samples.len(), "sample", witness)
 }
 
 fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
@@ -123,5 +129,5 @@ fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
                 .or(has_grown.then(|| format!("{process} has grown from {} MB to {} MB", before >> 10, kib >> 10)));
         }
     }
-    Finding::new("TaskManagers and executors grow by at most 10 % or 8 MB", count, "samples", witness)
+    Finding::new("TaskManagers and executors grow by at most 10 % or 8 MB", count, "sample", witness)
 }

@@ -7,11 +7,12 @@ use serde::Serialize;
 
 use super::{Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
+use crate::wording::counted;
 
 /// Begins a note on a claim that a PASS does not cover.
 pub(super) const NOT_TESTED: &str = "NOT tested";
 
-/// How often the job went through each path of recovery.
+/// How often the job went through each recovery path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Exercised {
@@ -22,14 +23,18 @@ pub(crate) struct Exercised {
 
 impl Exercised {
     pub(super) fn of(evidence: &Evidence, timeline: &Timeline<'_>) -> Self {
+        // An empty transaction cannot expose a bug in the user's sink.
+        Self::count(evidence, timeline, evidence.sink.is_some())
+    }
+
+    fn count(evidence: &Evidence, timeline: &Timeline<'_>, needs_results: bool) -> Self {
         let restores = timeline.tasks.iter().filter_map(|(_, task)| Some((&task.job, task.restored?)));
         let repeated = evidence.events.iter().filter_map(|event| match event.what {
             What::Recommitted(number) => timeline.transactions.get(number),
             _ => None,
         });
         let aborted = timeline.transactions.iter().filter(|it| it.committed_us.is_none());
-        // An empty transaction cannot expose a bug in the user's sink.
-        let counts = |lines: &str| evidence.sink.is_none() || !lines.is_empty();
+        let counts = |lines: &str| !needs_results || !lines.is_empty();
         Self {
             restores: restores.collect::<BTreeSet<_>>().len(),
             aborted_transactions: aborted.filter(|it| counts(it.lines)).count(),
@@ -38,32 +43,36 @@ impl Exercised {
     }
 
     /// What a PASS of a user's job does and does not cover.
-    pub(super) fn notes(self, has_sink: bool) -> Vec<String> {
+    pub(super) fn notes(self, evidence: &Evidence) -> Vec<String> {
+        let has_sink = evidence.sink.is_some();
+        let advice = if evidence.scenario.file.expect.recovery {
+            "the interrupted checkpoints had no results, so use more input"
+        } else {
+            "run job-recovery"
+        };
         let gaps = [
             (self.restores == 0, "that state is restored"),
             (has_sink && self.aborted_transactions == 0, "that the sink publishes nothing before the commit"),
             (has_sink && self.repeated_commits == 0, "that the sink's commit is idempotent"),
         ];
-        let gaps = gaps
-            .iter()
-            .filter(|(is_gap, _)| *is_gap)
-            .map(|(_, claim)| format!("{NOT_TESTED}: {claim}; run job-recovery"));
-        [format!("exercised: {self}")].into_iter().chain(gaps).collect()
+        let gaps =
+            gaps.iter().filter(|(is_gap, _)| *is_gap).map(|(_, claim)| format!("{NOT_TESTED}: {claim}; {advice}"));
+        let sinks = evidence.run.untested.iter().map(|sink| format!("{NOT_TESTED}: {sink}"));
+        [format!("exercised: {self}")].into_iter().chain(gaps).chain(sinks).collect()
     }
 
     fn finding(self) -> Finding {
         let is_shown = ![self.restores, self.aborted_transactions, self.repeated_commits].contains(&0);
-        finding("each path of recovery is exercised", self.to_string(), is_shown)
+        finding("each recovery path is exercised", self.to_string(), is_shown)
     }
 }
 
 impl fmt::Display for Exercised {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { restores, aborted_transactions, repeated_commits } = self;
-        write!(
-            f,
-            "{restores} restores, {aborted_transactions} aborted transactions, {repeated_commits} repeated commits"
-        )
+        let (aborted, repeated) =
+            (counted(*aborted_transactions, "aborted transaction"), counted(*repeated_commits, "repeated commit"));
+        write!(f, "{}, {aborted}, {repeated}", counted(*restores, "restore"))
     }
 }
 
@@ -84,7 +93,10 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
         let seen = "there are none; raise --rate or `load.records`".to_owned();
         findings.push(finding("results after a fault are correct", seen, false));
     }
-    findings.extend(evidence.scenario.file.expect.recovery.then(|| Exercised::of(evidence, timeline).finding()));
+    // The rate of a SQL job is limited by its input, so a window may have results in few checkpoints. Its PASS is then partial.
+    let needs_results = evidence.sink.is_some() && !evidence.run.is_sql;
+    let recovery = || Exercised::count(evidence, timeline, needs_results).finding();
+    findings.extend(evidence.scenario.file.expect.recovery.then(recovery));
     findings
 }
 

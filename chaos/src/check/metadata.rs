@@ -17,10 +17,10 @@ fn one_leader(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let What::View { member, cluster, epoch, leader: Some(leader) } = &event.what else { return None };
         let first = *leaders.entry((cluster, epoch)).or_insert(leader);
         (first != leader).then(|| {
-            format!("at {} {member} names {leader} as leader of epoch {epoch}, which {first} leads", at(event.us))
+            format!("at {} {member} names {leader} as leader of epoch {epoch}, but its leader is {first}", at(event.us))
         })
     });
-    Finding::new("an epoch has one leader", timeline.reigns.len(), "leaderships", witness)
+    Finding::new("each epoch has one leader", timeline.reigns.len(), "epoch", witness)
 }
 
 /// When the answers about one job came.
@@ -43,17 +43,17 @@ fn linearizable(evidence: &Evidence) -> Finding {
         let was_cancelled = history.cancelled_us.filter(|us| us < began_us);
         let wrong = match (answer, was_cancelled) {
             (Answer::SubmittedAgain(other), _) if other != job => {
-                Some(format!("the same request makes a second job, {other}"))
+                Some(format!("the same request created a second job, {other}"))
             }
             // An unknown job is wrong only before its cancellation, because the cluster drops ended jobs.
             (Answer::Read(Life::Unknown), None) => {
                 Some("it does not know the job, whose submission was acknowledged".to_owned())
             }
             (Answer::Read(Life::Alive), Some(us)) => {
-                Some(format!("it shows the job alive, which was cancelled by {}", at(us)))
+                Some(format!("it shows the job as active, although it was cancelled by {}", at(us)))
             }
             (Answer::Read(Life::Cancelled), _) if history.cancelling_us.is_none() => {
-                Some("it shows a cancellation that nobody sent".to_owned())
+                Some("it shows a cancellation that was never requested".to_owned())
             }
             _ => None,
         };
@@ -66,5 +66,5 @@ fn linearizable(evidence: &Evidence) -> Finding {
         witness =
             witness.or(wrong.map(|wrong| format!("{member} was asked about job {job} at {}: {wrong}", at(*began_us))));
     }
-    Finding::new("submissions, cancellations and reads are linearizable", count, "requests", witness)
+    Finding::new("submissions, cancellations and reads are linearizable", count, "request", witness)
 }

@@ -7,7 +7,7 @@ use perennial_cluster::Difference;
 use perennial_examples::running_sums::number_of;
 
 use super::timeline::Transaction;
-use super::{Finding, Outcome, Timeline, at};
+use super::{Finding, Outcome, Timeline, at, changelog};
 use crate::evidence::{Evidence, Part, What};
 use crate::parts::KEYS;
 
@@ -17,18 +17,19 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
     let mut findings = Vec::new();
     let mut diagnosis = Vec::new();
     let checked = evidence.events.iter().find_map(|event| match &event.what {
-        What::Checked { rejection } => Some((rejection, timeline.output())),
+        What::Checked { rejection } => Some((rejection, results_of(evidence, timeline))),
         _ => None,
     });
     if let Some((rejection, output)) = &checked {
         let witness = rejection.as_ref().map(|text| format!("--check rejects the results: {text}"));
-        findings.push(Finding::new("--check accepts the results", output.lines().count(), "results", witness));
+        findings.push(Finding::new("--check accepts the results", output.lines().count(), "result", witness));
     } else if let Some(expected) = &evidence.expected {
         let reference = comparison.with(expected);
-        let difference = reference.difference(timeline.committed().map(|(_, it)| (it, it.lines)));
-        findings.push(results(&comparison.rule("result", "committed"), &difference, timeline));
+        let difference = reference.difference(committed(evidence, timeline));
+        findings.push(results(&comparison.rule("result", "committed"), &difference, evidence, timeline));
         diagnosis.extend(difference.surplus.map(|(_, first, _)| preceding_fault(first, timeline)));
-        diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job));
+        diagnosis.extend(cause_in_job(&difference).filter(|_| evidence.run.has_user_job && !evidence.run.is_sql));
+        diagnosis.extend(cause_in_script(&difference).filter(|_| evidence.run.is_sql));
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
     findings.extend(length_of_parts(evidence));
@@ -39,12 +40,23 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
         let reference = comparison.with(expected);
         let difference = reference.difference([((), lines.as_str())]);
         if findings.iter().all(|finding| finding.outcome == Outcome::Holds) {
-            diagnosis.extend(cause_in_sink(&difference));
+            diagnosis.extend(cause_in_sink(&difference, evidence));
         }
         let rule = comparison.rule("line", "in the sink");
         findings.push(finding(&rule, &difference, |()| "in the sink".to_owned(), |_| " by the sink".to_owned()));
     }
     (findings, diagnosis)
+}
+
+/// The committed results, each with its transaction.
+fn committed<'a>(evidence: &Evidence, timeline: &'a Timeline<'a>) -> Vec<(&'a Transaction<'a>, &'a str)> {
+    let pieces = timeline.committed().map(|(_, transaction)| (transaction, transaction.lines));
+    if evidence.run.is_sql { changelog::apply(pieces) } else { pieces.collect() }
+}
+
+/// The committed results, in order.
+pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String {
+    committed(evidence, timeline).into_iter().map(|(_, lines)| lines).collect()
 }
 
 /// Faults that hit no task cannot change a result.
@@ -65,9 +77,21 @@ fn cause_in_job<P>(difference: &Difference<'_, P>) -> Option<String> {
     Some(format!("likely cause: {cause}"))
 }
 
-fn cause_in_sink(difference: &Difference<'_, ()>) -> Option<String> {
+fn cause_in_script<P>(difference: &Difference<'_, P>) -> Option<String> {
+    let cause =
+        "likely cause: the input changed, or the query depends on timing (late rows, processing time, state TTL)";
+    (difference.lost + difference.doubled + difference.foreign > 0).then(|| cause.to_owned())
+}
+
+fn cause_in_sink(difference: &Difference<'_, ()>, evidence: &Evidence) -> Option<String> {
+    let is_copy = evidence.run.is_sql && !evidence.run.flags.iter().any(|flag| flag == "--committed");
     let cause = match (difference.lost, difference.doubled, difference.foreign) {
         (0, 0, 0) => return None,
+        (0, 1.., 0) if evidence.run.is_sql => {
+            "the sink is at-least-once; set 'sink.delivery-guarantee' = 'exactly-once', or accept duplicates with --at-least-once"
+        }
+        _ if is_copy => "the sink is not exactly-once, or the last row of a key depends on the order of the input",
+        (_, _, 1..) if evidence.run.is_sql => "--committed must print each row as comma-separated columns",
         (_, _, 1..) => "--committed prints another format than the job's lines, or the sink has partial writes",
         (_, 1.., 0) => "the sink publishes before the commit, or its commit is not idempotent",
         _ => "the sink does not make its data durable at a checkpoint, or drops restored transactions",
@@ -81,18 +105,28 @@ fn finding<P: Copy>(
     place: impl Fn(P) -> String,
     fate: impl Fn(&str) -> String,
 ) -> Finding {
-    Finding::new(rule, difference.expected, &format!("results: {difference}"), difference.witness(place, fate))
+    Finding::new(rule, difference.expected, "result", difference.witness(place, fate))
+        .with_detail(&format!(": {difference}"))
 }
 
-fn results(rule: &str, difference: &Difference<'_, &Transaction<'_>>, timeline: &Timeline<'_>) -> Finding {
+fn results(
+    rule: &str,
+    difference: &Difference<'_, &Transaction<'_>>,
+    evidence: &Evidence,
+    timeline: &Timeline<'_>,
+) -> Finding {
     let place = |of: &Transaction<'_>| {
         let (task, when) = (of.task, at(of.committed_us.unwrap_or(of.prepared_us)));
         format!("in checkpoint {} of sink subtask {}, attempt {}, at {when}", of.checkpoint, task.subtask, task.attempt)
     };
     let fate = |line: &str| {
+        // The row of a SQL job may also have been committed, and then retracted.
+        if evidence.run.is_sql {
+            return String::new();
+        }
         let mut prepared = timeline.transactions.iter().filter(|transaction| transaction.committed_us.is_none());
         let last = prepared.rfind(|transaction| transaction.lines.lines().any(|one| one == line));
-        last.map_or(": no sink has prepared it".to_owned(), |last| {
+        last.map_or(": no sink prepared it".to_owned(), |last| {
             format!(": it was prepared {}, and never committed", place(last))
         })
     };
@@ -106,7 +140,7 @@ fn length_of_parts(evidence: &Evidence) -> Option<Finding> {
         .iter()
         .find_map(|event| if let What::FilesInput(records) = event.what { Some(records) } else { None })?;
     let witness = (lines as u64 != records).then(|| format!("the files have {lines} lines for {records} records"));
-    Some(Finding::new("the files have a line for each record", lines, "lines", witness))
+    Some(Finding::new("the files have a line for each record", lines, "line", witness))
 }
 
 /// The job with the file sink is stopped somewhere. So each subtask of its source is expected up to the highest number that a line shows.

@@ -7,6 +7,7 @@ use perennial_types::JobStatus;
 
 use super::{Finding, Timeline, at};
 use crate::evidence::{Evidence, What};
+use crate::wording::counted;
 
 /// Time without any fault in which a checkpoint has to follow a change of leader.
 const RECOVERY_US: u64 = 30_000_000;
@@ -42,11 +43,16 @@ fn never_back(timeline: &Timeline<'_>) -> Finding {
             committed().take_while(|(us, _)| us < opened_us).map(|(_, transaction)| transaction.checkpoint).max()?;
         let from = task.restored.map_or("nothing".to_owned(), |restored| format!("checkpoint {restored}"));
         let text =
-            format!("at {} a sink goes on from {from}, although checkpoint {before} is committed", at(*opened_us));
+            format!("at {} a sink resumes from {from}, although checkpoint {before} is committed", at(*opened_us));
         (task.restored.unwrap_or_default() < before).then_some(text)
     });
     let count = committed().map(|(_, transaction)| transaction.checkpoint).collect::<BTreeSet<_>>().len();
-    Finding::new("checkpoints rise, and restarts go on from the newest", count, "checkpoints", goes_back.or(falls))
+    Finding::new(
+        "checkpoint numbers increase, and restarts restore the latest",
+        count,
+        "checkpoint",
+        goes_back.or(falls),
+    )
 }
 
 fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
@@ -69,8 +75,9 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
     let mut anew =
         timeline.restarts.iter().copied().chain(opened).filter(|us| *us >= timeline.from_us && !is_explained(*us));
     let restarted = anew.next().map(|us| format!("at {} the job restarts after {}", at(us), after(us)));
-    let what = format!("faults, {} restarts", timeline.restarts.len());
-    Finding::new("only faults that hit tasks restart them", timeline.faults.len(), &what, restarted.or(moved))
+    let restarts = format!(", {}", counted(timeline.restarts.len(), "restart"));
+    Finding::new("tasks restart only after a fault on a task", timeline.faults.len(), "fault", restarted.or(moved))
+        .with_detail(&restarts)
 }
 
 fn progress(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
@@ -91,6 +98,6 @@ fn progress(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
             )
         })
     });
-    let rule = "after each change of leader a new checkpoint is committed";
-    Finding::new(rule, timeline.elections().count(), "changes", witness)
+    let rule = "each new leader commits a checkpoint";
+    Finding::new(rule, timeline.elections().count(), "leader change", witness)
 }

@@ -123,24 +123,24 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
     type Change = fn(&mut Evidence);
     let table: &[(Change, Verdict, &str)] = &[
         (|it| remove(it, 2200), Fail, "`c` is lost: it was prepared in checkpoint 3 of sink subtask 0"),
-        (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink has prepared it"),
+        (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink prepared it"),
         (|it| it.expected = Some("a\nb\nc\nc\n".into()), Fail, "`c` is lost"),
-        (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is doubled in checkpoint 3"),
+        (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is duplicated in checkpoint 3"),
         (|it| it.prepared = "a\nx\nc\n".into(), Fail, "`x` is wrong in checkpoint 2"),
         (|it| it.sink = Some("b\nc\na".into()), Pass, ""),
-        (|it| it.sink = Some("a\nb\nc\nb\n".into()), Fail, "`b` is doubled in the sink"),
+        (|it| it.sink = Some("a\nb\nc\nb\n".into()), Fail, "`b` is duplicated in the sink"),
         (|it| it.sink = Some(String::new()), Fail, "`c` is lost by the sink"),
         (|it| (it.sink, it.sink_expected) = (Some("x\n".into()), Some("x\n".into())), Pass, ""),
         (|it| (it.sink, it.sink_expected) = (Some(String::new()), Some(String::new())), Inconclusive, "in the sink"),
-        (|it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(), Fail, "median pause takes 20 ms"),
+        (|it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(), Fail, "median pause took 20 ms"),
         (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "names jm-3 as leader of epoch 2"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Unknown))), Fail, "does not know the job"),
-        (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "nobody sent"),
+        (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "never requested"),
         (|it| add(it, 400, request(390, Answer::SubmittedAgain("v".into()))), Fail, "a second job, v"),
-        (|it| add(it, 1350, request(1310, Answer::Read(Life::Alive))), Fail, "shows the job alive"),
+        (|it| add(it, 1350, request(1310, Answer::Read(Life::Alive))), Fail, "shows the job as active"),
         (|it| add(it, 1350, request(1290, Answer::Read(Life::Alive))), Pass, ""),
         (|it| add(it, 1250, request(1100, Answer::Read(Life::Cancelled))), Pass, ""),
-        (|it| add(it, 1700, task(End::Sink, 1, Some(1))), Fail, "goes on from checkpoint 1, although checkpoint 2"),
+        (|it| add(it, 1700, task(End::Sink, 1, Some(1))), Fail, "resumes from checkpoint 1, although checkpoint 2"),
         (
             |it| it.events[19].what = What::Prepared { task: 1, checkpoint: 2, bytes: 4..6 },
             Fail,
@@ -149,14 +149,18 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
         (|it| add(it, 1700, job(1, "here")), Fail, "the job restarts after kill jm-1"),
         (|it| add(it, 1700, job(0, "there")), Fail, "a task has changed after kill jm-1: there"),
         (|it| it.events[19..].iter_mut().for_each(|event| event.us += 40_000_000), Pass, ""),
-        (|it| add(it, 1700, view("jm-3", 3, "jm-3")), Fail, "the leader has changed 2 times"),
-        (|it| add(it, 1700, slice(211, 0)), Fail, "a pause of processing takes 201 ms, not 200, after kill jm-1"),
-        (|it| add(it, 1700, slice(0, 1001)), Fail, "wait for the job takes 1001 ms"),
+        (|it| add(it, 1700, view("jm-3", 3, "jm-3")), Fail, "the leader changed 2 times"),
+        (
+            |it| add(it, 1700, slice(211, 0)),
+            Fail,
+            "a processing pause took 201 ms after kill jm-1; the limit is 200 ms",
+        ),
+        (|it| add(it, 1700, slice(0, 1001)), Fail, "delay at the source took 1001 ms"),
         (|it| (add(it, 1700, slice(500, 0)), it.run.is_timed = false).0, Pass, ""),
-        (|it| remove(it, 1040), Inconclusive, "not shown: changes of leader: 1 (0)"),
+        (|it| remove(it, 1040), Inconclusive, "not tested: leader changes: 1 (0)"),
         (|it| it.events.retain(|event| !matches!(event.what, What::Request(_))), Inconclusive, "0 requests"),
-        (|it| remove(it, 2300), Harness, "ends before the run"),
-        (|it| it.expected = None, Harness, "ends before the run"),
+        (|it| remove(it, 2300), Harness, "is incomplete"),
+        (|it| it.expected = None, Harness, "is incomplete"),
         (|it| add(it, 2400, What::Stopped(Stop::Failed("waited".into()))), Fail, "waited"),
         (|it| it.events = vec![Event { us: 0, what: What::Stopped(Stop::Skipped("root".into())) }], Skipped, "root"),
     ];
@@ -171,7 +175,8 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
 #[test]
 fn a_pause_of_commits_counts_only_while_no_fault_lasts() {
     // The fault begins at 1000 ms, and the next commit is at 1500 ms.
-    for (mended_ms, reason) in [(1600, ""), (1200, ""), (1100, "from 1.100 s nothing is committed for 400 ms, not 300")]
+    for (mended_ms, reason) in
+        [(1600, ""), (1200, ""), (1100, "from 1.100 s, nothing was committed for 400 ms; the limit is 300 ms")]
     {
         let mut evidence = passing();
         evidence.scenario.file.expect.commit_pause = "300ms".parse().ok();
@@ -195,7 +200,7 @@ fn lines_of_files_are_expected_up_to_the_highest_number_of_their_subtask() {
     for (lines, reason) in [
         (vec![line(0), line(2), line(4), line(1)], String::new()),
         (vec![line(0), line(4)], format!("`{}` is lost", line(2))),
-        (vec![line(1), line(1)], format!("`{}` is doubled in part-0", line(1))),
+        (vec![line(1), line(1)], format!("`{}` is duplicated in part-0", line(1))),
         (vec!["1,1,0".to_owned()], "`1,1,0` is wrong in part-0: no run without faults has it".to_owned()),
     ] {
         let evidence =
@@ -267,7 +272,7 @@ fn restored() -> Evidence {
 fn a_pass_says_what_it_has_exercised() {
     let mut evidence = Evidence { sink: Some("a\nb\nc\n".into()), ..restored() };
     let notes = [
-        "exercised: 1 restores, 0 aborted transactions, 1 repeated commits",
+        "exercised: 1 restore, 0 aborted transactions, 1 repeated commit",
         "NOT tested: that the sink publishes nothing before the commit; run job-recovery",
     ];
     assert_eq!(judged(&evidence).notes, notes);
@@ -333,4 +338,17 @@ fn a_users_check_replaces_the_reference() {
         add(&mut evidence, 2400, What::Checked { rejection });
         assert_verdict(&evidence, verdict, reason);
     }
+}
+
+#[test]
+fn a_sql_job_is_judged_by_its_final_rows_and_its_tables() {
+    let mut evidence = Evidence { prepared: "+\n-\n+\n".into(), expected: Some("\n".into()), ..passing() };
+    evidence.run = Run { is_sql: true, has_user_job: true, untested: vec!["the sink `t`".into()], ..evidence.run };
+    assert_verdict(&evidence, Verdict::Pass, "");
+    assert!(judged(&evidence).notes.contains(&"NOT tested: the sink `t`".to_owned()));
+    (evidence.sink_expected, evidence.sink) = (Some("a\n".into()), Some("a\na\n".into()));
+    assert_verdict(&evidence, Verdict::Fail, "`a` is duplicated in the sink");
+    assert!(judged(&evidence).notes[0].contains("'sink.delivery-guarantee' = 'exactly-once'"));
+    evidence.prepared = "+\n+\n+\n".into();
+    assert_verdict(&evidence, Verdict::Fail, "is duplicated in checkpoint 2");
 }

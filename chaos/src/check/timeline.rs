@@ -194,11 +194,6 @@ impl<'a> Timeline<'a> {
         longest
     }
 
-    /// All committed lines, in order.
-    pub(crate) fn output(&self) -> String {
-        self.committed().map(|(_, transaction)| transaction.lines).collect()
-    }
-
     /// The leaderships that began while faults were injected.
     pub(crate) fn elections(&self) -> impl Iterator<Item = &Reign<'a>> {
         self.reigns.iter().filter(|reign| (self.from_us..self.until_us).contains(&reign.from_us))

@@ -106,10 +106,10 @@ impl Play<'_> {
 
     pub(super) fn must_succeed(&mut self, script: &str) -> Result<(), Stop> {
         let first = script.lines().next().unwrap_or_default();
-        self.script(script)?.map(drop).map_err(|said| Stop::Failed(format!("`{first}` has failed: {said:#}")))
+        self.script(script)?.map(drop).map_err(|said| Stop::Failed(format!("`{first}` failed: {said:#}")))
     }
 
-    /// Lines of an earlier run would count as doubled. A script that fails has found no sink yet.
+    /// Lines of an earlier run would count as duplicates. A script that fails has found no sink yet.
     pub(super) fn expect_empty_sink(&mut self) -> Result<(), Stop> {
         let Some(script) = &self.plan.options.committed else { return Ok(()) };
         _ = self.print_into(SINK, Path::new("."), script)?;
@@ -136,7 +136,7 @@ impl Play<'_> {
         };
         // The committed lines come last: without the expected ones they would be judged by the default.
         for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
-            self.print_into(name, directory, script)?.with_context(|| format!("the script for {name} has failed"))?;
+            self.print_into(name, directory, script)?.with_context(|| format!("the script for {name} failed"))?;
             fs::copy(self.scratch.join(name), self.plan.directory.join(name)).context("cannot write the evidence")?;
         }
         Ok(())
@@ -162,9 +162,9 @@ impl Play<'_> {
         command.args(savepoint.into_iter().flat_map(|path| ["-s", path])).arg(artifact).arg("--").args(args);
         let said = match self.run(&mut command)? {
             Err(said) if savepoint.is_some() => {
-                return Err(Stop::Failed(format!("the savepoint is not taken up: {said:#}")));
+                return Err(Stop::Failed(format!("cannot restore the savepoint: {said:#}")));
             }
-            said => said.context("the job is not accepted")?,
+            said => said.context("cannot submit the job")?,
         };
         let job = said.split_once("JobID ").and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
         Ok(job.with_context(|| format!("no JobID in: {said}"))?)
@@ -220,7 +220,7 @@ impl Play<'_> {
             command.arg("-p").arg(self.scratch.join("stopped"));
         }
         let said =
-            self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` has failed: {said:#}")))?;
+            self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` failed: {said:#}")))?;
         let told = json_in(&said);
         let location = told.as_ref().and_then(|told| told.get("location")?.as_str());
         Ok(location.with_context(|| format!("no location in: {said}"))?.to_owned())
@@ -243,7 +243,7 @@ impl Play<'_> {
         for words in delete.into_iter().chain(jobs.into_iter().flatten().map(|job| format!("cancel {job}"))) {
             let cancel = Program::start(self.perennial().args(words.split(' ')));
             if let Err(error) = cancel.and_then(|mut cancel| cancel.wait(CANCEL_LIMIT, || false)) {
-                eprintln!("left for you to do: perennial {words}\n{error:#}");
+                eprintln!("cleanup failed; run this yourself: perennial {words}\n{error:#}");
             }
         }
     }

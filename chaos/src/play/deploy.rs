@@ -85,7 +85,7 @@ impl Play<'_> {
         self.rollout.previous_job = self.journal.now().job;
         if change == Change::Rollback {
             self.run(self.perennial().args(["deployment", "rollback", "-d", &self.deployment_name()]))?
-                .map_err(|error| Stop::Failed(format!("`perennial deployment rollback` has failed: {error:#}")))?;
+                .map_err(|error| Stop::Failed(format!("`perennial deployment rollback` failed: {error:#}")))?;
         } else {
             self.apply(Some(change), None)?;
         }
@@ -124,7 +124,7 @@ impl Play<'_> {
         let path = self.scratch.join("deployment.yaml");
         fs::write(&path, format!("{file:#}")).context("cannot write the job file")?;
         let printed = self.run(self.perennial().args(["deploy", "-o", "json"]).args(change.map(|_| "-d")).arg(path))?;
-        let printed = printed.map_err(|error| Stop::Failed(format!("`perennial deploy` has failed: {error:#}")))?;
+        let printed = printed.map_err(|error| Stop::Failed(format!("`perennial deploy` failed: {error:#}")))?;
         Ok(json_in(&printed).with_context(|| format!("no JSON in: {printed}"))?)
     }
 

@@ -11,6 +11,7 @@ use crate::backend::{Act, Backend, Kind, Node, word};
 use crate::evidence::{Stop, What};
 use crate::scenario::{DiskFault, Fault, Link, Target};
 use crate::shell::Program;
+use crate::wording::counted;
 use crate::{Random, console};
 
 /// A fault that lasts.
@@ -108,9 +109,7 @@ impl Play<'_> {
 
     /// Notes that a fault begins now.
     pub(super) fn begin(&mut self, text: String, may_restart: bool) {
-        if self.plan.is_told {
-            eprintln!("{:7.1} s  {text}", self.journal.us() as f64 / 1e6);
-        }
+        self.plan.tell(&self.journal, &text);
         let mut now = self.journal.now();
         now.record(What::Fault { text: text.clone(), may_restart });
         self.active.push(Active { number: now.faults.len(), until: None, is_injected: false, cures: Vec::new() });
@@ -211,7 +210,7 @@ impl Play<'_> {
         let processes = self.backend.processes()?;
         let files: usize = nodes.iter().map(|node| processes.damage(node, &mut random)).sum();
         self.has_damaged_state |= files > 0 && nodes.iter().any(|node| node.kind != Kind::JobManager);
-        Ok(files > 0 && self.begin_on(&format!("damage {files} state files of"), &nodes, ""))
+        Ok(files > 0 && self.begin_on(&format!("damage {} of", counted(files, "state file")), &nodes, ""))
     }
 
     fn power_off(&mut self, target: &Target) -> Result<bool, Stop> {
@@ -265,7 +264,7 @@ impl Play<'_> {
     }
 
     fn crash(&mut self) -> Result<bool, Stop> {
-        let node = self.wait_unlocked("a JobManager to reach the armed point", Self::take_crashed)?;
+        let node = self.wait_unlocked("a JobManager to reach the crash point", Self::take_crashed)?;
         let point = self.armed.take().unwrap_or_default();
         if let (Backend::Compose(compose), Some((name, _))) = (&self.backend, point.split_once(' ')) {
             compose.check_crash(&node, name).map_err(|error| Stop::Failed(format!("{error:#}")))?;
@@ -345,7 +344,7 @@ impl Play<'_> {
 /// Says what the command could not heal in a cluster that outlives it.
 fn leave_to_user(is_given: bool, what: &str) {
     if is_given {
-        eprintln!("left for you to do: {what}");
+        eprintln!("cleanup failed; do this yourself: {what}");
     }
 }
 

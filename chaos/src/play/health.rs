@@ -24,7 +24,7 @@ impl Play<'_> {
                 return Ok(None);
             }
             let cause = play.cause_of_stall(now).inspect_err(|_| unexplained = Instant::now())?;
-            ensure!(unexplained.elapsed() >= CAUSE_LASTS, "`{cause}` does not last");
+            ensure!(unexplained.elapsed() >= CAUSE_LASTS, "`{cause}` was reported only briefly");
             Ok(Some(cause))
         })?;
         if let Some(cause) = cause {
@@ -35,7 +35,7 @@ impl Play<'_> {
 
     fn cause_of_stall(&self, now: &Now) -> Result<String> {
         if self.leader(now, &[]).is_err() {
-            ensure!(self.may_lack_quorum(), "a majority of the JobManagers runs, but none leads");
+            ensure!(self.may_lack_quorum(), "a majority of the JobManagers is running, but there is no leader");
             return Ok("no leader".to_owned());
         }
         let reasons = self.reasons(now)?;

@@ -25,7 +25,7 @@ impl Play<'_> {
                 let time = time.map(|time| time.draw(&mut self.random));
                 if !self.inject(fault, time)? {
                     return Err(Stop::Inconclusive(format!(
-                        "fault {} has found nobody to hit",
+                        "fault {} found no target",
                         self.journal.now().faults.len() + 1
                     )));
                 }
@@ -112,7 +112,7 @@ impl Play<'_> {
             Condition::CaughtUp => self.wait_caught_up(),
             Condition::Healthy => self.wait_healthy(),
             Condition::Restart => self.wait("the job to restart", |play, now| {
-                ensure!(play.running(now)?.restarts > play.restarts, "it runs as before");
+                ensure!(play.running(now)?.restarts > play.restarts, "it has not restarted");
                 Ok(())
             }),
         }
@@ -134,7 +134,11 @@ impl Play<'_> {
     /// The node stays away.
     fn start_in_vain(&mut self, node: &Node) -> Result<(), Stop> {
         self.backend.act(Act::Start, node)?;
-        if self.wait_for_exit(node)? { Err(Stop::Failed(format!("{node} has ended without an error"))) } else { Ok(()) }
+        if self.wait_for_exit(node)? {
+            Err(Stop::Failed(format!("{node} was expected to fail, but exited without an error")))
+        } else {
+            Ok(())
+        }
     }
 }
 

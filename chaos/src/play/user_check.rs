@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::check::Timeline;
+use crate::check::{Timeline, results_of};
 use crate::console;
 use crate::evidence::{EXPECTED, Evidence, RESULTS, Stop, What};
 use crate::shell::Program;
@@ -20,7 +20,8 @@ const OUTPUT_MAX: usize = 2000;
 /// `reference` has the results of a run without faults.
 pub(super) fn run(script: &str, directory: &Path, reference: &Path, records: u64) -> Result<What, Stop> {
     let results = directory.join(RESULTS);
-    fs::write(&results, Timeline::of(&Evidence::read(directory)?).output()).context("cannot write the results")?;
+    let evidence = Evidence::read(directory)?;
+    fs::write(&results, results_of(&evidence, &Timeline::of(&evidence))).context("cannot write the results")?;
     let rejection = check(script, &results, reference, records)?;
     // Only now: without the script's answer, the results would be compared with this file.
     fs::rename(reference, directory.join(EXPECTED)).context("cannot rename a file")?;

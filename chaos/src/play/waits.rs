@@ -12,6 +12,7 @@ use super::Play;
 use crate::backend::{Backend, Node};
 use crate::evidence::{Stop, What};
 use crate::journal::{Now, Seen};
+use crate::wording::counted;
 use crate::{check, console};
 
 /// Time for the cluster to do what a step waits for.
@@ -37,7 +38,7 @@ impl Play<'_> {
             return Err(Stop::Inconclusive("interrupted".to_owned()));
         } else if Instant::now() > self.deadline {
             let stop = if self.has_generated_job() { Stop::Failed } else { Stop::Inconclusive };
-            return Err(stop("the scenario's `timeout` is over".to_owned()));
+            return Err(stop("the run exceeded the scenario's `timeout`".to_owned()));
         } else if let Some(broken) = self.journal.now().broken.clone() {
             return Err(Stop::Harness(broken));
         }
@@ -89,7 +90,7 @@ impl Play<'_> {
                 return Err(Stop::Failed(format!("the job is {}: {}", seen.status, seen.failure)));
             } else if start.elapsed() > limit {
                 if seen.as_ref().is_some_and(|seen| seen.status == JobStatus::Finished) {
-                    let text = "the job's input has ended before the faults; give it more, or a lower --rate";
+                    let text = "the job's input ended before the faults did; use more input or a lower --rate";
                     return Err(Stop::Inconclusive(text.to_owned()));
                 }
                 let job =
@@ -125,7 +126,7 @@ impl Play<'_> {
             self.wait("a checkpoint to be committed", |_, now| {
                 let new = now.transactions.len() - first;
                 let committed = now.checkpoints_committed_from(first) as u64;
-                ensure!(committed >= wanted, "{new} transactions were prepared meanwhile");
+                ensure!(committed >= wanted, "{} prepared, but too few committed", counted(new, "transaction"));
                 Ok(())
             })
         })
@@ -155,7 +156,7 @@ impl Play<'_> {
     /// The job as it was seen after the last change.
     pub(super) fn running(&self, now: &Now) -> Result<Seen> {
         let seen = now.seen.clone().filter(|seen| seen.asked > self.changed).context("no leader answers")?;
-        ensure!(seen.status == JobStatus::Running, "it does not run");
+        ensure!(seen.status == JobStatus::Running, "it is not running");
         Ok(seen)
     }
 
@@ -173,14 +174,14 @@ impl Play<'_> {
         let claims = named.filter(|(view, leader)| {
             view.member == **leader || (self.is_given() && !self.jobmanagers.contains(*leader))
         });
-        let (_, leader) = claims.max_by_key(|(view, _)| view.epoch).context("no member says that it leads")?;
-        ensure!(except.iter().all(|node| node.name != *leader), "{leader} leads");
+        let (_, leader) = claims.max_by_key(|(view, _)| view.epoch).context("no member is the leader")?;
+        ensure!(except.iter().all(|node| node.name != *leader), "{leader} is still the leader");
         Ok(leader.clone())
     }
 
     /// Waits until all members agree on a leader, all TaskManagers are there, each subtask runs once, and a checkpoint is committed.
     pub(super) fn wait_whole(&mut self) -> Result<(), Stop> {
-        self.wait("the cluster to be whole", |play, now| {
+        self.wait("the cluster to recover", |play, now| {
             let view = |name: &String| {
                 let view = now.views.values().find(|view| view.member == *name && view.asked > play.changed);
                 let view = view.with_context(|| format!("{name} does not answer"))?;
@@ -192,7 +193,7 @@ impl Play<'_> {
             ensure!(registered >= play.registered, "{registered} of {} TaskManagers are registered", play.registered);
             let mut subtasks = BTreeSet::new();
             let twice = now.tasks.iter().flatten().find(|task| !subtasks.insert((&task.operator, task.subtask)));
-            twice.map_or(Ok(()), |task| anyhow::bail!("subtask {} was replaced and runs on", task.subtask))
+            twice.map_or(Ok(()), |task| anyhow::bail!("subtask {} was replaced, but is still running", task.subtask))
         })?;
         // A task that was hit may have had its part in the first checkpoint before.
         let count = 1 + u64::from(std::mem::take(&mut self.may_restart));

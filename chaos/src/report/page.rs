@@ -5,7 +5,7 @@ use perennial::testing::wire::End;
 use perennial_commands::output::thousands;
 use perennial_ui::drawing::{Axis, Band, STYLE, VIEW_BOX, lane};
 
-use super::{FAULT_HEAD, FAULTS_LISTED, Report};
+use super::{FAULT_HEAD, FAULTS_LISTED, FINDING_HEAD, Report};
 use crate::check::{Outcome, Timeline, Verdict};
 use crate::evidence::{Evidence, Phase};
 
@@ -34,8 +34,8 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
             "Faults, elections, restarts",
             format!("{}, {}, {}", judgement.faults.len(), report.elections, timeline.restarts.len()),
         ),
-        ("Longest pause of processing", longest(|effect| effect.processing_pause_ms)),
-        ("Longest pause of output", longest(|effect| effect.output_pause_ms)),
+        ("Longest processing pause", longest(|effect| effect.processing_pause_ms)),
+        ("Longest output pause", longest(|effect| effect.output_pause_ms)),
     ];
     html! {
         (DOCTYPE)
@@ -101,7 +101,7 @@ fn over_time(evidence: &Evidence, timeline: &Timeline<'_>) -> Markup {
     html! { div.lanes {
         (rates(axis, "records read", &read.collect::<Vec<_>>(), &faults))
         (rates(axis, "results committed", &committed.collect::<Vec<_>>(), &faults))
-        @for leader in leaders { (lane(axis, &format!("{leader} leads"), &led(leader))) }
+        @for leader in leaders { (lane(axis, &format!("{leader} is leader"), &led(leader))) }
         (lane(axis, "faults", &faults))
         (lane(axis, "restarts", &restarts))
         span {}
@@ -134,20 +134,20 @@ fn rates(axis: Axis, name: &str, counts: &[(u64, u64)], faults: &[Band]) -> Mark
 fn faults(report: &Report) -> Markup {
     let all = report.judgement.faults.len();
     html! {
-        h2 { "What the job has noticed" @if all > FAULTS_LISTED { ": the " (FAULTS_LISTED) " longest pauses of " (all) " faults" } }
+        h2 { "Effect of each fault" @if all > FAULTS_LISTED { ": the " (FAULTS_LISTED) " longest pauses of " (all) " faults" } }
         table {
             thead { tr { @for name in FAULT_HEAD { th { (name) } } } }
             tbody { @for row in report.fault_rows() { tr { @for cell in row { td { (cell) } } } } }
         }
-        p.muted { "A pause of processing counts beyond the longest before the first fault. A pause of output includes the time between two checkpoints." }
+        p.muted { "Processing pauses exclude the longest pause before the first fault. Output pauses include the checkpoint interval. Delayed records waited at the source for over a second." }
     }
 }
 
 fn findings(report: &Report) -> Markup {
     html! {
-        h2 { "What has to hold" }
+        h2 { "Invariants" }
         table {
-            thead { tr { th { "Rule" } th { "Seen" } th { "Holds" } } }
+            thead { tr { @for name in FINDING_HEAD { th { (name) } } } }
             tbody { @for finding in &report.judgement.findings { tr {
                 td { (finding.rule) @if let Outcome::Broken(witness) = &finding.outcome { div.bad { (witness) } } }
                 td { (finding.seen) }

@@ -42,7 +42,7 @@ fn read(path: &Path) -> Result<Scenario> {
 
 /// A scenario that injects one fault after the other. The cluster recovers from each before the next.
 pub(crate) fn of_faults(faults: &[String]) -> Result<Scenario> {
-    let mut text = "about: Faults of the command line\nsteps:\n".to_owned();
+    let mut text = "about: Faults given with --fault\nsteps:\n".to_owned();
     for fault in faults {
         text += &format!("  - {}\n  - heal\n  - wait 2 checkpoints\n", serde_json::to_string(fault)?);
     }

@@ -313,7 +313,10 @@ impl Compiler {
             ["arm", point, nth] => Step::Arm(point.to_owned(), nth.parse()?),
             ["use", binary @ ("released" | "today")] => Step::Use { released: binary == "released" },
             ["let", name, "=", who] => {
-                ensure!(name.chars().all(|letter| letter.is_ascii_lowercase()), "a name has only small letters");
+                ensure!(
+                    name.chars().all(|letter| letter.is_ascii_lowercase()),
+                    "a name must consist of lowercase letters"
+                );
                 let target = self.target(who)?;
                 self.variables.insert(name.to_owned());
                 Step::Let(name.to_owned(), target)

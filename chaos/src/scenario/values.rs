@@ -83,7 +83,8 @@ impl TryFrom<String> for Count {
 
     fn try_from(text: String) -> Result<Self> {
         let (least, most) = text.split_once("..").unwrap_or((&text, &text));
-        let number = |part: &str| part.parse().with_context(|| format!("`{text}` is none of `1`, `1..3` and `1..`"));
+        let number =
+            |part: &str| part.parse().with_context(|| format!("`{text}` is not a count such as `1`, `1..3` or `1..`"));
         let count = Self { least: number(least)?, most: if most.is_empty() { u64::MAX } else { number(most)? } };
         ensure!(count.least <= count.most, "`{text}` ends before it begins");
         Ok(count)

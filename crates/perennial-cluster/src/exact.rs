@@ -47,7 +47,7 @@ impl<'a, P: Copy> Difference<'a, P> {
     /// A sentence about the first line that is not exact. `place` says where a piece is, and `fate` what became of a lost line.
     pub fn witness(&self, place: impl Fn(P) -> String, fate: impl Fn(&str) -> String) -> Option<String> {
         match (self.surplus, self.first_lost) {
-            (Some((line, piece, true)), _) => Some(format!("`{line}` is doubled {}", place(piece))),
+            (Some((line, piece, true)), _) => Some(format!("`{line}` is duplicated {}", place(piece))),
             (Some((line, piece, false)), _) => {
                 Some(format!("`{line}` is wrong {}: no run without faults has it", place(piece)))
             }
@@ -58,7 +58,7 @@ impl<'a, P: Copy> Difference<'a, P> {
 
 impl<P> fmt::Display for Difference<'_, P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} lost, {} doubled, {} wrong", self.lost, self.doubled, self.foreign)
+        write!(f, "{} lost, {} duplicate, {} wrong", self.lost, self.doubled, self.foreign)
     }
 }
 
@@ -111,9 +111,9 @@ mod tests {
     fn the_first_line_that_is_not_exact_is_named() {
         for (second, expect) in [
             ("b\nc", ""),
-            ("c", "`b` is lost (1 lost, 0 doubled, 0 wrong)"),
-            ("c\nb\na\nb", "`a` is doubled in two (0 lost, 2 doubled, 0 wrong)"),
-            ("b\nx", "`x` is wrong in two: no run without faults has it (1 lost, 0 doubled, 1 wrong)"),
+            ("c", "`b` is lost (1 lost, 0 duplicate, 0 wrong)"),
+            ("c\nb\na\nb", "`a` is duplicated in two (0 lost, 2 duplicate, 0 wrong)"),
+            ("b\nx", "`x` is wrong in two: no run without faults has it (1 lost, 0 duplicate, 1 wrong)"),
         ] {
             let verified = verify_exact("a\nb\nb\nc\n", [("one", "b\na\n"), ("two", second)]);
             assert_eq!(verified.err().map(|error| error.to_string()).unwrap_or_default(), expect);

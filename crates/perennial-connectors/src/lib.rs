@@ -64,7 +64,9 @@ pub use perennial_formats::{CsvReader, CsvRow, CsvRowError as CsvError, CsvWrite
 pub use perennial_state::s3::S3Settings;
 pub use perennial_types::CsvField;
 #[cfg(feature = "postgres")]
-pub use postgres::{PostgresError, PostgresLookup, PostgresSink, PostgresSinks, is_postgres_table_name};
+pub use postgres::{
+    PostgresError, PostgresLookup, PostgresSink, PostgresSinks, execute_in_postgres, is_postgres_table_name,
+};
 pub use socket::{SocketError, SocketSource, SocketSources};
 
 /// What a job usually needs: `use perennial_connectors::prelude::*`.

@@ -23,7 +23,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use perennial::{DataStream, DataStreamSink, JobError, Record};
+use perennial::{DataStream, DataStreamSink, JobError, Record, UserError};
 use serde::Serialize;
 
 pub use error::PostgresError;
@@ -33,6 +33,7 @@ pub use statement::is_postgres_table_name;
 
 use at_least_once::AtLeastOnceSink;
 use exactly_once::ExactlyOnceSink;
+use session::{Session, Transaction};
 
 use crate::DeliveryGuarantee;
 use crate::resumable::Resumable;
@@ -60,6 +61,13 @@ impl<T: Record + Serialize> PostgresSinks<T> for DataStream<T> {
         };
         sink.name(NAME)
     }
+}
+
+/// Runs statements in one transaction, and repeats it after a broken connection. For `perennial chaos`: not a stable API.
+#[doc(hidden)]
+pub fn execute_in_postgres(address: &str, statements: &str) -> Result<(), UserError> {
+    let mut session = Session::new(&address::parse(address)?)?;
+    Ok(session.transaction(async |transaction: &Transaction<'_>| transaction.control(statements).await)?)
 }
 
 /// The operator, unless the program names it.

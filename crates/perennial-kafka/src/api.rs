@@ -38,6 +38,9 @@ apis! {
     // Later ones are for brokers.
     AddPartitionsToTxn: AddPartitionsToTxnRequest => AddPartitionsToTxnResponse, 3;
     ApiVersions: ApiVersionsRequest => ApiVersionsResponse, 3;
+    CreateTopics: CreateTopicsRequest => CreateTopicsResponse, 7;
+    // Later ones name topics in another field.
+    DeleteTopics: DeleteTopicsRequest => DeleteTopicsResponse, 5;
     DescribeConfigs: DescribeConfigsRequest => DescribeConfigsResponse, 4;
     DescribeProducers: DescribeProducersRequest => DescribeProducersResponse, 0;
     DescribeTransactions: DescribeTransactionsRequest => DescribeTransactionsResponse, 0;

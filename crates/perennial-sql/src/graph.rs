@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use perennial::testing::Verifier;
 use perennial::{DataStream, Key, StreamExecutionEnvironment};
 use perennial_sql_expr::{Row, RowKey, RowKind};
 use perennial_sql_planner::physical::{Calc, Operator, Plan, Step};
@@ -15,18 +14,19 @@ use perennial_types::layout::Definition;
 
 use crate::operators::sorted::{materialize, temporal_sort, top_n};
 use crate::operators::{Context, aggregate, calc, consumers, deduplicate, join, over, unnest, values, window};
-use crate::{connect, definition, verify};
+use crate::verify::ChaosTest;
+use crate::{connect, definition};
 
-/// Adds the plan's operators to `env`. Returns the result of a `SELECT`. There is a verifier under `perennial chaos`.
+/// Adds the plan's operators to `env`. Returns the result of a `SELECT`.
 pub(crate) fn build(
     env: &StreamExecutionEnvironment,
     plan: &Plan,
-    verifier: Option<&Verifier>,
+    test: Option<&ChaosTest>,
 ) -> Result<Option<DataStream<Row>>, SqlError> {
     let mut definitions = definition::of(plan);
     // The last step is a sink. Whoever deploys the job sees only its graph.
     definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
-    let mut graph = Graph { env, plan, verifier, definitions: &definitions, streams: BTreeMap::new(), result: None };
+    let mut graph = Graph { env, plan, test, definitions: &definitions, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
@@ -39,7 +39,7 @@ pub(crate) fn build(
 struct Graph<'a> {
     env: &'a StreamExecutionEnvironment,
     plan: &'a Plan,
-    verifier: Option<&'a Verifier>,
+    test: Option<&'a ChaosTest>,
     definitions: &'a [Option<Definition>],
     /// The output of each step.
     streams: BTreeMap<usize, DataStream<Row>>,
@@ -60,14 +60,14 @@ impl Graph<'_> {
         let inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
         match (&step.operator, inputs.as_slice()) {
             (Operator::Source(source), []) => {
-                let mut rows = verify::source(self.verifier, connect::source(self.env, source, &context)?, step);
+                let mut rows = connect::source(self.env, source, self.test, &context)?;
                 if step.changes == Changes::Retract {
                     rows = consumers::guard(&keep_order(rows, step), &source.table.name, &context);
                 }
                 self.set_output(index, rows);
             }
-            (Operator::Sink(table), [rows]) => match self.verifier {
-                Some(verifier) => verify::sink(verifier, rows, table, &context)?,
+            (Operator::Sink(table), [rows]) => match self.test {
+                Some(test) => test.sink(rows, table, &context)?,
                 None => connect::sink(rows, table, &context)?,
             },
             (Operator::Collect, [rows]) => {

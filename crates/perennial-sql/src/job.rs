@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 
-use perennial::testing::Verifier;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_planner::physical::{Operator, Source, Step};
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
 use perennial_types::config::options::{PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS, STATE_RECOVERY_PATH};
 use perennial_types::{PlanRequest, local_path};
 
+use crate::verify::ChaosTest;
 use crate::{Error, execute, graph, read_script};
 
 /// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`.
@@ -22,7 +22,10 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
         let job = only_insert(&mut session, name, &text)?;
         job.options.iter().for_each(|(key, value)| _ = env.set_option(key, value));
         env.set_job_name(&job.name).set_option(PIPELINE_SQL_SCRIPT.key, &secrets::redact(&job.script));
-        graph::build(env, &job.plan, Verifier::new(args).ok().as_ref())
+        match ChaosTest::of(args) {
+            Some(test) => graph::build(env, &test.adapt(&job.plan), Some(&test)),
+            None => graph::build(env, &job.plan, None),
+        }
     });
     built.map(drop).map_err(|error| Error::rendered(&session, &error))
 }
@@ -69,7 +72,7 @@ fn script<'a>(env: &StreamExecutionEnvironment, args: &'a Args) -> Result<(&'a s
     }
 }
 
-fn only_insert(session: &mut Session, name: &str, text: &str) -> Result<Job, SqlError> {
+pub(crate) fn only_insert(session: &mut Session, name: &str, text: &str) -> Result<Job, SqlError> {
     let mut found = None;
     for statement in session.load(name, text)? {
         let refusal = |message: &str, hint: &str| Err(SqlError::new(statement.span, message).hint(hint));

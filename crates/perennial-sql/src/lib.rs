@@ -10,7 +10,7 @@ mod operators;
 pub mod options;
 pub mod print;
 mod script;
-mod verify;
+pub mod verify;
 
 pub use connect::{is_bounded, warnings};
 pub use local::{QueryResult, run_local, run_script};

@@ -1,69 +1,111 @@
 //! Connects the tables of a job to `perennial chaos`.
+//!
+//! This file has the side of the job, and [`Script`] the side of the command. The command passes its choices as arguments.
 
-use std::fmt;
+mod lines;
+mod script;
+
+use std::path::{Path, PathBuf};
 
 use perennial::testing::Verifier;
-use perennial::{DataStream, Record};
-use perennial_sql_expr::{Row, Value, text};
+use perennial::{Args, DataStream};
+use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::Step;
-use perennial_sql_planner::table::{ColumnKind, Table};
+use perennial_sql_planner::physical::{Operator, Plan, Step};
+use perennial_sql_planner::table::{Changes, Table};
 
+use self::lines::Encoder;
+pub use self::script::{Copies, Script, TableError};
 use crate::connect;
+use crate::connect::isolation::{Namespace, TableCopy, repeatable, stores_nothing};
 use crate::operators::Context;
 
-/// Throttles a source to the rate of the scenario, if there is one.
-pub(crate) fn source(verifier: Option<&Verifier>, rows: DataStream<Row>, step: &Step) -> DataStream<Row> {
-    let Some(verifier) = verifier else { return rows };
-    // With the source's parallelism it is chained to it, and keeps the order of changes.
-    let parallelism = rows.parallelism().unwrap_or(rows.environment().parallelism());
-    verifier.wrap_source(&rows).set_parallelism(parallelism).uid(&format!("{}/verifier", step.uid))
+/// The directory in which the user has started the command.
+const WORKING_DIRECTORY: &str = "verifier-working-directory";
+/// The parts of a [`Namespace`].
+const COPIES: &str = "verifier-copies";
+const COPIES_DIRECTORY: &str = "verifier-copies-directory";
+/// Only with this flag does the job write to the tables of its script.
+const REAL_SINKS: &str = "verifier-real-sinks";
+
+/// How a job runs under `perennial chaos`.
+pub(crate) struct ChaosTest {
+    verifier: Verifier,
+    working_directory: PathBuf,
+    copies: Option<Namespace>,
+    writes_real_sinks: bool,
 }
 
-/// The verifier prints results with `Debug`, which would quote a `String` into a single field.
-#[derive(Clone, Record)]
-struct Line(String);
+impl ChaosTest {
+    /// `None` for an ordinary job.
+    pub(crate) fn of(args: &Args) -> Option<Self> {
+        let directory = args.get(COPIES_DIRECTORY).map(PathBuf::from);
+        Some(Self {
+            verifier: Verifier::new(args).ok()?,
+            working_directory: args.get(WORKING_DIRECTORY).unwrap_or_default().into(),
+            copies: args.get(COPIES).map(|id| Namespace { id: id.to_owned(), directory }),
+            writes_real_sinks: args.has(REAL_SINKS),
+        })
+    }
 
-impl fmt::Debug for Line {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+    /// The plan that the test runs.
+    pub(crate) fn adapt(&self, plan: &Plan) -> Plan {
+        with_repeatable_sources(plan, &self.working_directory)
+    }
+
+    /// Throttles a source to the rate of the scenario.
+    pub(crate) fn source(&self, rows: &DataStream<Row>, step: &Step) -> DataStream<Row> {
+        // With the source's parallelism it is chained to it, and keeps the order of changes.
+        let parallelism = rows.parallelism().unwrap_or(rows.environment().parallelism());
+        self.verifier.wrap_source(rows).set_parallelism(parallelism).uid(&format!("{}/verifier", step.uid))
+    }
+
+    /// Reports each change to the command, and writes it to the table's copy if there is one.
+    pub(crate) fn sink(&self, rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
+        let sinks = sinks(context.steps);
+        let changes = context.inputs.first().map_or(Changes::InsertOnly, |input| input.changes);
+        // The script of `--committed` prints no table names.
+        let has_name = sinks.len() > 1 && !self.writes_real_sinks;
+        let encoder = Encoder::new(table, changes, has_name, &context.settings.zone);
+        let lines = rows.map(move |row| encoder.line(&row));
+        let target = match (&self.copies, sinks.iter().position(|sink| *sink == table)) {
+            _ if stores_nothing(table) => None,
+            _ if self.writes_real_sinks => Some(table.clone()),
+            (Some(namespace), Some(number)) => TableCopy::of(table, namespace, number).ok().map(|copy| copy.table),
+            _ => None,
+        };
+        let mut attached = Ok(());
+        let sink = match target {
+            Some(target) => {
+                let attach = |_: &DataStream<_>| attached = connect::sink(rows, &target, context);
+                self.verifier.wrap_sink(&lines, |line| line.0.clone(), attach)
+            }
+            None => self.verifier.sink(&lines),
+        };
+        sink.uid(&format!("{}/verifier", context.step.uid));
+        attached
     }
 }
 
-/// Quotes a field as CSV does, so that `--upsert-key` counts columns. A result must also stay on one line.
-fn quoted(field: String) -> String {
-    if field.contains([',', '"', '\n']) {
-        format!("\"{}\"", field.replace('"', "\"\"").replace('\n', "\\n"))
-    } else {
-        field
+/// The tables that a plan writes, each once.
+fn sinks(steps: &[Step]) -> Vec<&Table> {
+    let mut tables = Vec::new();
+    for step in steps {
+        if let Operator::Sink(table) = &step.operator
+            && !tables.contains(&&**table)
+        {
+            tables.push(&**table);
+        }
     }
+    tables
 }
 
-/// Reports each row as its comma-separated physical columns. A retraction has the further field `deleted`.
-pub(crate) fn sink(
-    verifier: &Verifier,
-    rows: &DataStream<Row>,
-    table: &Table,
-    context: &Context<'_>,
-) -> Result<(), SqlError> {
-    let columns = table.columns.clone();
-    let zone = context.settings.zone.clone();
-    let lines = rows.map(move |row| {
-        let physical = row.values.iter().zip(&columns).filter(|(_, column)| column.kind == ColumnKind::Physical);
-        let fields = physical.map(|(value, column)| match value {
-            Value::Null => String::new(),
-            _ => quoted(text::format(value, &column.ty, &zone)),
-        });
-        Line(fields.chain(row.kind.is_retraction().then(|| "deleted".to_owned())).collect::<Vec<_>>().join(","))
-    });
-    let stores_nothing =
-        table.option("connector").is_some_and(|it| ["blackhole", "print"].contains(&it.value.as_str()));
-    let mut attached = Ok(());
-    let sink = if stores_nothing {
-        verifier.sink(&lines)
-    } else {
-        verifier.wrap_sink(&lines, |line| line.0.clone(), |_| attached = connect::sink(rows, table, context))
-    };
-    sink.uid(&format!("{}/verifier", context.step.uid));
-    attached
+fn with_repeatable_sources(plan: &Plan, working_directory: &Path) -> Plan {
+    let mut plan = plan.clone();
+    for step in &mut plan.steps {
+        if let Operator::Source(source) = &mut step.operator {
+            source.table = repeatable(&source.table, working_directory).into();
+        }
+    }
+    plan
 }

@@ -1,7 +1,7 @@
 //! The environment a job is built in.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use perennial_types::config::{Origin, options, shown};
 use perennial_types::{Configuration, JobGraph, PlanRequest, Record, ShipStrategy, local_path};
 
 use crate::JobError;
-use crate::graph::code::{AnyRoute, NodeCode, OutputCode, RecordCode, Records};
+use crate::graph::code::{AnyRoute, BuildHead, NodeCode, OutputCode, RecordCode, Records};
 use crate::graph::{self, Chaining, GraphCode, NodeId, NodeKind, OutputType, StreamEdge, StreamGraph, StreamNode};
 use crate::stream::Port;
 
@@ -385,6 +385,20 @@ impl StreamExecutionEnvironment {
     pub(crate) fn update(&self, node: NodeId, change: impl FnOnce(&mut StreamNode)) {
         if let Some(node) = self.builder().graph.nodes.get_mut(node) {
             change(node);
+        }
+    }
+
+    /// Changes the code of the nearest sources upstream of `ports`.
+    pub(crate) fn wrap_sources(&self, ports: &[Port], wrap: &dyn Fn(BuildHead) -> BuildHead) {
+        let Builder { graph, code, .. } = &mut *self.builder();
+        let mut upstream = BTreeSet::from_iter(ports.iter().map(|port| port.node));
+        // A node comes after its inputs, so none is visited twice.
+        while let Some(node) = upstream.pop_last() {
+            if graph.nodes.get(node).is_some_and(|node| node.kind != NodeKind::Source) {
+                upstream.extend(graph.edges.iter().filter(|edge| edge.target == node).map(|edge| edge.source));
+            } else if let Some(NodeCode::Head(build)) = code.nodes.get_mut(node) {
+                *build = wrap(std::sync::Arc::clone(build));
+            }
         }
     }
 

@@ -73,7 +73,7 @@ impl Project {
 
     /// The JobManager that reaches this point for the n-th time aborts.
     pub(super) fn arm(&self, point: &str, nth: u64) -> Result<()> {
-        ensure!(!point.contains('/'), "`{point}` is no crash point");
+        ensure!(!point.contains('/'), "`{point}` is not a crash point");
         let draft = self.directory.join("crash-point.draft");
         fs::write(&draft, nth.to_string())?;
         fs::set_permissions(&draft, Permissions::from_mode(0o644))?;

@@ -7,47 +7,66 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use perennial_types::{ByteSize, parse_duration};
 
+use super::Output;
+
 /// What to do with scenarios.
 #[derive(Debug, Subcommand)]
 pub enum ChaosCommand {
     /// Run scenarios, check their invariants, and write a report for each
+    #[command(after_help = "Example:\n  perennial chaos run --job revenue.sql")]
     Run(Box<ChaosRun>),
     /// Search for failures with random clusters, workloads and faults, and shrink the first to a small scenario
+    #[command(after_help = "Example:\n  perennial chaos explore --duration 10min --job revenue.sql")]
     Explore(Box<ChaosExplore>),
     /// List the built-in scenarios, or print one as a template
+    #[command(after_help = "Example:\n  perennial chaos list leader-paused >mine.yaml")]
     List {
         /// The scenario to print
         #[arg(value_name = "SCENARIO")]
         scenario: Option<String>,
     },
     /// Validate scenario files without running them
+    #[command(after_help = "Example:\n  perennial chaos validate mine.yaml")]
     Validate {
         /// Files, or directories of them
         #[arg(required = true, value_name = "SCENARIO")]
         scenarios: Vec<String>,
     },
     /// Re-evaluate stored runs
+    #[command(after_help = "Example:\n  perennial chaos check chaos-runs/tour-42")]
     Check {
         /// Directories of runs
         #[arg(required = true, value_name = "RUN")]
         runs: Vec<PathBuf>,
+        /// How the verdicts are printed.
+        #[command(flatten)]
+        output: Output,
     },
     /// Inject network faults into this network namespace; the compose backend runs it in sidecar containers
     #[command(hide = true)]
     NetworkRelay,
     /// Regenerate the reports of stored runs
+    #[command(after_help = "Example:\n  perennial chaos report chaos-runs/tour-42")]
     Report {
         /// Directories of runs
         #[arg(required = true, value_name = "RUN")]
         runs: Vec<PathBuf>,
+        /// How the verdicts are printed.
+        #[command(flatten)]
+        output: Output,
     },
     /// Run a stored run again, with its scenario, job and seed
+    #[command(after_help = "Example:\n  perennial chaos replay chaos-runs/tour-42")]
     Replay {
         /// Directory of the run
         #[arg(value_name = "RUN")]
         run: PathBuf,
+        /// How the verdicts are printed.
+        #[command(flatten)]
+        output: Output,
     },
     /// Show which faults and backends work on this machine
+    #[command(after_help = "Example:\n  perennial chaos doctor")]
     Doctor,
 }
 
@@ -63,7 +82,7 @@ pub struct ChaosRun {
     /// The job and how it is judged.
     #[command(flatten)]
     pub workload: ChaosWorkload,
-    /// Script that prints what your sink has committed, one result per line. The sink must be empty before the run
+    /// Script that prints what your sink has committed, one result per line. The sink must be empty before the run. A SQL job then writes to its real sinks
     #[arg(long, value_name = "SCRIPT", requires = "job")]
     pub committed: Option<String>,
     /// Script that prints the expected contents of that sink. By default, the results of the job without faults
@@ -105,6 +124,9 @@ pub struct ChaosRun {
     /// Directory for evidence and reports
     #[arg(long, default_value = "chaos-runs", value_name = "DIR")]
     pub out: PathBuf,
+    /// How the verdicts are printed.
+    #[command(flatten)]
+    pub output: Output,
 }
 
 /// Options of `chaos explore`.
@@ -137,6 +159,9 @@ pub struct ChaosExplore {
     /// Directory for the runs that did not pass
     #[arg(long, default_value = "chaos-runs", value_name = "DIR")]
     pub out: PathBuf,
+    /// How the verdicts are printed.
+    #[command(flatten)]
+    pub output: Output,
     /// The job and how it is judged.
     #[command(flatten)]
     pub workload: ChaosWorkload,
@@ -145,13 +170,13 @@ pub struct ChaosExplore {
 /// The job under test, and how its results are compared.
 #[derive(Debug, Clone, Args)]
 pub struct ChaosWorkload {
-    /// Test a job of yours: its executable, a .sql script, or the directory of its crate, which is then compiled
+    /// Test your own job: a .sql script, an executable, or the directory of a crate, which is then compiled
     #[arg(long, value_name = "ARTIFACT")]
     pub job: Option<PathBuf>,
     /// Name of that job in its artifact
     #[arg(short = 'c', long = "job-classname", default_value = "chaos", value_name = "NAME", requires = "job")]
     pub name: String,
-    /// Records per second, in place of the scenario's rate
+    /// Records per second. By default, the scenario's rate, lowered for a SQL job so that its input lasts
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub rate: Option<u64>,
     /// Compare only the last result of each key. The key is the first N comma-separated fields of a result

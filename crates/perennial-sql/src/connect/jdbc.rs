@@ -1,5 +1,6 @@
 //! The connector `jdbc`, for PostgreSQL: its options and its sink.
 
+mod copy;
 mod query;
 mod url;
 mod values;

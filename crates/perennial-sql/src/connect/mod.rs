@@ -5,6 +5,7 @@
 mod columns;
 mod datagen;
 mod filesystem;
+pub(crate) mod isolation;
 mod jdbc;
 mod kafka;
 mod nulled;
@@ -31,6 +32,7 @@ use crate::operators::Context;
 use crate::operators::sorted::results;
 use crate::operators::upserts::{self, Buffering};
 use crate::options::{OptionSpec, Options};
+use crate::verify::ChaosTest;
 use watermark::Emit;
 
 const SCAN_PARALLELISM: OptionSpec = OptionSpec::new(
@@ -121,6 +123,7 @@ pub fn is_bounded(plan: &Plan) -> bool {
 pub(crate) fn source(
     env: &StreamExecutionEnvironment,
     source: &Source,
+    test: Option<&ChaosTest>,
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
     let table = &*source.table;
@@ -137,6 +140,9 @@ pub(crate) fn source(
     let mut rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
     if scan.nulled.is_in_use() {
         rows = scale(nulled::report(&rows, scan.nulled));
+    }
+    if let Some(test) = test {
+        rows = scale(test.source(&rows, context.step));
     }
     // The identity has the job's parallelism, so later operators can forward its rows, which keeps them in order.
     Ok(if is_serial { rows.global().map(|row| row).name("Changelog") } else { rows })

@@ -3,6 +3,7 @@
 //! Both talk to the command over TCP, so they work wherever the tasks run. The command plays the parts of a topic that is read and of
 //! a transactional store that is written.
 
+mod batches;
 mod link;
 mod paced;
 mod sink;
@@ -88,10 +89,11 @@ impl Verifier {
     /// The source has to be bounded, and to give the same records in every run. Its input has to last until the faults are over; the rest
     /// is read at full speed.
     pub fn wrap_source<T: Record>(&self, records: &DataStream<T>) -> DataStream<T> {
-        let address = self.address.clone();
+        let (address, limit) = (self.address.clone(), batches::BatchLimit::unlimited());
+        records.environment().wrap_sources(records.ports(), &|build| limit.apply(build));
         let paced = records.add_operator("Verifiable", move |context, outputs| {
             let surroundings = (&context.runtime(), context.builder.clock(), context.builder.hold());
-            let paced = paced::Paced::open(&address, surroundings, outputs.main()?);
+            let paced = paced::Paced::open(&address, surroundings, limit.clone(), outputs.main()?);
             Ok(erased::<T>(paced.map_err(|error| TaskError::user(context.name, error))?))
         });
         paced.timed(records.timestamps().cloned())

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use perennial_runtime::{ChainEvent, Hold, Output, RuntimeContext, TaskClock, TaskError, UserError};
 
+use super::batches::BatchLimit;
 use super::link::{Inputs, Link, task};
 use super::wire::{End, Task};
 
@@ -15,6 +16,9 @@ const LOOK_MS: i64 = 20;
 /// A source that was late may catch up by so much.
 const CATCH_UP: Duration = Duration::from_millis(50);
 
+/// A throttled subtask reads at least so many batches in a second, unless it reads fewer records.
+const BATCHES_PER_SECOND: u64 = 50;
+
 pub(super) struct Paced<T> {
     link: Link,
     inputs: Inputs,
@@ -23,6 +27,7 @@ pub(super) struct Paced<T> {
     free_at: Instant,
     clock: TaskClock,
     hold: Hold,
+    limit: BatchLimit,
     next: Box<dyn Output<T>>,
 }
 
@@ -30,11 +35,12 @@ impl<T> Paced<T> {
     pub(super) fn open(
         address: &str,
         (context, clock, hold): (&RuntimeContext, TaskClock, Hold),
+        limit: BatchLimit,
         next: Box<dyn Output<T>>,
     ) -> Result<Self, UserError> {
         let link = Link::open(address, Task { is_wrapper: true, ..task(End::Source, context) })?;
         let (inputs, subtasks) = (link.listen()?, context.parallelism());
-        let mut paced = Self { link, inputs, subtasks, free_at: Instant::now(), clock, hold, next };
+        let mut paced = Self { link, inputs, subtasks, free_at: Instant::now(), clock, hold, limit, next };
         paced.pace(0)?;
         Ok(paced)
     }
@@ -46,6 +52,10 @@ impl<T> Paced<T> {
             self.link.count(records, Duration::ZERO)?;
             let time = Duration::from_secs_f64(records as f64 * f64::from(self.subtasks) / input.rate.max(1) as f64);
             self.free_at = self.free_at.max(now.checked_sub(CATCH_UP).unwrap_or(now)) + time;
+        }
+        if let Some(input) = input {
+            let records = input.rate / BATCHES_PER_SECOND / u64::from(self.subtasks.max(1));
+            self.limit.set(if input.is_whole { usize::MAX } else { records as usize });
         }
         let left = self.free_at.saturating_duration_since(now);
         let is_held = input.is_none_or(|input| !input.is_whole && !left.is_zero());
