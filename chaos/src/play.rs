@@ -45,7 +45,7 @@ use crate::scenario::{Condition, Load, Scenario, Step};
 use crate::shell::Program;
 use crate::store::Store;
 use crate::watch::{self, Member};
-use crate::{Random, doctor, parts};
+use crate::{Random, console, doctor, parts};
 
 /// The job runs for at least so long before the first fault.
 const BASELINE: Duration = Duration::from_secs(1);
@@ -121,8 +121,13 @@ pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
     let played = catch_unwind(AssertUnwindSafe(|| play_in_scratch(plan, &journal)));
     let played = played.unwrap_or_else(|_| Err(Stop::Harness("the command panicked".to_owned())));
     let broken = journal.now().broken.clone();
-    if let Err(stop) = played {
-        journal.record(What::Stopped(stop));
+    match played {
+        // Ctrl-C also makes the runs without faults fail.
+        Err(Stop::Harness(_)) if console::is_interrupted() => {
+            journal.record(What::Stopped(Stop::Inconclusive("interrupted".to_owned())));
+        }
+        Err(stop) => journal.record(What::Stopped(stop)),
+        Ok(()) => {}
     }
     broken.map_or(Ok(()), |broken| Err(anyhow::anyhow!(broken)))
 }

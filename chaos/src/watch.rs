@@ -6,7 +6,7 @@ use anyhow::Result;
 use perennial_client::{Ask, ClusterStatus, JobDetails, query};
 use perennial_rpc::dispatcher::{DispatcherClient, DispatcherGateway};
 use perennial_rpc::transport::channel;
-use perennial_types::{ExceptionEntry, ExceptionKind, JobId};
+use perennial_types::{ExceptionEntry, ExceptionKind, ExecutionState, JobId};
 use perennial_ui::faults;
 use tokio::time::{sleep, timeout};
 
@@ -105,8 +105,9 @@ pub(crate) async fn job(members: Vec<Member>, journal: Journal, poll: Duration) 
             if now.job != Some(job) {
                 continue;
             }
-            let hosts =
-                details.executions.iter().filter_map(|task| Some(task.taskmanager.as_ref()?.to_string())).collect();
+            // A subtask without input, as with a single file, finishes at once. A fault on its TaskManager would hit nothing.
+            let unfinished = details.executions.iter().filter(|task| task.state != ExecutionState::Finished);
+            let hosts = unfinished.filter_map(|task| Some(task.taskmanager.as_ref()?.to_string())).collect();
             let registered = taskmanagers
                 .iter()
                 .map(|it| {
