@@ -2,14 +2,12 @@
 #
 #   docker compose -p perennial-application -f deploy/compose/application.yml up --abort-on-container-exit --exit-code-from jobmanager
 #
-# If you started it without -p, keep omitting -p: under a new project name it gets new, empty volumes.
-#
-# The job's executable is in the directory ARTIFACTS, and is the only executable file there. The exit code is 0 for FINISHED and CANCELED,
-# 8 for FAILED. The end is in the JobManager's volume: started again, it runs nothing; `down --volumes` forgets it.
+# It runs a built-in sample. For your own job, change the command and set ARTIFACTS to a directory with only one executable file.
+# The exit code is 0 for FINISHED and CANCELED, 8 for FAILED. A job that has ended runs again only after `down --volumes`.
 services:
   jobmanager:
     image: ${PERENNIAL_IMAGE:-perennial:latest}
-    # A sample. Words after the known ones are the job's own.
+    # Unrecognized arguments are passed to the job.
     command: >
       standalone-job --job-classname exactly_once -D execution.checkpointing.interval=1s
       --keys 100 --count 200000 --rate 20000 --out /shared/out
@@ -22,8 +20,10 @@ services:
         FLINK_PROPERTIES=
         jobmanager.rpc.address: jobmanager
         parallelism.default: 2
+        # The artifact if usrlib is empty: the binary contains the samples.
+        pipeline.classpaths: /opt/perennial/bin/perennial
     volumes:
-      - ${ARTIFACTS:-./usrlib}:/opt/flink/usrlib:ro
+      - ${ARTIFACTS:-no-artifacts}:/opt/flink/usrlib:ro
       - jobmanager:/data
 
   taskmanager:
@@ -42,5 +42,7 @@ services:
 
 volumes:
   jobmanager:
+  # Stays empty.
+  no-artifacts:
   # For files that jobs read and write. The cluster itself shares no directory.
   files:

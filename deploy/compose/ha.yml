@@ -19,7 +19,8 @@ x-options: &options
 
 x-jobmanager: &jobmanager
   <<: *process
-  command: jobmanager
+  # The web UI switches to these addresses when its JobManager fails. As a flag, they do not affect commands run in the container.
+  command: jobmanager -D client.endpoints=${JM_1_PORT:-127.0.0.1:8081},${JM_2_PORT:-127.0.0.1:8082},${JM_3_PORT:-127.0.0.1:8083}
   # Independent of the quorum: restarting a JobManager does not bring back the others.
   healthcheck:
     test: [CMD, perennial, health, --live]

@@ -3,8 +3,6 @@
 #   docker compose -p perennial-session -f deploy/compose/session.yml up -d
 #   docker compose -p perennial-session -f deploy/compose/session.yml exec jobmanager flink list
 #
-# If you started it without -p, keep omitting -p: under a new project name it gets new, empty volumes.
-#
 # The JobManager's volume has its metadata and the checkpoints: after a restart, it resumes its jobs.
 services:
   jobmanager:

@@ -18,7 +18,8 @@ if [ "$(id -u)" = 0 ] && gosu flink true 2>/dev/null; then
   while read -r _ _ _ _ directory _; do
     case $directory in / | /proc* | /sys* | /dev*) continue ;; esac
     if [ -d "$directory" ] && [ -z "$(ls -A "$directory")" ] && ! can_write "$directory"; then
-      chown flink:flink "$directory" || true
+      # It may be mounted read-only.
+      chown flink:flink "$directory" 2>/dev/null || true
     fi
   done </proc/self/mountinfo
 fi

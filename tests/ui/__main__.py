@@ -1,16 +1,16 @@
 """Tests the web UI on a cluster that tests/browser has started: ARTIFACT PICTURES PORT:PID PORT PORT:PID…, the first
-of a history server, the second of a proxy before the first of the others, which are JobManagers."""
+of a history server, the second of a proxy that prefers the first of the others, which are JobManagers."""
 
 import sys
 import time
 from pathlib import Path
 
-from actions import a_job_by_clicks, another_leader
+from actions import a_job_by_clicks, a_rollback, another_leader
 from browser import Browser
 from cluster import Server, wait
-from failover import kill_the_leader
+from failover import kill_the_leader, kill_the_server
 from faults import Faults
-from pages import OTHERS, every_page, first_page
+from pages import OTHERS, a_chart, every_page, first_page
 from playwright.sync_api import sync_playwright
 
 
@@ -28,7 +28,10 @@ def main(artifact, pictures, history, proxy, *jobmanagers):
             "every page": lambda: every_page(browser, at, OTHERS),
             "every page of the history server": lambda: every_page(browser, history, ["/", "/ui/jobs"]),
             "a job by clicks, below a path": lambda: a_job_by_clicks(browser, below, artifact, Path(artifact).parent),
+            "a chart of a metric": lambda: a_chart(browser, at),
+            "a rollback, below a path": lambda: a_rollback(browser, below, Path(artifact).parent),
             "another leader": lambda: another_leader(browser, at),
+            "death of the server of the page": lambda: kill_the_server(browser, jobmanagers, below),
             "death of the leader": lambda: kill_the_leader(browser, jobmanagers, Path(pictures)),
         }.items():
             start = time.monotonic()

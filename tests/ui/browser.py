@@ -26,8 +26,8 @@ class Browser:
         self.chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=OPTIONS)
         self.faults = faults
 
-    def new_page(self):
-        """A page as somebody has it who comes for the first time."""
+    def new_page(self, loses_server: bool = False):
+        """A page as somebody has it who comes for the first time. If it will lose its server, only script errors are faults."""
         context = self.chromium.new_context(
             viewport={"width": 1280, "height": 720}, color_scheme="light", reduced_motion="reduce", locale="en-US"
         )
@@ -38,8 +38,10 @@ class Browser:
         def fault(text):
             self.faults.append(f"{page.url}: {text}")
 
-        page.on("console", lambda message: message.type == "error" and fault(f"console: {message.text}"))
         page.on("pageerror", lambda error: fault(f"script: {error}"))
+        if loses_server:
+            return page
+        page.on("console", lambda message: message.type == "error" and fault(f"console: {message.text}"))
         page.on("response", lambda answer: answer.status >= 400 and fault(f"{answer.url}: status {answer.status}"))
         # Who leaves a page ends what it still asks for.
         page.on("requestfailed", lambda lost: lost.failure == "net::ERR_ABORTED" or fault(f"{lost.url}: {lost.failure}"))

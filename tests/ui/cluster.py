@@ -24,6 +24,10 @@ class Server(NamedTuple):
         """An id for each state that some job is in."""
         return {job["state"]: job["jid"] for job in self.get("/jobs/overview")["jobs"]}
 
+    def running(self, name: str) -> str:
+        """The id of the running job with this name."""
+        return next(job["jid"] for job in self.get("/jobs/overview")["jobs"] if (job["name"], job["state"]) == (name, "RUNNING"))
+
     def leader(self):
         """The name of the member that leads, if one does."""
         return next((member["name"] for member in self.get("/cluster/members")["members"] if member["leader"]), None)

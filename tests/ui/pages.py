@@ -1,10 +1,21 @@
 """Every page, for a job in each state: nothing fails, everybody can read it, and it fits."""
 
 from axe_playwright_python.sync_playwright import Axe
-from browser import close, go
+from browser import Browser, close, go
+from cluster import Server
+from playwright.sync_api import Page
 
-TABS = ["", "?tab=checkpoints", "?tab=exceptions", "?tab=timeline", "?tab=autoscaling", "?tab=configuration"]
+TABS = [
+    "",
+    "?tab=metrics&m=numRecordsOut",
+    "?tab=checkpoints",
+    "?tab=exceptions",
+    "?tab=timeline",
+    "?tab=autoscaling",
+    "?tab=configuration",
+]
 OTHERS = ["/", "/ui/jobs", "/ui/taskmanagers", "/ui/taskmanagers/tm-1", "/ui/cluster", "/ui/logs", "/ui/submit", "/ui/configuration"]
+OTHERS += ["/ui/deployments", "/ui/deployments/orders"]
 
 # What the first page may cost.
 BYTES_MAX, REQUESTS_MAX = 60_000, 3
@@ -17,10 +28,10 @@ def every_page(browser, at, others):
     for path in others + jobs:
         with browser.faults.of(path):
             go(page, at.url(path))
-            # Forms that a button opens belong to the page.
             page.evaluate("document.querySelectorAll('details').forEach((details) => (details.open = true))")
             for theme, width in [("light", 1280), ("dark", 390)]:
                 look(browser.faults, page, f"{path} {theme}, {width} wide", theme, width)
+            look_at_dialogs(browser, page, path)
     close(page)
     return f"{len(others + jobs)} pages"
 
@@ -31,10 +42,33 @@ def look(faults, page, name, theme, width):
     over = page.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth")
     if over > 0:
         faults.append(f"{name}: {over} pixels too wide")
-    for violation in Axe().run(page).response["violations"]:
+    check_accessibility(faults, page, name, None)
+
+
+def look_at_dialogs(browser: Browser, page: Page, path: str) -> None:
+    """Opens one dialog for each address that the page posts to."""
+    for selector in dict(page.evaluate("[...document.querySelectorAll('[popover]')].map((form) => [form.action, `#${form.id}`])")).values():
+        page.evaluate("(selector) => document.querySelector(selector).showPopover()", selector)
+        check_accessibility(browser.faults, page, f"{path}, a dialog", selector)
+
+
+def check_accessibility(faults: list[str], page: Page, name: str, selector: str | None) -> None:
+    for violation in Axe().run(page, context=selector).response["violations"]:
         if violation["impact"] in ("serious", "critical"):
             where = ", ".join(str(node["target"]) for node in violation["nodes"][:3])
             faults.append(f"{name}: {violation['help']} ({violation['id']}): {where}")
+
+
+def a_chart(browser: Browser, at: Server) -> str:
+    """A click on a metric adds a chart, whose line grows while the page is open."""
+    page = browser.open(at.url(f"/ui/jobs/{at.running('slow_sink')}?tab=metrics&q=numRecordsOut"))
+    page.get_by_role("link", name="numRecordsOut", exact=True).click()
+    page.locator(".chart polyline[points*=' 1000,']").wait_for()
+    ticks = page.locator(".chart .ticks span").count()
+    if ticks < 2:
+        browser.faults.append("the chart has no axis")
+    close(page)
+    return f"{ticks} ticks"
 
 
 def first_page(browser, at):

@@ -1,6 +1,7 @@
 //! What the buttons do: forms that are posted, answered by a redirect to the page they came from.
 
 mod cluster;
+mod deployments;
 mod jobs;
 mod submit;
 
@@ -15,7 +16,7 @@ use crate::context::{Context, Reader};
 use crate::{Ui, layout, link};
 
 pub(crate) fn routes() -> Router<Arc<Ui>> {
-    Router::new().merge(jobs::routes()).merge(submit::routes()).merge(cluster::routes())
+    Router::new().merge(jobs::routes()).merge(deployments::routes()).merge(submit::routes()).merge(cluster::routes())
 }
 
 /// Why something was not done, with the way back to this page.
@@ -25,5 +26,5 @@ fn refused(ui: &Ui, reader: &Reader, status: StatusCode, reason: impl Render, ba
         p.note.bad { (reason) }
         p { a.button href=(link::below(back)) { (context.text("Back", "返回")) } }
     };
-    (status, layout::bare(&context, context.text("Not done", "未執行"), &main)).into_response()
+    (status, layout::bare(&context, context.text("Request failed", "未執行"), &main)).into_response()
 }

@@ -9,6 +9,8 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
 use perennial_client::query::{self, JobActivity, JobOverview};
 use perennial_client::{Ask, DispatcherGateway, JobSummary, Members, Stale, StateAge, TaskManagerSummary, Unavailable};
+use perennial_security::Role;
+use perennial_types::deployment::DeploymentStatus;
 use perennial_types::{Configuration, JobId, VertexId, first_page};
 use tokio::sync::OnceCell;
 
@@ -16,6 +18,7 @@ use crate::Ui;
 use crate::faults::Faults;
 use crate::history::History;
 use crate::rest::Rest;
+use crate::series::Series;
 
 /// Time that a page waits for the leader. Without an answer it shows what this JobManager knows, and that there is no leader.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(700);
@@ -30,10 +33,13 @@ pub(crate) struct Context<'a> {
     /// A history server has none.
     pub(crate) has_cluster: bool,
     pub(crate) history: &'a History,
+    pub(crate) series: &'a Series,
     pub(crate) faults: &'a Faults,
     pub(crate) language: Language,
     /// Where links of the page begin.
     pub(crate) base: String,
+    /// Only for the frame: sections are shared by all readers.
+    pub(crate) is_viewer: bool,
     // The page and the frame around it show the same of these.
     jobs: OnceCell<Result<Known<Vec<JobSummary>>, Unavailable>>,
     taskmanagers: OnceCell<Result<Vec<TaskManagerSummary>, Unavailable>>,
@@ -48,9 +54,11 @@ impl<'a> Context<'a> {
             config: &ui.config,
             has_cluster: ui.has_cluster,
             history: &ui.history,
+            series: &ui.series,
             faults: &ui.faults,
             language: reader.language,
             base: reader.base.clone(),
+            is_viewer: reader.is_viewer,
             jobs: OnceCell::new(),
             taskmanagers: OnceCell::new(),
         }
@@ -99,6 +107,16 @@ impl<'a> Context<'a> {
         Self::with_timeout(self.gateway.autoscaling(job)).await
     }
 
+    /// All deployments. Only a leader knows them, and a history server has none.
+    pub(crate) async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        if self.has_cluster { Self::with_timeout(self.gateway.deployments()).await } else { Ok(Vec::new()) }
+    }
+
+    /// The leader's verdict; `None` from a leader of a release that gives none.
+    pub(crate) async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+        Self::with_timeout(self.gateway.health()).await
+    }
+
     async fn with_timeout<T>(request: impl Future<Output = Result<T, Unavailable>>) -> Result<T, Unavailable> {
         let answer = tokio::time::timeout(PATIENCE, request).await;
         answer.unwrap_or_else(|_| {
@@ -129,13 +147,15 @@ pub(crate) struct Reader {
     pub(crate) language: Language,
     /// Where the first page is for them.
     pub(crate) base: String,
+    /// Whether their token allows no action. The guard of the REST port enforces that; pages only hide the buttons.
+    pub(crate) is_viewer: bool,
 }
 
 impl Reader {
     /// Who has sent a request.
     pub(crate) fn of(headers: &HeaderMap, uri: &Uri) -> Self {
         let taken = headers.get("x-forwarded-prefix").and_then(|taken| taken.to_str().ok());
-        Self { language: Language::of(headers), base: first_page(taken, uri.path()) }
+        Self { language: Language::of(headers), base: first_page(taken, uri.path()), is_viewer: false }
     }
 }
 
@@ -143,7 +163,8 @@ impl<S: Sync> FromRequestParts<S> for Reader {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self::of(&request.headers, &request.uri))
+        let is_viewer = request.extensions.get::<Role>() == Some(&Role::Viewer);
+        Ok(Self { is_viewer, ..Self::of(&request.headers, &request.uri) })
     }
 }
 

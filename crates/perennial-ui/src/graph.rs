@@ -5,6 +5,7 @@
 //! move as near to them as they can without touching each other.
 
 mod drawing;
+pub(crate) mod label;
 
 pub(crate) use drawing::draw;
 

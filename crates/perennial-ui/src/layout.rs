@@ -7,7 +7,7 @@ use perennial_types::JobStatus;
 use perennial_types::config::options;
 
 use crate::context::Context;
-use crate::pages::{Missing, View};
+use crate::pages::{Missing, View, health};
 use crate::parts::{self, Tone};
 use crate::{Page, assets, link, peers};
 
@@ -18,9 +18,10 @@ pub(crate) const STATUS: &str = "frame-status";
 pub(crate) const LATE: &str = "frame-late";
 
 /// Pages of the navigation: address, key after `g`, name.
-const PAGES: [(&str, &str, &str, &str); 7] = [
+const PAGES: [(&str, &str, &str, &str); 8] = [
     ("/", "o", "Overview", "總覽"),
     ("/ui/jobs", "j", "Jobs", "作業"),
+    ("/ui/deployments", "d", "Deployments", "部署"),
     ("/ui/taskmanagers", "t", "TaskManagers", "TaskManager"),
     ("/ui/cluster", "c", "Cluster", "叢集"),
     ("/ui/logs", "l", "Logs", "日誌"),
@@ -41,7 +42,7 @@ pub(crate) fn document(
             (StatusCode::OK, title, main)
         }
         Err(Missing::NotFound) => {
-            let text = context.text("There is no such page", "沒有這個頁面");
+            let text = context.text("Page not found", "沒有這個頁面");
             (StatusCode::NOT_FOUND, text.to_owned(), html! { p { (view.path) } })
         }
         Err(Missing::Unavailable(error)) => {
@@ -56,13 +57,14 @@ pub(crate) fn document(
         header {
             a.product href="./" { "Perennial" }
             div id=(STATUS) { (status) }
+            @if context.is_viewer { span.chip.muted { (context.text("read-only", "唯讀")) } }
             @if context.config.is_set(&options::TOKENS_FILE) {
                 (parts::action("/ui/logout", context.text("Sign out", "登出"), html! {}))
             }
             button #theme hidden title=(context.text("Toggle theme", "淺色或深色")) aria-label=(context.text("Toggle theme", "淺色或深色")) { "◑" }
         }
         div #banner role="status" hidden {
-            (context.text("Not live: this JobManager does not answer. Showing the state as of ", "未即時更新：此 JobManager 沒有回應。目前顯示的資料時間："))
+            (context.text("Not live: this JobManager is not responding. Showing the state as of ", "未即時更新：此 JobManager 沒有回應。目前顯示的資料時間："))
             time #heard data-ts="0" {} ". "
             a href=(here) { (context.text("Reload", "重新載入")) }
         }
@@ -102,7 +104,7 @@ fn whole(context: &Context<'_>, title: &str, body: &Markup) -> Markup {
                 // It sets the theme, so it comes before anything is painted.
                 script src=(link::below(assets::script())) {}
             }
-            body data-now=(perennial_base::unix_ms()) data-peers=(peers::origins(context.config).join(" ")) { (body) }
+            body.read-only[context.is_viewer] data-now=(perennial_base::unix_ms()) data-peers=(peers::origins(context.config).join(" ")) { (body) }
         }
     }
 }
@@ -128,13 +130,13 @@ fn is_current(view: &View, address: &str) -> bool {
 fn keys(context: &Context<'_>) -> Markup {
     html! {
         dialog #keys aria-labelledby="keys-title" {
-            h2 #keys-title { (context.text("Keys", "快速鍵")) }
+            h2 #keys-title { (context.text("Keyboard shortcuts", "快速鍵")) }
             dl.facts {
                 @for (_, key, english, chinese) in PAGES.iter().filter(|(address, key, ..)| !key.is_empty() && is_offered(context, address)) {
                     dt { kbd { "g" } " " kbd { (key) } } dd { (context.text(english, chinese)) }
                 }
                 dt { kbd { "/" } } dd { (context.text("Search", "搜尋")) }
-                dt { kbd { "?" } } dd { (context.text("These keys", "顯示快速鍵")) }
+                dt { kbd { "?" } } dd { (context.text("Show shortcuts", "顯示快速鍵")) }
             }
             form method="dialog" { button { (context.text("Close", "關閉")) } }
         }
@@ -144,20 +146,25 @@ fn keys(context: &Context<'_>) -> Markup {
 /// Says of a page that it could not be made anew since a time, in ms since 1970.
 pub(crate) fn late(context: &Context<'_>, since_ms: u64) -> Markup {
     html! {
-        (context.text("Not live: the cluster does not respond for this page. Showing the state as of ", "未即時更新：叢集沒有回應此頁面的資料。目前顯示的資料時間："))
+        (context.text("Not live: this page cannot be updated. Showing the state as of ", "未即時更新：叢集沒有回應此頁面的資料。目前顯示的資料時間："))
         (parts::time(since_ms)) "."
     }
 }
 
-/// Who leads, and how much runs. It is a section of every page.
+/// The health verdict, who leads, and how much runs. It is a section of every page.
 pub(crate) async fn status(context: &Context<'_>) -> Markup {
     let Ok(cluster) = context.gateway.ask(query::Cluster).await else { return html! {} };
     // Without a leader there is nobody to wait for.
-    let (jobs, taskmanagers) = if cluster.leader.is_some() {
-        let (jobs, taskmanagers) = tokio::join!(context.jobs(), context.taskmanagers());
-        (jobs.ok().map(|known| known.value), taskmanagers.ok())
+    let (jobs, taskmanagers, verdict) = if cluster.leader.is_some() {
+        let (jobs, taskmanagers, verdict) =
+            tokio::join!(context.jobs(), context.taskmanagers(), health::ask(context, &cluster));
+        (jobs.ok().map(|known| known.value), taskmanagers.ok(), verdict)
     } else {
-        (context.gateway.ask(query::AppliedJobs).await.ok().map(|stale| stale.value), None)
+        (
+            context.gateway.ask(query::AppliedJobs).await.ok().map(|stale| stale.value),
+            None,
+            Some(query::Verdict::Unavailable),
+        )
     };
     let running = jobs.map(|jobs| jobs.iter().filter(|job| job.status == JobStatus::Running).count());
     let slots = taskmanagers.map(|all| {
@@ -165,6 +172,7 @@ pub(crate) async fn status(context: &Context<'_>) -> Markup {
         (slots - all.iter().map(|taskmanager| taskmanager.free_slots).sum::<u32>().min(slots), slots)
     });
     html! {
+        (health::chip(context, verdict))
         (leader(context, &cluster))
         @if let Some((used, slots)) = slots {
             a.chip href="ui/taskmanagers" { (context.text("slots", "slot")) " " (used) "/" (slots) }
@@ -181,7 +189,7 @@ fn leader(context: &Context<'_>, cluster: &ClusterStatus) -> Markup {
     html! {
         a.chip href="ui/cluster" {
             @match leader {
-                Some(leader) => (parts::badge(Tone::Good, html! { (leader.name) " · epoch " (cluster.epoch) })),
+                Some(leader) => { "leader " (leader.name) " · epoch " (cluster.epoch) }
                 None => (parts::badge(Tone::Bad, html! {
                     (context.text("no leader", "沒有 leader"))
                     @if let Some(age_ms) = cluster.age_ms {

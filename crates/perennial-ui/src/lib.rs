@@ -7,7 +7,7 @@
 //! - `pages`: one file for each page.
 //! - `Context`: what a page may ask, and how it speaks to its reader.
 //! - `layout`: what surrounds every page, and `parts`: what pages share.
-//! - `history`: what jobs did in the last hour.
+//! - `history`: what jobs did in the last hour, and `series`: the metrics that open pages chart.
 //! - `stream`: who looks at what, and what has changed there.
 //! - `protect`: what other sites may not do, and `login`: how a browser gets in where tokens are asked for.
 //! - `actions`: what the buttons do.
@@ -15,7 +15,9 @@
 
 mod actions;
 mod assets;
+mod chart;
 mod context;
+mod dialog;
 pub mod drawing;
 pub mod faults;
 mod graph;
@@ -29,6 +31,7 @@ mod parts;
 mod peers;
 mod protect;
 mod rest;
+mod series;
 mod stream;
 mod units;
 
@@ -57,6 +60,7 @@ struct Ui {
     config: Configuration,
     streams: stream::Streams,
     history: history::History,
+    series: series::Series,
     faults: faults::Faults,
     /// A history server has archives of jobs, and no cluster.
     has_cluster: bool,
@@ -71,8 +75,8 @@ impl Ui {
         has_cluster: bool,
     ) -> Arc<Self> {
         let (rest, config) = (rest::Rest::new(rest), config.clone());
-        let (members, streams, history, faults) = Default::default();
-        Arc::new(Self { gateway, group, rest, members, config, streams, history, faults, has_cluster })
+        let (members, streams, history, series, faults) = Default::default();
+        Arc::new(Self { gateway, group, rest, members, config, streams, history, series, faults, has_cluster })
     }
 }
 

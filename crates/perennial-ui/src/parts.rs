@@ -1,7 +1,8 @@
 //! Parts that pages share: states, times, bars, tabs, lists in pages, and buttons.
 
 use maud::{Markup, Render, html};
-use perennial_types::{ExecutionState, JobStatus};
+use perennial_client::ClusterStatus;
+use perennial_types::{ExecutionState, JobManagerId, JobStatus};
 
 use crate::context::Context;
 use crate::pages::View;
@@ -195,13 +196,11 @@ pub(crate) fn action(to: &str, label: &str, fields: Markup) -> Markup {
     html! { form.action method="post" action=(link::below(to)) { (fields) button { (label) } } }
 }
 
-/// A button that asks first. It needs no script.
-pub(crate) fn careful_action(to: &str, label: &str, question: &str, fields: Markup) -> Markup {
-    html! {
-        details.confirm {
-            summary.button { (label) }
-            form.action method="post" action=(link::below(to)) { p { (question) } (fields) button.danger { (label) } }
-        }
+/// The name of a member. The name of one that was removed or replaced is not stored.
+pub(crate) fn member(context: &Context<'_>, cluster: &ClusterStatus, id: JobManagerId) -> String {
+    match cluster.members.iter().find(|member| member.id == id) {
+        Some(member) => member.name.clone(),
+        None => format!("{} {}", context.text("removed member", "已移除的成員"), id.0),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{link, peers};
 /// Headers that tell a browser what these pages are allowed to do.
 fn headers(config: &Configuration) -> Vec<(HeaderName, HeaderValue)> {
     // A page whose JobManager has died looks which of the others answers.
-    let peers = peers::origins(config).join(" ");
+    let peers = peers::allowed(config).join(" ");
     let policy = format!(
         "default-src 'self'; connect-src 'self' {peers}; img-src 'self' data:; base-uri 'self'; form-action 'self'; frame-ancestors 'none'"
     );
@@ -35,7 +35,7 @@ pub(crate) fn guard(routes: Router, config: &Configuration) -> Router {
         async move {
             let reader = Reader::of(request.headers(), request.uri());
             let mut response = if is_foreign(request.method(), request.uri(), request.headers()) {
-                (StatusCode::FORBIDDEN, "this form was sent by a page of another site").into_response()
+                (StatusCode::FORBIDDEN, "this form was submitted from another site").into_response()
             } else {
                 next.run(request).await
             };

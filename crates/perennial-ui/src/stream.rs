@@ -94,7 +94,7 @@ pub(crate) async fn serve(
     let frame = follow(&ui, (language, None));
     let page = follow(&ui, (language, Some(View::new(&view))));
     let (Some(room), Some(frame), Some(page)) = (room, frame, page) else {
-        return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are looked at").into_response();
+        return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are open").into_response();
     };
     let events = changes(frame).merge(changes(page)).map(move |event| {
         let _held = &room;
@@ -196,7 +196,7 @@ fn late(ui: &Ui, key: &Key, made_ms: u64, last: &Sections) -> Sections {
 
 fn context<'ui>(ui: &'ui Ui, (language, _): &Key) -> Context<'ui> {
     // Sections are the same wherever their readers have the first page.
-    Context::new(ui, &Reader { language: *language, base: String::new() })
+    Context::new(ui, &Reader { language: *language, base: String::new(), is_viewer: false })
 }
 
 async fn make(ui: &Ui, key: &Key) -> Option<Sections> {

@@ -1,8 +1,10 @@
 //! Requests against a gateway that is a value.
 
 mod cluster;
+mod deployments;
 mod fake;
 mod frame;
+mod job;
 mod stream;
 
 use std::sync::Arc;

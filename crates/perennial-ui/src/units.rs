@@ -58,6 +58,16 @@ pub(crate) fn count(number: u64) -> String {
     text
 }
 
+/// Any value with every digit, and with up to three decimals: `-18 204.5`.
+pub(crate) fn number(value: f64) -> String {
+    let text = format!("{:.3}", value.abs());
+    let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
+    let Ok(whole) = whole.parse() else { return format!("{value:.3e}") };
+    let decimals = decimals.trim_end_matches('0');
+    let (sign, point) = (if value < 0.0 { "-" } else { "" }, if decimals.is_empty() { "" } else { "." });
+    format!("{sign}{}{point}{decimals}", count(whole))
+}
+
 /// A time in UTC, as `2026-12-21 10:42:07`.
 pub(crate) fn utc(ms: u64) -> String {
     perennial_types::utc(i64::try_from(ms).unwrap_or(i64::MAX))
@@ -93,5 +103,9 @@ mod tests {
         assert_eq!([0, 1023, 1024, 2_200_000, 1 << 40].map(bytes), ["0 B", "1023 B", "1.0 KB", "2.1 MB", "1.0 TB"]);
         assert_eq!([0.0, 12.0, 41_240.0, 999_999.0, 312_000.0].map(short), ["0", "12", "41.2k", "1.0M", "312k"]);
         assert_eq!([7, 18_204, 1_000_000].map(count), ["7", "18\u{202f}204", "1\u{202f}000\u{202f}000"]);
+        assert_eq!(
+            [0.0, 100.0, -1204.5, 0.0126, 1e30].map(number),
+            ["0", "100", "-1\u{202f}204.5", "0.013", "1.000e30"]
+        );
     }
 }

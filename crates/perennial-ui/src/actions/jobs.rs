@@ -41,7 +41,7 @@ struct Rescale {
 
 async fn cancel(State(ui): Shared, Path(job): Path<JobId>, reader: Reader) -> Response {
     if !ui.config.get(&options::WEB_CANCEL_ENABLE) {
-        let reason = "jobs are not cancelled from these pages (web.cancel.enable)";
+        let reason = "cancelling jobs in the web UI is disabled (web.cancel.enable)";
         return refuse(&ui, &reader, job, &reason);
     }
     match ui.gateway.cancel_job(job, RequestId::random()).await {

@@ -67,7 +67,7 @@ addEventListener("DOMContentLoaded", () => {
   };
 
   // The stream. One for each tab, and none while nobody looks.
-  let events, heard = Date.now(), failures = 0, hiding;
+  let events, heard = Date.now(), opened, failures = 0, hiding;
   // As the cluster has it, whatever path a proxy puts in front.
   const { view } = $("main").dataset;
   const live = () => {
@@ -78,6 +78,7 @@ addEventListener("DOMContentLoaded", () => {
   };
   const connect = () => {
     events?.close();
+    opened = Date.now();
     events = new EventSource("ui/stream?view=" + encodeURIComponent(view));
     events.addEventListener("beat", live);
     events.addEventListener("patch", (event) => {
@@ -104,13 +105,18 @@ addEventListener("DOMContentLoaded", () => {
       const typed = [...document.querySelectorAll("main input, main textarea")].some((field) => field.value !== field.defaultValue);
       if (peer && !typed) return location.replace(peer + view + location.hash);
     }
-    setTimeout(() => document.hidden || connect(), failures < 3 ? 200 : 2000);
+    setTimeout(() => document.hidden || connect(), failures < 6 ? 200 : 1000);
   };
   // Whoever answers first, if the one that has served this page does not.
   const answers = (origin) => fetch(origin + "/livez", { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(1000) }).then(() => origin);
+  const near = (url) => /^(localhost|127\.|\[::1\])/.test(new URL(url).hostname);
+  // Keep this page's host name where it means the same machine: the token's cookie belongs to it.
+  const same = /^(localhost|127\.0\.0\.1)$/.test(location.hostname) ? /\/\/(\*|localhost|127\.0\.0\.1):/ : /\/\/\*:/;
+  const listed = document.body.dataset.peers.split(" ").filter(Boolean).map((peer) => peer.replace(same, `//${location.hostname}:`));
   const another = async () => {
-    const near = (url) => /^(localhost|127\.|\[::1\])/.test(new URL(url).hostname);
-    const peers = document.body.dataset.peers.split(" ").filter((peer) => peer && peer !== location.origin && near(peer) === near(location.href));
+    // An unlisted local port is a tunnel or a copy of the cluster, so the listed ports may belong to another cluster.
+    if (near(location.href) && !listed.includes(location.origin)) return null;
+    const peers = listed.filter((peer) => peer !== location.origin && near(peer) === near(location.href));
     try {
       await answers(location.origin);
     } catch {
@@ -118,11 +124,11 @@ addEventListener("DOMContentLoaded", () => {
     }
   };
   // A machine that is gone does not even close its connections.
-  setInterval(() => events?.readyState === EventSource.OPEN && Date.now() - heard > 10000 && lost(), 1000);
+  setInterval(() => events.readyState !== EventSource.CLOSED && Date.now() - Math.max(heard, opened) > 10000 && lost(), 1000);
   document.addEventListener("visibilitychange", () => {
     clearTimeout(hiding);
     if (document.hidden) hiding = setTimeout(() => events.close(), 30000);
-    else if (events.readyState === EventSource.CLOSED) heard = Date.now(), connect();
+    else if (events.readyState === EventSource.CLOSED) connect();
   });
   connect();
 
@@ -135,7 +141,7 @@ addEventListener("DOMContentLoaded", () => {
   };
   let go = 0;
   addEventListener("keydown", (event) => {
-    if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, select, dialog")) return;
+    if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, select, dialog, [popover]")) return;
     const page = Date.now() - go < 1500 && document.querySelector(`[data-go="${CSS.escape(event.key)}"]`);
     go = event.key === "g" ? Date.now() : 0;
     if (page) page.click();

@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::{Page, Section};
 
 pub(super) use self::survey::Survey;
+pub(super) use self::take_over::cause;
 
 pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Missing> {
     let survey = Survey::take(context.members, context.gateway.ask(query::Cluster).await?).await;

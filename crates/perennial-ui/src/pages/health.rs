@@ -1,14 +1,36 @@
 //! The health verdict and its reasons, as `perennial status` has them.
 
 use maud::{Markup, html};
+use perennial_client::ClusterStatus;
 use perennial_client::query::{ClusterHealth, Reason, ReasonKind, Verdict};
 
+use super::cluster::Survey;
 use crate::context::{Context, Language};
 use crate::link;
 use crate::parts::{self, Tone};
 
 /// Reasons that are listed.
 const REASONS_MAX: usize = 20;
+
+/// The verdict of a cluster that has a leader; `None` if the leader does not answer in time.
+pub(crate) async fn ask(context: &Context<'_>, cluster: &ClusterStatus) -> Option<Verdict> {
+    let health = match context.health().await.ok()? {
+        Some(health) => health,
+        None => Survey::take(context.members, cluster.clone()).await.health(context).await,
+    };
+    Some(health.verdict())
+}
+
+/// The verdict in the header. It links to the overview, which has the reasons.
+pub(crate) fn chip(context: &Context<'_>, verdict: Option<Verdict>) -> Markup {
+    let (tone, text) = match verdict {
+        Some(Verdict::Healthy) => (Tone::Good, context.text("healthy", "正常")),
+        Some(Verdict::Degraded) => (Tone::Warn, context.text("degraded", "降級")),
+        Some(_) => (Tone::Bad, context.text("unavailable", "無法使用")),
+        None => (Tone::Plain, context.text("health unknown", "健康狀態不明")),
+    };
+    html! { a.chip #health href="./" { (parts::badge(tone, text)) } }
+}
 
 pub(super) fn badge(context: &Context<'_>, health: &ClusterHealth) -> Markup {
     let (tone, text) = match health.verdict() {
@@ -66,6 +88,7 @@ fn page(reason: &Reason) -> String {
         (None, ReasonKind::TaskmanagerUnfit | ReasonKind::TaskmanagerSilent) => {
             format!("ui/taskmanagers/{}", link::escape(&reason.subject))
         }
+        (None, ReasonKind::Deployment) => "ui/deployments".to_owned(),
         (None, _) => "ui/cluster".to_owned(),
     }
 }

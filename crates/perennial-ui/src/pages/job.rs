@@ -9,22 +9,23 @@ mod exceptions;
 mod graph;
 mod head;
 mod hour;
+mod metrics;
 mod subtasks;
 mod timeline;
-
-use std::borrow::Cow;
 
 use maud::{Markup, html};
 use perennial_client::query;
 
-use super::{Missing, View, jobs};
+use super::{Missing, View, deployments, jobs};
 use crate::context::Context;
 use crate::{Page, Section, parts};
 
 pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result<Page, Missing> {
     let id = id.parse().map_err(|_| Missing::NotFound)?;
     let vertex = view.parameters.get("v").and_then(|vertex| vertex.parse().ok());
-    let (known, explained) = tokio::join!(context.job(id, vertex), context.ask_leader(query::Explain(id)));
+    let (known, explained, deployed) =
+        tokio::join!(context.job(id, vertex), context.ask_leader(query::Explain(id)), context.deployments());
+    let deployment = deployments::note(context, &deployed.unwrap_or_default(), id);
     let known = known?;
     let job = known.value.ok_or(Missing::NotFound)?;
     let tabs = parts::tabs(
@@ -32,6 +33,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
         view,
         &[
             ("graph", context.text("Graph", "執行圖")),
+            ("metrics", context.text("Metrics", "指標")),
             ("checkpoints", context.text("Checkpoints", "檢查點")),
             ("exceptions", context.text("Exceptions", "例外")),
             ("timeline", context.text("Timeline", "時間軸")),
@@ -39,14 +41,17 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
             ("configuration", context.text("Configuration", "設定")),
         ],
     );
+    let actions = head::actions(context, &job, deployment.is_some());
     let mut sections = vec![
         Section::new("job", head::summary(context, &job, known.age)),
+        Section::new("deployment", deployment.unwrap_or_default()),
         Section::new("causes", causes::list(context, &job.summary, explained.ok().flatten())),
-        Section::new("actions", head::actions(context, &job)),
+        Section::new("actions", actions),
         Section::new("asked", head::asked(context, view, id).await),
         Section::new("tabs", tabs),
     ];
     sections.extend(match view.parameters.get("tab").map_or("", String::as_str) {
+        "metrics" => metrics::sections(context, view, &job).await,
         "checkpoints" => checkpoints::sections(context, view, &job).await?,
         "exceptions" => exceptions::sections(context, &job).await?,
         "timeline" => timeline::sections(context, view, &job).await?,
@@ -55,19 +60,6 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
         _ => graph::sections(context, view, &job),
     });
     Ok(Page { title: job.summary.name, sections })
-}
-
-/// The beginning of a text that is wider than so many letters. Chinese characters are as wide as two.
-pub(super) fn shorten(text: &str, columns: usize) -> Cow<'_, str> {
-    let mut width = 0;
-    let end = text.char_indices().find(|(_, char)| {
-        width += if *char >= '\u{1100}' { 2 } else { 1 };
-        width > columns
-    });
-    match end.and_then(|(end, _)| text.get(..end)) {
-        Some(start) => format!("{}…", start.trim_end()).into(),
-        None => text.into(),
-    }
 }
 
 /// What a view shows that needs a leader while there is none. The stream never puts it in the place of what was there before.
@@ -136,17 +128,5 @@ mod testing {
             vertices: vec![TaskOverview::default(); vertices],
             subtasks: BTreeMap::new(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::shorten;
-
-    #[test]
-    fn long_names_are_cut_between_characters() {
-        assert_eq!(shorten("map", 3), "map");
-        assert_eq!(shorten("map -> sink", 5), "map -…");
-        assert_eq!(shorten("字字字", 5), "字字…");
     }
 }

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use perennial_client::JobSummary;
 use perennial_client::query::{BACK_PRESSURED_MIN, JobActivity};
-use perennial_types::{ExecutionState, JobId, JobStatus};
+use perennial_types::deployment::DeploymentStatus;
+use perennial_types::{JobId, JobStatus};
 
 use self::order::{Order, matches, parameter};
-use super::job::shorten;
-use super::{Missing, View};
+use super::{Missing, View, deployments};
 use crate::context::Context;
+use crate::graph::label::{readable, shorten};
 use crate::parts::{self, Paged, Tone};
 use crate::{Page, Section, link, load, units};
 
@@ -20,8 +21,8 @@ use crate::{Page, Section, link, load, units};
 const NAME_COLUMNS: usize = 30;
 
 pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Missing> {
-    let (jobs, activity) = tokio::join!(context.jobs(), context.activity());
-    let jobs = jobs?;
+    let (jobs, activity, deployed) = tokio::join!(context.jobs(), context.activity(), context.deployments());
+    let (jobs, deployed) = (jobs?, deployed.unwrap_or_default());
     let filters = filters(context, view, &count(&jobs.value));
     let order = Order::of(view);
     let found: Vec<JobSummary> = jobs.value.into_iter().filter(|job| matches(job, view)).collect();
@@ -30,7 +31,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         @if paged.items.is_empty() {
             p.empty { (context.text("No matching jobs.", "沒有符合的作業。")) }
         } @else {
-            (table(context, view, order, &paged.items, &activity))
+            (table(context, view, order, &paged.items, &activity, &deployed))
             (paged.pager(context, view))
         }
     } };
@@ -49,7 +50,7 @@ fn count(jobs: &[JobSummary]) -> BTreeMap<JobStatus, usize> {
 }
 
 fn search(context: &Context<'_>, view: &View) -> Markup {
-    let label = context.text("Name or id of a job", "作業名稱或 ID");
+    let label = context.text("Job name or ID", "作業名稱或 ID");
     html! { form.filters method="get" action=(link::below(&view.path)) {
         input type="search" name="q" value=(parameter(view, "q")) placeholder=(label) aria-label=(label);
         @for name in ["state", "sort"] {
@@ -81,6 +82,7 @@ fn table(
     order: Order,
     jobs: &[JobSummary],
     activity: &BTreeMap<JobId, JobActivity>,
+    deployed: &[DeploymentStatus],
 ) -> Markup {
     let head = |by: Order, label: &str| parts::sortable(view, by.key(), label, by == order, by == Order::Name);
     parts::wide(
@@ -96,11 +98,14 @@ fn table(
                 (head(Order::Restarts, context.text("Restarts", "重新啟動")))
             } }
             tbody { @for job in jobs { tr data-key=(job.job) {
-                td { a href={ "ui/jobs/" (job.job) } { (job.name) } }
+                td {
+                    a href={ "ui/jobs/" (job.job) } { (job.name) }
+                    @if let Some(revision) = deployments::revision_of(context, deployed, job.job) { div.revision { (revision) } }
+                }
                 td { (parts::job_status(job.status)) (reason(job)) }
                 td.nowrap { (parts::time(job.start_ms)) }
                 td.nowrap { (duration(job)) }
-                td { (tasks(context, &job.tasks)) }
+                td { (tasks(context, job)) }
                 td { (busiest(context, activity.get(&job.job))) }
                 td { (job.restarts) }
             } } }
@@ -112,7 +117,7 @@ fn table(
 fn busiest(context: &Context<'_>, activity: Option<&JobActivity>) -> Markup {
     html! { @if let Some((activity, (name, load))) = activity.and_then(|of| Some((of, of.busiest.as_ref()?))) {
         (load::bar(context, load))
-        div.muted title=(name) { (shorten(name, NAME_COLUMNS)) }
+        div.muted title=(name) { (shorten(&readable(name), NAME_COLUMNS)) }
         @if activity.back_pressured > BACK_PRESSURED_MIN {
             (parts::badge(Tone::Warn, context.text("backpressure", "背壓"))) " "
             (format!("{:.0} %", activity.back_pressured * 100.0))
@@ -135,11 +140,16 @@ pub(super) fn duration(job: &JobSummary) -> Markup {
 }
 
 /// How many tasks are in which state.
-pub(super) fn tasks(context: &Context<'_>, tasks: &BTreeMap<ExecutionState, u32>) -> Markup {
+pub(super) fn tasks(context: &Context<'_>, JobSummary { tasks, status, .. }: &JobSummary) -> Markup {
     let all: u32 = tasks.values().sum();
     let text: Vec<String> =
         tasks.iter().filter(|(_, count)| **count > 0).map(|(state, count)| format!("{count} {state}")).collect();
-    let text = if text.is_empty() { context.text("no tasks", "沒有任務").to_owned() } else { text.join(" · ") };
+    let text = match status {
+        _ if !text.is_empty() => text.join(" · "),
+        // A running job has tasks, but only the leader tracks them.
+        JobStatus::Running => context.text("tasks unknown without a leader", "沒有 leader，任務狀態不明").to_owned(),
+        _ => context.text("no tasks", "沒有任務").to_owned(),
+    };
     let parts: Vec<(Tone, f64)> =
         tasks.iter().map(|(state, count)| (parts::tone_of_execution(*state), f64::from(*count))).collect();
     html! { (parts::bar(&text, all.into(), &parts)) span.muted.nowrap { (text) } }

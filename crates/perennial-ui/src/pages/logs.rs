@@ -108,10 +108,10 @@ fn form(context: &Context<'_>, view: &View, offered: &[String], process: &str, f
             datalist id="processes" { @for name in offered { option value=(name) {} } }
             label { (context.text("File", "檔案")) " " select name="file" {
                 (option("", context.text("log", "日誌")))
-                (option("out", context.text("output of jobs", "作業輸出")))
+                (option("out", context.text("job output", "作業輸出")))
                 @for file in files { (option(&file.name, &format!("{} ({})", file.name, units::bytes(file.size / 100_000 * 100_000)))) }
             } }
-            label { (context.text("Lines with", "包含文字")) " " input type="search" name="q" value=(view.parameters.get("q").map_or("", String::as_str)); }
+            label { (context.text("Filter", "包含文字")) " " input type="search" name="q" value=(view.parameters.get("q").map_or("", String::as_str)); }
             button { (context.text("Show", "顯示")) }
         }
     }
@@ -132,7 +132,7 @@ fn shown(context: &Context<'_>, view: &View, part: &Part, download: Option<Strin
             }
         }
         @if part.lines.is_empty() {
-            p.empty { (context.text("No matching lines in this part.", "這一段沒有符合的內容。")) }
+            p.empty { (context.text("No matching lines in this part of the log.", "這一段沒有符合的內容。")) }
         } @else {
             // Its end is in sight without a script: the style turns it around.
             div.tail tabindex="0" role="region" aria-label=(context.text("Log", "日誌")) { pre {

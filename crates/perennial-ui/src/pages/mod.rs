@@ -4,7 +4,8 @@
 
 mod cluster;
 mod configuration;
-mod health;
+mod deployments;
+pub(crate) mod health;
 mod job;
 mod jobs;
 mod logs;
@@ -59,6 +60,8 @@ pub(crate) async fn render(context: &Context<'_>, view: &View) -> Result<Page, M
         _ if !context.has_cluster => Err(Missing::NotFound),
         [] => overview::page(context).await,
         ["ui", "cluster"] => cluster::page(context, view).await,
+        ["ui", "deployments"] => Ok(deployments::page(context).await),
+        ["ui", "deployments", name] => deployments::one(context, name).await,
         ["ui", "taskmanagers"] => taskmanagers::page(context, view).await,
         ["ui", "taskmanagers", id] => taskmanagers::one(context, view, id).await,
         ["ui", "submit"] => submit::page(context, view).await,

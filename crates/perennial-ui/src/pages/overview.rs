@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use perennial_client::query::{self, ClusterHealth, JobActivity};
 use perennial_client::{Ask, ClusterStatus, JobSummary, LeadershipSummary, TaskManagerSummary};
+use perennial_types::deployment::DeploymentStatus;
 use perennial_types::{JobId, JobStatus};
 
-use super::cluster::Survey;
-use super::{Missing, health, jobs};
+use super::cluster::{Survey, cause};
+use super::{Missing, deployments, health, jobs};
 use crate::context::Context;
 use crate::parts::{self, Tone};
 use crate::{Page, Section, link, units};
@@ -27,14 +28,15 @@ pub(super) async fn page(context: &Context<'_>) -> Result<Page, Missing> {
         let survey = Survey::take(context.members, cluster.clone()).await;
         (survey.voters(), survey.health(context).await)
     };
-    let ((voters, health), all, activity, taskmanagers) =
-        tokio::join!(group, context.jobs(), context.activity(), context.taskmanagers());
+    let ((voters, health), all, activity, taskmanagers, deployed) =
+        tokio::join!(group, context.jobs(), context.activity(), context.taskmanagers(), context.deployments());
     let (all, taskmanagers) = (all?.value, taskmanagers.ok());
     let sections = vec![
         Section::new("verdict", health::badge(context, &health)),
         Section::new("problems", to_do(context, &health)),
         Section::new("numbers", numbers(context, voters, health.failure_tolerance(), &all, taskmanagers.as_deref())),
         Section::new("running", table(context, &running(&all), &activity)),
+        Section::new("deployments", deployments_card(context, &deployed.unwrap_or_default())),
         Section::new("leaderships", newest(context, &cluster, &leaderships)),
     ];
     Ok(Page { title: context.text("Overview", "總覽").to_owned(), sections })
@@ -85,7 +87,7 @@ fn numbers(
             @match (slots, free) { (Some(slots), Some(free)) => { (slots.saturating_sub(free)) " / " (slots) }, _ => "–" }
         }, slots_card))
         (card("/ui/taskmanagers", "TaskManagers", html! { @match taskmanagers { Some(all) => (all.len()), None => "–" } }, html! {
-            @if taskmanagers.is_none() { (context.text("only a leader knows them", "只有 leader 知道")) }
+            @if taskmanagers.is_none() { (context.text("unknown without a leader", "只有 leader 知道")) }
         }))
         (card("/ui/cluster", "JobManagers", html! { (reached) " / " (voters) }, html! {
             (context.text("failures tolerated: ", "可容忍故障數：")) (tolerated)
@@ -98,7 +100,7 @@ fn table(context: &Context<'_>, jobs: &[&JobSummary], activity: &BTreeMap<JobId,
     html! { div.card {
         div.row.apart { h2 { (label) } a href="ui/jobs" { (context.text("All jobs", "所有作業")) } }
         @if jobs.is_empty() {
-            p.empty { (context.text("No job runs. ", "沒有執行中的作業。")) a href="ui/submit" { (context.text("Submit one", "提交作業")) } }
+            p.empty { (context.text("No running jobs. ", "沒有執行中的作業。")) a href="ui/submit" { (context.text("Submit a job", "提交作業")) } }
         } @else {
             (parts::wide(label, html! { table {
                 thead { tr {
@@ -113,13 +115,27 @@ fn table(context: &Context<'_>, jobs: &[&JobSummary], activity: &BTreeMap<JobId,
                     td { a href={ "ui/jobs/" (job.job) } { (job.name) } }
                     td { (parts::job_status(job.status)) }
                     td.nowrap { (jobs::duration(job)) }
-                    td { (jobs::tasks(context, &job.tasks)) }
+                    td { (jobs::tasks(context, job)) }
                     td.nowrap { (last_checkpoint(context, activity.get(&job.job))) }
                     td.num { (job.restarts) }
                 } } }
             } }))
         }
     } }
+}
+
+/// The deployments that have changed last.
+fn deployments_card(context: &Context<'_>, all: &[DeploymentStatus]) -> Markup {
+    let mut recent = all.to_vec();
+    recent.sort_by_key(|deployment| Reverse(deployment.history.last().map(|last| last.at_ms)));
+    recent.truncate(JOBS_MAX);
+    html! { @if !recent.is_empty() { div.card {
+        div.row.apart {
+            h2 { (context.text("Deployments", "部署")) }
+            a href="ui/deployments" { (context.text("All deployments", "所有部署")) }
+        }
+        (deployments::table(context, &recent))
+    } } }
 }
 
 fn last_checkpoint(context: &Context<'_>, activity: Option<&JobActivity>) -> Markup {
@@ -134,14 +150,14 @@ fn last_checkpoint(context: &Context<'_>, activity: Option<&JobActivity>) -> Mar
 
 fn newest(context: &Context<'_>, cluster: &ClusterStatus, leaderships: &[LeadershipSummary]) -> Markup {
     html! { div.card {
-        h2 { (context.text("Newest leaderships", "最近的 leader 變動")) }
+        h2 { (context.text("Recent leader changes", "最近的 leader 變動")) }
         @if leaderships.is_empty() { p.empty { (context.text("None yet", "尚無紀錄")) } }
         ul.plain { @for one in leaderships.iter().take(LEADERSHIPS_MAX) { li {
             span.muted { (parts::time(one.at_ms)) } " "
-            strong { (cluster.name_of(one.leader)) } " · epoch " (one.epoch)
+            strong { (parts::member(context, cluster, one.leader)) } " · epoch " (one.epoch)
             @if let Some(how) = &one.take_over {
-                " · " (how.cause) " · "
-                (context.text("nobody led for ", "無 leader 時間 ")) (units::duration(how.first_commit_us / 1000))
+                " · " (cause(context, how.cause)) " · "
+                (context.text("no leader for ", "無 leader 時間 ")) (units::duration(how.first_commit_us / 1000))
             }
         } } }
     } }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::{Missing, View};
 use crate::context::Context;
+use crate::dialog::Dialog;
 use crate::parts::{self, Paged};
 use crate::{Page, Section, assets, link};
 
@@ -92,7 +93,7 @@ fn upload(context: &Context<'_>) -> Markup {
     let lost = context.text("The connection was lost.", "連線已中斷。");
     html! {
         form.card.row method="post" enctype="multipart/form-data" action={ (link::below(ADDRESS)) "/upload" } data-upload data-lost=(lost) {
-            label { (context.text("Program with jobs", "作業程式")) " " input type="file" name="jarfile" required; }
+            label { (context.text("Job artifact", "作業程式")) " " input type="file" name="jarfile" required; }
             button.primary { (context.text("Upload", "上傳")) }
             progress hidden aria-label=(context.text("Upload", "上傳")) {}
             span.bad role="status" {}
@@ -125,11 +126,23 @@ fn form(context: &Context<'_>, wanted: &Wanted, uploads: &[Jar]) -> Markup {
     } }
 }
 
+fn delete(context: &Context<'_>, upload: &Jar) -> Markup {
+    let dialog = Dialog {
+        to: &format!("{ADDRESS}/delete"),
+        button: context.text("Delete", "刪除"),
+        action: &format!("{} {}", context.text("Delete", "刪除"), upload.name),
+        effect: context.text("Running jobs are not affected.", "由此執行中的作業不受影響。"),
+        fields: parts::hidden("jar", &upload.id),
+        is_disruptive: true,
+    };
+    dialog.render(context)
+}
+
 fn list(context: &Context<'_>, view: &View, uploads: Vec<Jar>) -> Markup {
     let paged = Paged::new(view, uploads);
     let table = html! { table {
         thead { tr {
-            th scope="col" { (context.text("Program", "程式")) }
+            th scope="col" { (context.text("Artifact", "程式")) }
             th scope="col" { (context.text("Uploaded", "上傳時間")) }
             th scope="col" { (context.text("Jobs", "作業")) }
             th scope="col" { span.hidden { (context.text("Actions", "動作")) } }
@@ -140,19 +153,14 @@ fn list(context: &Context<'_>, view: &View, uploads: Vec<Jar>) -> Markup {
             td { (jobs(upload)) }
             td { div.row {
                 a.button href=(link::to(ADDRESS, [("jar", upload.id.as_str())])) { (context.text("Run", "執行")) "…" }
-                (parts::careful_action(
-                    &format!("{ADDRESS}/delete"),
-                    context.text("Delete", "刪除"),
-                    context.text("Running jobs are not affected.", "由此執行中的作業不受影響。"),
-                    parts::hidden("jar", &upload.id),
-                ))
+                (delete(context, upload))
             } }
         } } }
     } };
     html! { div.card {
-        h2 { (context.text("Uploaded programs", "已上傳的程式")) }
+        h2 { (context.text("Uploaded artifacts", "已上傳的程式")) }
         @if paged.items.is_empty() {
-            p.empty { (context.text("There is none yet.", "尚無程式。")) }
+            p.empty { (context.text("No artifacts uploaded.", "尚無程式。")) }
         } @else {
             (table)
             (paged.pager(context, view))

@@ -65,9 +65,9 @@ fn names(jobs: Vec<JobSummary>) -> BTreeMap<JobId, String> {
 /// Whether it offers slots, as a badge, and why not.
 fn state(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
     html! { @match (&at.unfit, at.slots) {
-        (Some(reason), _) => { (parts::badge(Tone::Bad, context.text("unfit", "無法使用"))) " " (reason) }
+        (Some(reason), _) => { (parts::badge(Tone::Bad, context.text("unhealthy", "無法使用"))) " " (reason) }
         (None, 0) => (parts::badge(Tone::Warn, context.text("drained", "已排空"))),
-        _ if at.heartbeat_age_ms > HEARTBEAT_LATE_MS => (parts::badge(Tone::Warn, context.text("heartbeat is late", "心跳逾時"))),
+        _ if at.heartbeat_age_ms > HEARTBEAT_LATE_MS => (parts::badge(Tone::Warn, context.text("heartbeat overdue", "心跳逾時"))),
         _ => (parts::badge(Tone::Good, context.text("ready", "就緒"))),
     } }
 }

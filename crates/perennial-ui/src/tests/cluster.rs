@@ -14,6 +14,8 @@ async fn a_refused_action_says_why() {
         ("/ui/cluster/transfer", "member=jm-1", "ui/cluster"),
         ("/ui/cluster/maintenance", "member=jm-1&on=true", "ui/cluster"),
         ("/ui/cluster/snapshot", "", "ui/cluster"),
+        ("/ui/deployments/orders/rollback", "revision=1", "ui/deployments/orders"),
+        ("/ui/deployments/orders/abort", "revision=3", "ui/deployments/orders"),
         ("/ui/taskmanagers/drain", "taskmanager=tm%2F1&on=true", "ui/taskmanagers/tm%2F1"),
     ] {
         let request = Request::post(to).header("content-type", "application/x-www-form-urlencoded");
@@ -30,7 +32,7 @@ async fn a_refused_action_says_why() {
 async fn pages_about_taskmanagers_have_the_same_sections_without_a_leader() {
     let fake = Fake::new(1, 1);
     let app = app(&fake);
-    for path in ["/ui/taskmanagers", "/ui/taskmanagers/tm-1", "/ui/cluster", "/ui/logs"] {
+    for path in ["/ui/taskmanagers", "/ui/taskmanagers/tm-1", "/ui/cluster", "/ui/logs", "/ui/deployments/orders"] {
         let mut sections = Vec::new();
         for has_leader in [true, false] {
             fake.has_leader.store(has_leader, Relaxed);
@@ -64,5 +66,16 @@ async fn both_pages_show_the_verdict() {
             let (_, html) = get(&app, path).await;
             assert!(html.contains(verdict), "{path}: {html}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_header_shows_the_verdict() {
+    let fake = Fake::new(1, 1);
+    let app = app(&fake);
+    for (has_leader, verdict) in [(true, " healthy<"), (false, " unavailable<")] {
+        fake.has_leader.store(has_leader, Relaxed);
+        let (_, html) = get(&app, "/ui/configuration").await;
+        assert!(html.split("</header>").next().unwrap().contains(verdict), "{html}");
     }
 }

@@ -7,11 +7,14 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use perennial_client::query::{CheckpointHistory, JobActivity, LeaderChange, RunningTask, Symptoms};
 use perennial_client::{
-    Answer, CancelJobError, ChangedMember, ClusterStatus, DispatcherGateway, DisposeSavepointError, ExecutionSummary,
-    GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummaries, JobSummary, LeaderTransfer,
-    LeadershipSummary, MemberChange, MemberStatus, MemberSummary, Node, Place, Query, RequestSnapshotError,
-    RescaleJobError, SnapshotContent, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary,
-    Unavailable, query,
+    Answer, CancelJobError, ChangedMember, ClusterStatus, DeploymentError, DispatcherGateway, DisposeSavepointError,
+    ExecutionSummary, GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummaries, JobSummary,
+    LeaderTransfer, LeadershipSummary, MemberChange, MemberStatus, MemberSummary, Node, Place, Query,
+    RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotContent, Stale, StateAge, SubmitJob,
+    SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable, query,
+};
+use perennial_types::deployment::{
+    DeploymentAction, DeploymentPlan, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, RolloutPhase,
 };
 use perennial_types::{
     ArtifactDigest, CertificateEnd, CheckpointStatistics, ExecutionState, JobEdge, JobGraph, JobId, JobManagerId,
@@ -148,6 +151,28 @@ impl Fake {
     }
 }
 
+/// Revision 3 was rolled back: its job is the second, and the first runs revision 2 again.
+fn deployment() -> DeploymentStatus {
+    let (vertices, edges, config) = Default::default();
+    let graph = JobGraph { name: NAME.to_owned(), vertices, edges, structural_hash: 0, config };
+    let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([9; 32]), PlanRequest::default(), graph);
+    let revision = |number, outcome, job| {
+        let mut revision = Revision::new(number, RequestId::random(), 1000, DeploymentAction::Upgrade, &spec);
+        (revision.outcome, revision.job) = (outcome, Some(JobId::from_bytes([job; 16])));
+        revision.reason = Some(NAME.to_owned());
+        revision
+    };
+    let mut status = DeploymentStatus::default();
+    (status.name, status.revision, status.previous_revisions) = ("orders".to_owned(), Some(2), vec![1]);
+    (status.job, status.job_status) = (Some(JobId::from_bytes([1; 16])), Some(JobStatus::Running));
+    status.history = vec![
+        revision(1, RevisionOutcome::Deployed, 201),
+        revision(2, RevisionOutcome::Deployed, 202),
+        revision(3, RevisionOutcome::RolledBack, 2),
+    ];
+    status
+}
+
 fn refused() -> GroupError {
     GroupError::Refused(NAME.to_owned())
 }
@@ -172,6 +197,21 @@ impl DispatcherGateway for Fake {
 
     async fn rescale_job(&self, job: JobId, _: RequestId, _: Parallelism) -> Result<(), RescaleJobError> {
         Err(RescaleJobError::UnknownJob { job })
+    }
+
+    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+        self.leader()?;
+        let mut changing = deployment();
+        (changing.name, changing.phase) = ("changing".to_owned(), Some(RolloutPhase::Verifying));
+        Ok(vec![deployment(), changing])
+    }
+
+    async fn roll_back_deployment(&self, _: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        Err(DeploymentError::Refused { reason: NAME.to_owned() })
+    }
+
+    async fn abort_deployment(&self, _: String, _: u64) -> Result<(), DeploymentError> {
+        Err(DeploymentError::Refused { reason: NAME.to_owned() })
     }
 
     async fn watch_job(&self, _: JobId) -> Result<Option<JobSummaries>, Unavailable> {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::*;
 
 /// One of each kind.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 17] = [
     "/",
     "/ui/jobs",
     "/ui/jobs/01010101010101010101010101010101",
@@ -15,6 +15,9 @@ const PAGES: [&str; 14] = [
     "/ui/jobs/01010101010101010101010101010101?tab=timeline",
     "/ui/jobs/01010101010101010101010101010101?tab=autoscaling",
     "/ui/jobs/01010101010101010101010101010101?tab=configuration",
+    "/ui/jobs/01010101010101010101010101010101?tab=metrics&m=numRecordsIn",
+    "/ui/deployments",
+    "/ui/deployments/orders",
     "/ui/taskmanagers",
     "/ui/taskmanagers/tm-1",
     "/ui/cluster",
@@ -90,7 +93,8 @@ async fn a_history_server_has_pages_about_jobs_alone() {
         assert!(html.contains(r#"data-go="j""#) && !html.contains(r#"data-go="c""#), "{path}: {html}");
         assert!(!html.contains("ui/taskmanagers/"), "{path} leads to a TaskManager that is gone");
     }
-    for path in ["/ui/cluster", "/ui/taskmanagers", "/ui/submit", "/ui/configuration", "/ui/logout"] {
+    for path in ["/ui/cluster", "/ui/deployments", "/ui/taskmanagers", "/ui/submit", "/ui/configuration", "/ui/logout"]
+    {
         assert_eq!(get(&app, path).await.0, StatusCode::NOT_FOUND, "{path}");
     }
 }

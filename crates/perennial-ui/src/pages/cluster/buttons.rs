@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use super::survey::{Asked, Survey};
 use crate::context::Context;
-use crate::parts::{action, careful_action, hidden};
+use crate::dialog::Dialog;
+use crate::parts::{action, hidden};
 
 pub(super) fn buttons(context: &Context<'_>, survey: &Survey) -> Markup {
     html! {
@@ -21,43 +22,46 @@ pub(super) fn buttons(context: &Context<'_>, survey: &Survey) -> Markup {
                 td { (maintenance(context, survey, asked)) }
             } } }
         }
-        div.row.buttons { (action("/ui/cluster/snapshot", context.text("Download the metadata snapshot", "下載中繼資料快照"), html! {})) }
+        div.row.buttons { (action("/ui/cluster/snapshot", context.text("Download metadata snapshot", "下載中繼資料快照"), html! {})) }
     }
 }
 
 fn leadership(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked) -> Markup {
     let can_lead = member.voter && said.as_ref().is_ok_and(|said| !said.own.maintenance);
+    let transfer = Dialog {
+        to: "/ui/cluster/transfer",
+        button: context.text("Make leader", "設為 leader"),
+        action: &format!("{} {}", context.text("Transfer leadership to", "將 leader 移交給"), member.name),
+        effect: context
+            .text("Jobs keep running; requests pause for a few milliseconds.", "作業繼續執行，請求須等待數毫秒。"),
+        fields: hidden("member", &member.name),
+        is_disruptive: false,
+    };
     html! {
         @if survey.best.leader == Some(member.id) {
-            (context.text("leads", "領導中"))
+            "leader"
         } @else if can_lead && survey.best.leader.is_some() {
-            (careful_action(
-                "/ui/cluster/transfer",
-                context.text("Make leader", "設為 leader"),
-                context.text(
-                    "Leadership is transferred. Jobs keep running; requests pause for a few milliseconds.",
-                    "目前的 leader 會交棒。作業繼續執行，請求須等待數毫秒。",
-                ),
-                hidden("member", &member.name),
-            ))
+            (transfer.render(context))
         } @else { "–" }
     }
 }
 
 fn maintenance(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked) -> Markup {
     let fields = |on: &str| html! { (hidden("member", &member.name)) (hidden("on", on)) };
-    let to = "/ui/cluster/maintenance";
+    let start = Dialog {
+        to: "/ui/cluster/maintenance",
+        button: context.text("Start maintenance", "開始維護"),
+        action: &format!("{} {}", context.text("Start maintenance of", "開始維護"), member.name),
+        effect: context.text(
+            "The member transfers leadership and does not lead until maintenance ends. Fewer members can then take over.",
+            "若為 leader 會先移交，且在結束維護前不再擔任 leader。可接手的成員會減少。",
+        ),
+        fields: fields("true"),
+        is_disruptive: true,
+    };
     html! { @match said {
-        Ok(said) if said.own.maintenance => (action(to, context.text("End maintenance", "結束維護"), fields("false"))),
-        Ok(_) if survey.best.leader.is_some() => (careful_action(
-            to,
-            context.text("Begin maintenance", "開始維護"),
-            context.text(
-                "The member transfers leadership and does not lead until maintenance ends. Fewer members can then take over.",
-                "若為 leader 會先移交，且在結束維護前不再擔任 leader。可接手的成員會減少。",
-            ),
-            fields("true"),
-        )),
+        Ok(said) if said.own.maintenance => (action(start.to, context.text("End maintenance", "結束維護"), fields("false"))),
+        Ok(_) if survey.best.leader.is_some() => (start.render(context)),
         _ => "–",
     } }
 }

@@ -21,7 +21,7 @@ pub(super) fn table(context: &Context<'_>, survey: &Survey, stored: &StoredFiles
         }
         @if !stored.short.is_empty() { ul.plain {
             @for (copies, files) in &stored.short { li {
-                (context.text("Copies:", "副本數：")) " " (copies) ", " (context.text("files:", "檔案數：")) " " (units::count(*files))
+                (context.text("Replicas:", "副本數：")) " " (copies) ", " (context.text("files:", "檔案數：")) " " (units::count(*files))
             } }
         } }
         (parts::wide(label, html! { table.named {
@@ -31,7 +31,7 @@ pub(super) fn table(context: &Context<'_>, survey: &Survey, stored: &StoredFiles
                 th.num scope="col" { (context.text("Size", "大小")) }
             } }
             tbody { @for at in &stored.members { tr {
-                th scope="row" { (survey.name(at.id)) }
+                th scope="row" { (parts::member(context, &survey.best, at.id)) }
                 td.num { (units::count(at.files)) }
                 td.num { (units::bytes(at.bytes)) }
             } } }

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::drawing::{Axis, Band, lane};
 use crate::faults::Fault;
 use crate::pages::View;
-use crate::{link, units};
+use crate::{link, parts, units};
 
 /// The newest faults that are listed in words.
 const FAULTS_LISTED: usize = 5;
@@ -78,9 +78,14 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
             until_ms: reign.until_ms.unwrap_or(u64::MAX),
             tone: "good",
             label: format!("epoch {}", reign.epoch),
-            title: format!("{} · epoch {} · {} UTC", survey.name(leader), reign.epoch, units::utc(reign.from_ms)),
+            title: format!(
+                "{} · epoch {} · {} UTC",
+                parts::member(context, &survey.best, leader),
+                reign.epoch,
+                units::utc(reign.from_ms)
+            ),
         };
-        let title = context.text("nobody leads", "沒有 leader");
+        let title = context.text("no leader", "沒有 leader");
         let gap = |(from_ms, until_ms)| Band {
             from_ms,
             until_ms,
@@ -95,25 +100,25 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
         Band { from_ms, until_ms, tone: "warn", label: what, title }
     };
     let faults: Vec<Band> = context.faults.since(axis.from_ms).into_iter().map(fault).collect();
-    let label = format!("{}: {}", context.text("Leaderships in this time", "這段時間的 leader 任期"), shown.len());
+    let label = format!("{}: {}", context.text("Leaders in this period", "這段時間的 leader 任期"), shown.len());
     html! {
         div.row.apart {
-            h2 { (context.text("Leadership", "領導歷程")) }
-            nav.filters aria-label=(context.text("Time span", "時間範圍")) {
+            h2 { (context.text("Leader timeline", "領導歷程")) }
+            nav.filters aria-label=(context.text("Time range", "時間範圍")) {
                 @for one in Span::ALL {
                     a href=(link::with(view, "span", one.key())) aria-current=[(one == span).then_some("true")] { (one.label(context)) }
                 }
             }
         }
         div.lanes role="img" aria-label=(label) {
-            @for leader in leaders { (lane(axis, &survey.name(leader), &bands(leader))) }
+            @for leader in leaders { (lane(axis, &parts::member(context, &survey.best, leader), &bands(leader))) }
             @if !faults.is_empty() { (lane(axis, context.text("faults", "故障"), &faults)) }
             span {}
             div.axis { span { "−" (span.label(context)) } span { (context.text("now", "現在")) } }
         }
         p.muted.marks {
-            span.mark.good {} (context.text("leads", "領導中")) " "
-            span.mark.bad {} (context.text("nobody leads (drawn wider than it was)", "沒有 leader（畫得比實際寬）"))
+            span.mark.good {} (context.text("leader", "領導中")) " "
+            span.mark.bad {} (context.text("no leader (not to scale)", "沒有 leader（畫得比實際寬）"))
             @if !faults.is_empty() { " " span.mark.warn {} (context.text("injected by perennial chaos", "由 perennial chaos 注入")) }
         }
         @if !faults.is_empty() { ul.plain { @for fault in faults.iter().rev().take(FAULTS_LISTED) { li { (fault.title) } } } }

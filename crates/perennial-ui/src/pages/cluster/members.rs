@@ -19,7 +19,7 @@ pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHe
         div.card {
             (health::badge(context, health))
             div.figures {
-                (figure(context.text("Leader", "leader"), leader.map_or_else(|| "–".to_owned(), |leader| survey.name(leader))))
+                (figure(context.text("Leader", "leader"), leader.map_or_else(|| "–".to_owned(), |leader| parts::member(context, &survey.best, leader))))
                 (figure(context.text("Epoch", "epoch"), survey.best.epoch.to_string()))
                 (figure(context.text("Reachable voters", "已連上的投票成員"), format!("{reached} / {voters}")))
                 (figure(context.text("Quorum", "法定多數"), quorum.to_string()))
@@ -61,15 +61,15 @@ fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked, 
         // The answers were given at once, so what the best of them has applied is the mark for all.
         let lag = member.lag.unwrap_or_else(|| survey.best.applied.saturating_sub(said.applied));
         html! { dl.facts {
-            dt { (context.text("Applied", "已套用")) } dd { (units::count(said.applied)) }
-            dt { (context.text("Behind", "落後")) } dd { (units::count(lag)) }
+            dt { (context.text("Applied index", "已套用")) } dd { (units::count(said.applied)) }
+            dt { (context.text("Entries behind", "落後")) } dd { (units::count(lag)) }
             dt { (context.text("Last leader contact", "上次收到 leader 訊息")) } dd { (ago(context, said.age_ms)) }
             @if let Some(us) = round_trip_us {
                 dt { (context.text("Round trip", "往返時間")) } dd { (us.div_ceil(1000)) " ms" }
             }
-            dt { (context.text("Snapshot", "快照")) } dd { (units::count(own.snapshot)) }
+            dt { (context.text("Snapshot index", "快照")) } dd { (units::count(own.snapshot)) }
             dt { (context.text("Version", "版本")) } dd { (own.version) }
-            dt { (context.text("Up", "運作時間")) } dd { (up(own.uptime_ms)) }
+            dt { (context.text("Uptime", "運作時間")) } dd { (up(own.uptime_ms)) }
         } }
     };
     html! {
@@ -103,7 +103,7 @@ pub(super) fn views(context: &Context<'_>, survey: &Survey) -> Markup {
         h2 { (label) }
         (parts::wide(label, html! { table.named {
             thead { tr {
-                th scope="col" { (context.text("Asked", "詢問對象")) }
+                th scope="col" { (context.text("Member", "詢問對象")) }
                 @for Asked { member, .. } in &survey.members { th scope="col" { (member.name) } }
                 th.num scope="col" { (context.text("Epoch", "epoch")) }
             } }

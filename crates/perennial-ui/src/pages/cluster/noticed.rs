@@ -55,12 +55,12 @@ pub(super) fn show(context: &Context<'_>, how: &TakeOver, noticed: Option<&Notic
             _ => (parts::badge(Tone::Warn, context.text("Some jobs were restarted", "部分作業已重啟"))),
         } }
         dl.facts {
-            dt { (context.text("Adopted without restart", "原樣接手的作業")) } dd { (how.jobs_adopted) }
-            dt { (context.text("Lost tasks and were restarted", "失去任務而重啟的作業")) } dd { (how.jobs_restarted) }
-            dt { (context.text("TaskManagers waited for", "等待的 TaskManager")) } dd { (how.taskmanagers) }
+            dt { (context.text("Jobs adopted without restart", "原樣接手的作業")) } dd { (how.jobs_adopted) }
+            dt { (context.text("Jobs restarted after losing tasks", "失去任務而重啟的作業")) } dd { (how.jobs_restarted) }
+            dt { (context.text("TaskManagers expected to reconnect", "等待的 TaskManager")) } dd { (how.taskmanagers) }
             @if let Some(Noticed { ran, restarted, unknown }) = noticed {
-                dt { (context.text("Running since before the failover", "此前已執行至今的作業")) } dd { (ran) }
-                dt { (context.text("Restarted since, for any reason", "此後曾重啟的作業（不論原因）")) }
+                dt { (context.text("Jobs running since before the failover", "此前已執行至今的作業")) } dd { (ran) }
+                dt { (context.text("Jobs restarted since, for any reason", "此後曾重啟的作業（不論原因）")) }
                 dd { (restarted.len()) @if *unknown > 0 { " (+" (unknown) "?)" } }
             }
         }

@@ -55,9 +55,9 @@ pub(super) fn table(context: &Context<'_>, newest_first: &[LeadershipSummary]) -
         (parts::wide(context.text("Failover duration", "接手需時"), html! { table.named {
             thead {
                 tr {
-                    th scope="col" rowspan="2" { (context.text("Since the loss", "距失聯")) }
+                    th scope="col" rowspan="2" { (context.text("Time until", "距失聯")) }
                     th.num scope="colgroup" colspan="2" { (context.text("Failovers", "容錯移轉")) ": " (failovers.len()) }
-                    th.num scope="colgroup" colspan="2" { (context.text("Hand-overs", "主動移交")) ": " (handed.len()) }
+                    th.num scope="colgroup" colspan="2" { (context.text("Transfers", "主動移交")) ": " (handed.len()) }
                 }
                 tr { @for name in ["p50", "p99", "p50", "p99"] { th.num scope="col" { (name) } } }
             }
@@ -74,14 +74,14 @@ pub(super) fn table(context: &Context<'_>, newest_first: &[LeadershipSummary]) -
 pub(super) fn list(context: &Context<'_>, view: &View, survey: &Survey, newest_first: &[LeadershipSummary]) -> Markup {
     let paged = Paged::new(view, newest_first.iter().collect());
     html! {
-        h2 { (context.text("Leaderships", "歷任 leader")) }
-        (parts::wide(context.text("Leaderships", "歷任 leader"), html! { table.named {
+        h2 { (context.text("Leader history", "歷任 leader")) }
+        (parts::wide(context.text("Leader history", "歷任 leader"), html! { table.named {
             thead { tr {
                 th scope="col" { (context.text("Epoch", "epoch")) }
                 th scope="col" { (context.text("Leader", "leader")) }
                 th scope="col" { (context.text("Since", "開始時間")) }
                 th scope="col" { (context.text("Cause", "原因")) }
-                th.num scope="col" { (context.text("Serves after", "恢復服務")) }
+                th.num scope="col" { (context.text("Time without leader", "恢復服務")) }
                 th.num scope="col" { (context.text("Jobs adopted", "接手作業")) }
                 th.num scope="col" { (context.text("Jobs restarted", "重啟作業")) }
             } }
@@ -90,7 +90,7 @@ pub(super) fn list(context: &Context<'_>, view: &View, survey: &Survey, newest_f
                     Some(_) => a href=(link::with(view, "epoch", &one.epoch.to_string())) { (one.epoch) },
                     None => (one.epoch),
                 } }
-                td { (survey.name(one.leader)) }
+                td { (parts::member(context, &survey.best, one.leader)) }
                 td.nowrap { (parts::time(one.at_ms)) }
                 @match one.take_over {
                     Some(how) => {

@@ -37,7 +37,7 @@ impl Survey {
         let others = others.into_iter().map(|MemberSummary { id, address, .. }| {
             let said = match answers.remove(&address) {
                 Some(answer) => answer.map_err(|error| error.reason_at(&address).to_owned()),
-                None => Err("its address is not valid".to_owned()),
+                None => Err("invalid address".to_owned()),
             };
             (id, said)
         });
@@ -51,7 +51,7 @@ impl Survey {
         others.insert(own.from, Ok(own));
         let members = best.members.iter().map(|member| {
             // This member may not have heard yet of one that was added.
-            let said = others.remove(&member.id).unwrap_or_else(|| Err("it was not asked yet".to_owned()));
+            let said = others.remove(&member.id).unwrap_or_else(|| Err("not contacted yet".to_owned()));
             Asked { member: member.clone(), said }
         });
         let members = members.collect();
@@ -73,11 +73,6 @@ impl Survey {
     pub(in crate::pages) fn voters(&self) -> (usize, usize) {
         let voters = self.members.iter().filter(|asked| asked.member.voter);
         (voters.clone().filter(|asked| asked.said.is_ok()).count(), voters.count())
-    }
-
-    /// The name of a member, also of one that has left the group.
-    pub(super) fn name(&self, id: JobManagerId) -> String {
-        self.best.name_of(id)
     }
 }
 
@@ -130,6 +125,5 @@ mod tests {
         assert_eq!(split.best.from, JobManagerId(2), "the first one is a leader that was cut off");
         let views = split.members.iter().map(|asked| asked.said.as_ref().ok().and_then(|said| said.leader));
         assert_eq!(views.collect::<Vec<_>>(), [Some(JobManagerId(1)), Some(JobManagerId(2)), None]);
-        assert_eq!((split.name(JobManagerId(3)), split.name(JobManagerId(9))), ("jm-3".to_owned(), "#9".to_owned()));
     }
 }

@@ -66,12 +66,12 @@ pub(super) fn precise(us: u64) -> String {
     }
 }
 
-pub(super) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'static str {
+pub(in crate::pages) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'static str {
     match cause {
         ElectionCause::FirstStart => context.text("first start", "首次啟動"),
         ElectionCause::ProcessGone => context.text("the leader's process ended", "leader 行程結束"),
         ElectionCause::Silence => context.text("leader heartbeat timeout", "leader 失去回應"),
-        ElectionCause::HandedOver => context.text("handed over", "主動移交"),
+        ElectionCause::HandedOver => context.text("leadership transfer", "主動移交"),
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn names(context: &Context<'_>) -> [&'static str; 5] {
     [
         context.text("New leader elected", "選出新 leader"),
         context.text("First commit", "首次提交"),
-        context.text("TaskManagers attached", "TaskManager 已連上"),
+        context.text("TaskManagers reconnected", "TaskManager 已連上"),
         context.text("Jobs adopted", "作業已接手"),
         context.text("First checkpoint", "首個檢查點"),
     ]
@@ -94,29 +94,29 @@ pub(super) fn to_scale(
     let Some((leadership, how)) = chosen else {
         return html! {
             h2 { (context.text("Last failover", "上次容錯移轉")) }
-            p.empty { (context.text("No leader has been lost yet.", "尚未失去過 leader。")) }
+            p.empty { (context.text("No failover yet.", "尚未失去過 leader。")) }
         };
     };
     let before = |us: u64| {
         how.phases().iter().filter_map(|(_, other)| *other).filter(|other| *other < us).max().unwrap_or_default()
     };
     let title = match how.cause {
-        ElectionCause::HandedOver => context.text("Hand-over, to scale", "移交（依比例）"),
+        ElectionCause::HandedOver => context.text("Leadership transfer, to scale", "移交（依比例）"),
         ElectionCause::FirstStart => context.text("First start, to scale", "首次啟動（依比例）"),
         _ => context.text("Failover, to scale", "容錯移轉（依比例）"),
     };
     html! {
         h2 { (title) }
         p {
-            strong { (survey.name(leadership.leader)) } " " (context.text("took over in epoch", "接手，epoch")) " " (leadership.epoch) " · "
+            strong { (parts::member(context, &survey.best, leadership.leader)) } " " (context.text("took over in epoch", "接手，epoch")) " " (leadership.epoch) " · "
             (parts::time(how.lost_ms)) " · " (cause(context, how.cause))
         }
         table.named.scale {
             thead { tr {
                 th scope="col" { (context.text("Phase", "階段")) }
                 th scope="col" { span.hidden { (context.text("To scale", "依比例")) } }
-                th.num scope="col" { (context.text("Took", "耗時")) }
-                th.num scope="col" { (context.text("Since the loss", "距失聯")) }
+                th.num scope="col" { (context.text("Duration", "耗時")) }
+                th.num scope="col" { (context.text("Elapsed", "距失聯")) }
             } }
             tbody {
                 tr { th scope="row" { (context.text("Contact lost", "失去聯繫")) } td {} td.num {} td.num { "0" } }

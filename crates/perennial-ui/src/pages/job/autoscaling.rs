@@ -13,7 +13,7 @@ pub(super) async fn sections(context: &Context<'_>, job: JobId) -> Vec<Section> 
     let Ok(report) = context.autoscaling(job).await else { return super::unanswered(context) };
     let Autoscaling { current, decisions, .. } = report.unwrap_or_default();
     let disabled = context.text(
-        "No autoscaler runs for this job. `job.autoscaler.enabled` turns it on.",
+        "Autoscaling is off for this job. Enable it with `job.autoscaler.enabled`.",
         "此作業沒有執行自動調整。可用 `job.autoscaler.enabled` 啟用。",
     );
     let status = html! { div.card {

@@ -10,7 +10,7 @@ use crate::context::Context;
 pub(super) fn list(context: &Context<'_>, summary: &JobSummary, explained: Option<Explanation>) -> Markup {
     let Some(Explanation { causes, .. }) = explained else {
         return html! {
-            @if !summary.waiting_for.is_empty() { p.note.warn { (context.text("Waits for", "正在等待")) ": " (summary.waiting_for) } }
+            @if !summary.waiting_for.is_empty() { p.note.warn { (context.text("Waiting for", "正在等待")) ": " (summary.waiting_for) } }
             @if let Some(line) = summary.failure.lines().next() { p.note.bad { (line) } }
         };
     };

@@ -68,16 +68,16 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, stats:
         }
         @if let Some(cause) = &stats.failure { p.note.bad { (cause) } }
         @if let Some(command) = restore_command(job, stats) {
-            p { (context.text("Start a job from it:", "由此啟動作業:")) }
+            p { (context.text("Restore a job from it:", "由此啟動作業:")) }
             pre { code { (command) } }
         }
         (super::legend(&[
-            ("sunk", context.text("the barrier is on its way", "barrier 尚未抵達")),
+            ("sunk", context.text("waiting for the barrier", "barrier 尚未抵達")),
             ("align", context.text("aligning barriers", "等待所有輸入的 barrier")),
             ("sync", context.text("synchronous snapshot phase", "為快照暫停")),
             ("async", context.text("asynchronous snapshot phase", "處理資料的同時寫入")),
         ]))
-        (parts::wide(context.text("Subtasks, the slowest first", "子任務，最慢的在前"), table))
+        (parts::wide(context.text("Subtasks, slowest first", "子任務，最慢的在前"), table))
         (paged.pager(context, view))
     } }
 }
@@ -86,7 +86,7 @@ fn line(context: &Context<'_>, stats: &CheckpointStats, share: &Share<'_>, longe
     html! { tr {
         td { (share.vertex) " " span.muted { "(" (share.subtask) ")" } }
         @match &share.said {
-            None => td colspan="5" { span.muted { (context.text("no answer yet", "尚未回應")) } },
+            None => td colspan="5" { span.muted { (context.text("not acknowledged yet", "尚未回應")) } },
             Some(said) => {
                 td { (bar(&steps(stats.trigger_ms, said), longest)) }
                 td.num { (units::duration(said.align_ms)) }

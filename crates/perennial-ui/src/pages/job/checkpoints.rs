@@ -31,7 +31,7 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
                 p { (context.text("Stored in", "存放於")) " " code { (job.checkpoint_directory) } }
             }
             @if all.history.is_empty() {
-                p.empty { (context.text("There is no checkpoint yet.", "尚無檢查點。")) }
+                p.empty { (context.text("No checkpoints yet.", "尚無檢查點。")) }
             } @else {
                 (strip(context, view, &all.history))
             }
@@ -53,7 +53,7 @@ fn counts(context: &Context<'_>, all: &CheckpointStatistics) -> Markup {
         strong { (units::count(all.failed)) } " " (context.text("failed", "失敗")) " · "
         strong { (units::count(all.restored)) } " " (context.text("restored", "還原"))
         @if let Some(restored) = &all.latest_restored {
-            " · " (context.text("last from", "最近一次來自")) " " (restored.checkpoint) ", " (parts::time(restored.at_ms))
+            " · " (context.text("last restored from checkpoint", "最近一次來自")) " " (restored.checkpoint) ", " (parts::time(restored.at_ms))
         }
     } }
 }
@@ -90,7 +90,14 @@ fn strip(context: &Context<'_>, view: &View, history: &[CheckpointStats]) -> Mar
     let width = STRIP_LENGTH * 12;
     let bars = shown.iter().zip(heights(&durations)).enumerate();
     html! {
-        svg.strip viewBox={ "0 -14 " (width) " " (HEIGHT + 14.0) } {
+        svg.strip viewBox={ "-64 -14 " (width + 64) " " (HEIGHT + 32.0) } {
+            @for (y, ms) in [(0.0, durations.iter().copied().max().unwrap_or(0)), (HEIGHT, 0)] {
+                line.grid x2=(width) y1=(y) y2=(y) {}
+                text.muted x="-6" y=(y + 4.0) text-anchor="end" { (units::duration(ms)) }
+            }
+            @for (at, stats) in shown.iter().enumerate().step_by(10) {
+                text.muted x=(at * 12 + 6) y=(HEIGHT + 14.0) text-anchor="middle" { (stats.checkpoint) }
+            }
             @for (at, (stats, height)) in bars {
                 @let (tone, result) = result(context, stats);
                 @let id = stats.checkpoint.to_string();
@@ -108,7 +115,7 @@ fn strip(context: &Context<'_>, view: &View, history: &[CheckpointStats]) -> Mar
                 }
             }
         }
-        p.legend.muted { (context.text("Height: duration. ✕ failed, ◆ savepoint. The newest is on the right.", "高度為耗時。✕ 失敗，◆ savepoint。最新的在右側。")) }
+        p.legend.muted { (context.text("Duration by checkpoint ID. ✕ failed, ◆ savepoint.", "高度為耗時。✕ 失敗，◆ savepoint。最新的在右側。")) }
     }
 }
 
@@ -123,7 +130,7 @@ fn percentiles(context: &Context<'_>, window: &[(u64, u64, u64)]) -> Markup {
     };
     let title = context.text("Recently completed", "最近完成的檢查點");
     let table = html! { table.percentiles {
-        thead { tr { td {} @for name in ["p50", "p90", "p99"] { th.num scope="col" { (name) } } th.num scope="col" { (context.text("most", "最大")) } } }
+        thead { tr { td {} @for name in ["p50", "p90", "p99"] { th.num scope="col" { (name) } } th.num scope="col" { (context.text("max", "最大")) } } }
         tbody {
             (line(context.text("Duration", "耗時"), |(duration, ..)| *duration, units::duration))
             (line(context.text("State size", "狀態大小"), |(_, state, _)| *state, units::bytes))
@@ -137,7 +144,7 @@ fn history(context: &Context<'_>, view: &View, history: &[CheckpointStats], byte
     let paged = parts::Paged::of(view, history.iter().zip(bytes).collect(), 20);
     let table = html! { table {
         thead { tr {
-            th scope="col" { (context.text("Number", "編號")) }
+            th scope="col" { (context.text("ID", "編號")) }
             th scope="col" { (context.text("Result", "結果")) }
             th scope="col" { (context.text("Triggered", "觸發時間")) }
             th.num scope="col" { (context.text("Duration", "耗時")) }
@@ -164,7 +171,7 @@ fn history(context: &Context<'_>, view: &View, history: &[CheckpointStats], byte
     } };
     html! { div.card {
         h2 { (context.text("History", "歷史")) }
-        (parts::wide(context.text("History of checkpoints", "檢查點歷史"), table))
+        (parts::wide(context.text("Checkpoint history", "檢查點歷史"), table))
         (paged.pager(context, view))
     } }
 }

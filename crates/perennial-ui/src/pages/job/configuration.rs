@@ -15,12 +15,12 @@ pub(super) fn sections(context: &Context<'_>, job: &JobOverview) -> Vec<Section>
     let (parallelism, slots) =
         (graph.vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(0), graph.slots_needed());
     let facts = html! { div.card {
-        h2 { (context.text("Program", "程式")) }
+        h2 { (context.text("Job", "程式")) }
         dl.facts.left {
             dt { (context.text("Artifact", "Artifact")) } dd.mono { (job.artifact) }
-            dt { (context.text("Job of the artifact", "Artifact 中的作業")) } dd { (job.plan.job.as_deref().unwrap_or(&graph.name)) }
+            dt { (context.text("Entry point", "Artifact 中的作業")) } dd { (job.plan.job.as_deref().unwrap_or(&graph.name)) }
             dt { (context.text("Arguments", "參數")) } dd { @if job.plan.args.is_empty() { "–" } @else { code { (arguments(&job.plan.args)) } } }
-            dt { (context.text("Maximum parallelism", "最大平行度")) } dd { (parallelism) }
+            dt { (context.text("Highest parallelism", "最大平行度")) } dd { (parallelism) }
             dt { (context.text("Slots needed", "所需 slot")) } dd { (slots) }
         }
     } };
@@ -28,7 +28,7 @@ pub(super) fn sections(context: &Context<'_>, job: &JobOverview) -> Vec<Section>
     let mut own = graph.config.clone();
     let sql = own.remove(PIPELINE_SQL_SCRIPT.key);
     let sql = sql.map(|script| Section::new("sql", html! { div.card { h2 { "SQL" } pre { (script) } } }));
-    let own = options(context, context.text("Options set by the program", "程式自行設定的選項"), &own);
+    let own = options(context, context.text("Options set by the job", "程式自行設定的選項"), &own);
     let common = [Section::new("program", facts), Section::new("given", given), Section::new("own", own)];
     sql.into_iter().chain(common).collect()
 }

@@ -107,7 +107,7 @@ fn trace(context: &Context<'_>, failure: &JobException) -> Markup {
     html! { details.trace {
         summary {
             (parts::time(failure.at_ms)) " "
-            (task.map_or(context.text("the job as a whole", "整個作業"), |task| &task.name))
+            (task.map_or(context.text("entire job", "整個作業"), |task| &task.name))
         }
         @if let Some(task) = task {
             p { "TaskManager " (taskmanager(context, task.taskmanager.as_ref().map(|at| at.0.as_str())))

@@ -4,9 +4,9 @@ use maud::{Markup, html};
 use perennial_client::query::{JobOverview, Load, bottleneck};
 use perennial_types::JobVertex;
 
-use super::{hour, shorten, subtasks};
+use super::{hour, subtasks};
 use crate::context::Context;
-use crate::graph::{Sizes, draw, lay_out};
+use crate::graph::{Sizes, draw, label, lay_out};
 use crate::pages::View;
 use crate::parts::{self, Paged};
 use crate::{Section, link, load, units};
@@ -15,7 +15,8 @@ use crate::{Section, link, load, units};
 const VERTICES_MAX: usize = 80;
 const EDGES_MAX: usize = 400;
 
-const SIZES: Sizes = Sizes { width: 230.0, height: 76.0, gap_x: 46.0, gap_y: 22.0 };
+/// Height of a box below the name.
+const FIGURES_HEIGHT: f64 = 88.0;
 
 pub(super) fn sections(context: &Context<'_>, view: &View, job: &JobOverview) -> Vec<Section> {
     let slowest = bottleneck(&job.graph, job.vertices.iter().map(|task| &task.load));
@@ -46,12 +47,14 @@ pub(super) fn sections(context: &Context<'_>, view: &View, job: &JobOverview) ->
     ]
 }
 
-/// Records in and out: per second while it runs, in all once it has ended.
-fn records(load: &Load) -> String {
-    let has_ended = load.states.keys().all(|state| state.is_terminal());
-    match has_ended {
-        true => format!("{} → {}", units::short(load.total_in as f64), units::short(load.total_out as f64)),
-        false => format!("{}/s → {}/s", units::short(load.rate_in), units::short(load.rate_out)),
+/// A total of records since the tasks started, with its rate while they run.
+pub(super) fn records(load: &Load, total: u64, rate: f64) -> String {
+    if load.states.is_empty() {
+        "–".to_owned()
+    } else if load.states.keys().all(|state| state.is_terminal()) {
+        units::count(total)
+    } else {
+        format!("{} ({}/s)", units::count(total), units::short(rate))
     }
 }
 
@@ -70,13 +73,15 @@ pub(super) fn lag(watermark: Option<i64>) -> String {
 
 fn drawing(context: &Context<'_>, view: &View, job: &JobOverview, slowest: Option<usize>) -> Markup {
     let edges: Vec<(usize, usize)> = job.graph.edges.iter().map(|edge| (edge.source, edge.target)).collect();
-    let layout = lay_out(job.graph.vertices.len(), &edges, SIZES);
+    let height = label::height(job.graph.vertices.iter().map(|vertex| vertex.name.as_str())) + FIGURES_HEIGHT;
+    let layout =
+        lay_out(job.graph.vertices.len(), &edges, Sizes { width: label::WIDTH, height, gap_x: 46.0, gap_y: 22.0 });
     let nodes = job.graph.vertices.iter().zip(&job.vertices).zip(&layout.nodes).enumerate();
     let nodes = html! { @for (at, ((vertex, task), place)) in nodes {
-        (node(context, view, vertex, &task.load, *place, slowest == Some(at)))
+        (node(context, view, vertex, &task.load, *place, height, slowest == Some(at)))
     } };
     let ships: Vec<String> = job.graph.edges.iter().map(|edge| format!("{:?}", edge.ship).to_uppercase()).collect();
-    draw(context.text("Graph of the job", "作業執行圖"), &layout, &ships, &nodes)
+    draw(context.text("Job graph", "作業執行圖"), &layout, &ships, &nodes)
 }
 
 fn node(
@@ -85,9 +90,10 @@ fn node(
     vertex: &JobVertex,
     load: &Load,
     (x, y): (f64, f64),
+    height: f64,
     is_slowest: bool,
 ) -> Markup {
-    let bar = SIZES.width - 20.0;
+    let (bar, right) = (label::WIDTH - 20.0, label::WIDTH - 10.0);
     let (busy, pressured) = load::parts_of(load, bar);
     let id = vertex.id.to_string();
     let is_chosen = view.parameters.get("v") == Some(&id);
@@ -95,31 +101,34 @@ fn node(
     html! {
         a.node.slowest[is_slowest] href=(link::with(view, "v", if is_chosen { "" } else { &id })) aria-current=[is_chosen.then_some("true")]
             transform={ "translate(" (format!("{x:.0}")) "," (format!("{y:.1}")) ")" } {
-            title { (vertex.name) }
-            rect.box width=(SIZES.width) height=(SIZES.height) rx="8" {}
-            text.name x="10" y="19" { (shorten(&vertex.name, 25)) }
-            text.muted x=(SIZES.width - 10.0) y="19" text-anchor="end" { "×" (vertex.parallelism) }
-            text.muted x="10" y="36" { (records(load)) }
-            text.muted x=(SIZES.width - 10.0) y="36" text-anchor="end" {
+            rect.box width=(label::WIDTH) height=(height) rx="8" {}
+            (label::draw(&vertex.name))
+            g transform={ "translate(0," (height - FIGURES_HEIGHT) ")" } {
+                text.muted x="10" y="20" { (context.text("parallelism", "平行度")) " " (vertex.parallelism) }
                 @let lag = lag(load.watermark);
-                // A date has no room.
-                @if load.watermark.is_some() && lag.len() < 12 { (context.text("lag", "落後")) " " (lag) }
+                @if let Some((state, count)) = troubled {
+                    text.alarm x=(right) y="20" text-anchor="end" { "▲ " (count) " " (state) }
+                } @else if is_slowest {
+                    text.alarm x=(right) y="20" text-anchor="end" { "▲ " (context.text("bottleneck", "瓶頸")) }
+                } @else if load.watermark.is_some() && lag.len() < 12 {
+                    // A date would not fit.
+                    text.muted x=(right) y="20" text-anchor="end" { (context.text("lag", "落後")) " " (lag) }
+                }
+                text.muted x="10" y="35" { (context.text("records in", "輸入")) }
+                text.value x=(right) y="35" text-anchor="end" { (records(load, load.total_in, load.rate_in)) }
+                text.muted x="10" y="50" { (context.text("records out", "輸出")) }
+                text.value x=(right) y="50" text-anchor="end" { (records(load, load.total_out, load.rate_out)) }
+                @if !load.states.is_empty() { text.muted x="10" y="65" { (load::words(context, load)) } }
+                rect.idle x="10" y="72" width=(bar) height="7" rx="3" {}
+                rect.busy x="10" y="72" width=(format!("{busy:.1}")) height="7" rx="3" {}
+                rect.backpressured x=(format!("{:.1}", 10.0 + busy)) y="72" width=(format!("{pressured:.1}")) height="7" {}
             }
-            text.muted x="10" y="52" { (load::words(context, load)) }
-            @if let Some((state, count)) = troubled {
-                text.alarm x=(SIZES.width - 10.0) y="52" text-anchor="end" { "▲ " (count) " " (state) }
-            } @else if is_slowest {
-                text.alarm x=(SIZES.width - 10.0) y="52" text-anchor="end" { "▲ " (context.text("bottleneck", "瓶頸")) }
-            }
-            rect.idle x="10" y="60" width=(bar) height="7" rx="3" {}
-            rect.busy x="10" y="60" width=(format!("{busy:.1}")) height="7" rx="3" {}
-            rect.backpressured x=(format!("{:.1}", 10.0 + busy)) y="60" width=(format!("{pressured:.1}")) height="7" {}
         }
     }
 }
 
 fn form(context: &Context<'_>, view: &View, search: &str) -> Markup {
-    let label = context.text("Name of a vertex", "vertex 名稱");
+    let label = context.text("Vertex name", "vertex 名稱");
     html! { form.filters method="get" action=(link::below(&view.path)) {
         input type="search" name="q" value=(search) placeholder=(label) aria-label=(label);
         button { (context.text("Search", "搜尋")) }
@@ -139,15 +148,17 @@ fn list(context: &Context<'_>, view: &View, job: &JobOverview, slowest: Option<u
             th scope="col" { (context.text("Vertex", "Vertex")) }
             th scope="col" { (context.text("Parallelism", "平行度")) }
             th scope="col" { (context.text("Load", "負載")) }
-            th scope="col" { (context.text("Records", "記錄數")) }
+            th scope="col" { (context.text("Records in", "輸入記錄數")) }
+            th scope="col" { (context.text("Records out", "輸出記錄數")) }
             th scope="col" { (context.text("Watermark lag", "Watermark 落後")) }
         } }
         tbody { @for (at, (vertex, load)) in &paged.items { tr {
-            td { a href=(link::with(view, "v", &vertex.id.to_string())) { (vertex.name) }
+            td { a href=(link::with(view, "v", &vertex.id.to_string())) { (label::readable(&vertex.name)) }
                 @if slowest == Some(*at) { " " (parts::badge(parts::Tone::Bad, context.text("bottleneck", "瓶頸"))) } }
             td { (vertex.parallelism) }
             td { (load::bar(context, load)) }
-            td.nowrap { (records(load)) }
+            td.nowrap { (records(load, load.total_in, load.rate_in)) }
+            td.nowrap { (records(load, load.total_out, load.rate_out)) }
             td.nowrap { (lag(load.watermark)) }
         } } }
     } };

@@ -3,14 +3,15 @@
 use maud::{Markup, html};
 use perennial_client::query::{self, JobOverview};
 use perennial_client::{SnapshotStatus, StateAge};
-use perennial_types::config::options;
-use perennial_types::{JobId, Rescale};
+use perennial_types::config::{Origin, options};
+use perennial_types::{JobId, JobStatus, Rescale};
 
 use super::jobs;
 use crate::context::Context;
+use crate::dialog::Dialog;
 use crate::pages::View;
 use crate::parts::{self, Tone};
-use crate::{link, units};
+use crate::units;
 
 /// State, duration and tasks.
 pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<StateAge>) -> Markup {
@@ -23,9 +24,9 @@ pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<Stat
             span { span.muted { (context.text("Restarts", "重新啟動")) } " " (summary.restarts) }
             span.muted.mono { (summary.job) }
         }
-        div.tasks { (jobs::tasks(context, &summary.tasks)) }
+        div.tasks { (jobs::tasks(context, summary)) }
         @if age.is_some() {
-            p.note.warn { (context.text("No leader answers. This is what this JobManager knows; the job runs on.", "目前沒有 leader 回應。以下是這個 JobManager 所知的狀態；作業仍繼續執行。")) }
+            p.note.warn { (context.text("No leader is reachable. This is the last known state; running tasks continue.", "目前沒有 leader 回應。以下是這個 JobManager 所知的狀態；作業仍繼續執行。")) }
         }
         @if let Some(rescale) = &job.rescale { (rescaled(context, rescale)) }
     }
@@ -35,16 +36,16 @@ pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<Stat
 fn rescaled(context: &Context<'_>, rescale: &Rescale) -> Markup {
     html! {
         @if let Some(reason) = &rescale.given_up {
-            p.note.warn { (context.text("Not rescaled", "未能調整平行度")) ": " (reason) }
+            p.note.warn { (context.text("Rescaling failed", "未能調整平行度")) ": " (reason) }
         } @else if rescale.is_under_way() {
             @let most = rescale.wanted.iter().map(|(_, parallelism)| *parallelism).max().unwrap_or_default();
-            p.note { (context.text("Rescales to parallelism", "正在調整平行度為")) " " (most) }
+            p.note { (context.text("Rescaling to parallelism", "正在調整平行度為")) " " (most) }
         }
     }
 }
 
 /// What can be done with a job that runs.
-pub(super) fn actions(context: &Context<'_>, job: &JobOverview) -> Markup {
+pub(super) fn actions(context: &Context<'_>, job: &JobOverview, has_deployment: bool) -> Markup {
     if job.summary.status.is_globally_terminal() {
         return html! {};
     }
@@ -54,40 +55,68 @@ pub(super) fn actions(context: &Context<'_>, job: &JobOverview) -> Markup {
     let directory = html! {
         label { (context.text("Directory", "目錄")) " " input name="directory" placeholder=(configured); }
     };
-    let drain = html! {
-        label { input type="checkbox" name="drain" value="true"; " " (context.text("End the input first (drain)", "先結束輸入（drain）")) }
+    let stop = Dialog {
+        to: &to("stop"),
+        button: context.text("Stop with savepoint", "建立 savepoint 後停止"),
+        action: context.text("Stop job", "停止作業"),
+        effect: context.text("The job takes a savepoint and then stops.", "savepoint 完成後作業就會結束。"),
+        fields: html! { (directory) label {
+            input type="checkbox" name="drain" value="true"; " " (context.text("End the input first (drain)", "先結束輸入（drain）"))
+        } },
+        is_disruptive: true,
+    };
+    let savepoint = Dialog {
+        to: &to("savepoint"),
+        button: context.text("Savepoint", "建立 savepoint"),
+        action: context.text("Take savepoint", "建立 savepoint"),
+        effect: context.text("The job keeps running.", "作業會繼續執行。"),
+        fields: directory,
+        is_disruptive: false,
+    };
+    let rescale = Dialog {
+        to: &to("rescale"),
+        button: context.text("Rescale", "調整平行度"),
+        action: context.text("Rescale job", "調整作業的平行度"),
+        effect: context.text("Processing pauses while the tasks restart.", "任務重新啟動期間會暫停處理。"),
+        fields: html! { label {
+            (context.text("Parallelism", "平行度")) " " input type="number" name="parallelism" min="1" max="32768" value=(parallelism) required;
+        } },
+        is_disruptive: false,
+    };
+    let cancel = Dialog {
+        to: &to("cancel"),
+        button: context.text("Cancel job", "取消作業"),
+        action: context.text("Cancel job", "取消作業"),
+        effect: &cancel_effect(context, job, has_deployment),
+        fields: html! {},
+        is_disruptive: true,
     };
     html! { div.row.actions {
-        (parts::careful_action(
-            &to("stop"),
-            context.text("Stop with savepoint", "建立 savepoint 後停止"),
-            context.text("The job ends once the savepoint is taken.", "savepoint 完成後作業就會結束。"),
-            html! { (directory) (drain) },
-        ))
-        (choice(&to("savepoint"), context.text("Savepoint", "建立 savepoint"), &directory))
+        (stop.render(context))
+        (savepoint.render(context))
         (parts::action(&to("checkpoint"), context.text("Checkpoint", "建立檢查點"), html! {}))
-        (choice(&to("rescale"), context.text("Rescale", "調整平行度"), &html! {
-            label { (context.text("Parallelism", "平行度")) " " input type="number" name="parallelism" min="1" max="32768" value=(parallelism) required; }
-        }))
-        @if context.config.get(&options::WEB_CANCEL_ENABLE) {
-            (parts::careful_action(
-                &to("cancel"),
-                context.text("Cancel", "取消作業"),
-                context.text("The job ends at once, without a savepoint.", "作業會立即結束，不會建立 savepoint。"),
-                html! {},
-            ))
-        }
+        (rescale.render(context))
+        @if context.config.get(&options::WEB_CANCEL_ENABLE) { (cancel.render(context)) }
     } }
 }
 
-/// A button that opens a form.
-fn choice(to: &str, label: &str, fields: &Markup) -> Markup {
-    html! {
-        details.confirm {
-            summary.button { (label) }
-            form.action method="post" action=(link::below(to)) { (fields) button.primary { (label) } }
-        }
+/// What a cancellation does, above all to the job's state.
+fn cancel_effect(context: &Context<'_>, job: &JobOverview, has_deployment: bool) -> String {
+    let retention = &options::CHECKPOINTING_EXTERNALIZED;
+    let mut config = context.config.clone();
+    if let Some(own) = job.graph.config.get(retention.key).or(job.plan.config.get(retention.key)) {
+        // The value was validated at submission.
+        _ = config.set(retention.key, own, Origin::Flag("job".to_owned()));
     }
+    let state = if has_deployment {
+        context.text("The next deploy starts it again.", "下次 deploy 會再次啟動它。")
+    } else if config.get(retention).keeps(JobStatus::Canceled) {
+        context.text("Its checkpoints are retained.", "其檢查點會保留。")
+    } else {
+        context.text("Its checkpoints are deleted.", "其檢查點會被刪除。")
+    };
+    let stops = context.text("The job stops immediately, without a savepoint.", "作業會立即結束，不會建立 savepoint。");
+    format!("{stops} {state}")
 }
 
 /// How far the savepoint, stop or checkpoint is that a button has asked for: the parameter `request`.
@@ -101,7 +130,7 @@ pub(super) async fn asked(context: &Context<'_>, view: &View, job: JobId) -> Mar
     match operation.status {
         SnapshotStatus::InProgress(progress) => html! { p.note role="status" {
             (parts::badge(Tone::Plain, context.text("in progress", "進行中"))) " " (kind) ": "
-            (progress.acknowledged) " / " (progress.subtasks) " " (context.text("subtasks", "子任務")) ", " (units::bytes(progress.bytes))
+            (progress.acknowledged) " / " (progress.subtasks) " " (context.text(if progress.subtasks == 1 { "subtask" } else { "subtasks" }, "子任務")) ", " (units::bytes(progress.bytes))
         } },
         SnapshotStatus::Completed { checkpoint, location } => html! { p.note.good role="status" {
             (parts::badge(Tone::Good, context.text("completed", "已完成"))) " " (kind) " " (checkpoint) ": " code { (location) }

@@ -6,8 +6,9 @@ use maud::{Markup, html};
 use perennial_client::query::{JobOverview, StateSize, TaskOverview};
 use perennial_types::JobVertex;
 
-use super::graph::lag;
+use super::graph::{lag, records};
 use crate::context::Context;
+use crate::graph::label;
 use crate::pages::View;
 use crate::parts::{self, Paged};
 use crate::{link, load, units};
@@ -29,9 +30,12 @@ fn sorted(job: &JobOverview) -> Vec<(u32, &TaskOverview)> {
 pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, vertex: &JobVertex) -> Markup {
     let paged = Paged::of(view, sorted(job), LINES);
     html! { div.card {
-        h2 { (vertex.name) }
+        div.row.apart {
+            h2 { (label::readable(&vertex.name)) }
+            a href=(link::with(view, "tab", "metrics")) { (context.text("Metrics of this vertex", "此 vertex 的指標")) }
+        }
         p.muted {
-            (context.text("Parallelism", "平行度")) " " (vertex.parallelism) " / " (vertex.max_parallelism.get()) " · "
+            (context.text("Parallelism", "平行度")) " " (vertex.parallelism) " (" (context.text("max", "最大")) " " (vertex.max_parallelism.get()) ") · "
             (context.text("slot sharing group", "slot 共用群組")) " " (vertex.slot_sharing_group) " · "
             (context.text("operators", "運算子")) ": " (operators(vertex))
         }
@@ -42,7 +46,7 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, vertex
                 (units::bytes(size.disk_bytes)) " " (context.text("on disk", "在磁碟"))
             }
         }
-        (parts::wide(context.text("Subtasks, the busiest first", "子任務，最忙的在前"), table(context, &paged.items)))
+        (parts::wide(context.text("Subtasks, busiest first", "子任務，最忙的在前"), table(context, &paged.items)))
         (paged.pager(context, view))
     } }
 }
@@ -67,8 +71,8 @@ fn table(context: &Context<'_>, subtasks: &[(u32, &TaskOverview)]) -> Markup {
             th scope="col" { (context.text("Subtask", "子任務")) }
             th scope="col" { (context.text("State", "狀態")) }
             th scope="col" { (context.text("Load", "負載")) }
-            th scope="col" { (context.text("In / s", "輸入 / 秒")) }
-            th scope="col" { (context.text("Out / s", "輸出 / 秒")) }
+            th scope="col" { (context.text("Records in", "輸入記錄數")) }
+            th scope="col" { (context.text("Records out", "輸出記錄數")) }
             th scope="col" { (context.text("Watermark lag", "Watermark 落後")) }
             th scope="col" { "TaskManager" }
             th scope="col" { (context.text("Attempt", "嘗試")) }
@@ -82,8 +86,8 @@ fn line(context: &Context<'_>, subtask: u32, TaskOverview { load, attempts }: &T
         td { (subtask) }
         td { @for state in load.states.keys() { (parts::execution_state(*state)) } }
         td { (load::bar(context, load)) }
-        td { (units::short(load.rate_in)) }
-        td { (units::short(load.rate_out)) }
+        td.nowrap { (records(load, load.total_in, load.rate_in)) }
+        td.nowrap { (records(load, load.total_out, load.rate_out)) }
         td.nowrap { (lag(load.watermark)) }
         @if let Some(attempt) = attempts.last() {
             td { (taskmanager(context, attempt.taskmanager.as_ref().map(|at| at.0.as_str()))) }

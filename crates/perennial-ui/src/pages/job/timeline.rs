@@ -7,8 +7,8 @@ use perennial_client::Ask;
 use perennial_client::query::{self, AttemptOverview, JobOverview, LeaderChange};
 
 use self::lanes::{Lane, failures, of_subtasks, of_vertices};
-use super::shorten;
 use crate::context::Context;
+use crate::graph::label::{readable, shorten};
 use crate::pages::{Missing, View};
 use crate::parts::{self, Paged, Tone};
 use crate::{Section, link, units};
@@ -82,11 +82,11 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
             (ranges(context, view))
         }
         @if let Some(vertex) = chosen {
-            p { a href=(link::with(view, "v", "")) { "← " (context.text("All vertices", "所有 vertex")) } " · " strong { (vertex.name) } }
+            p { a href=(link::with(view, "v", "")) { "← " (context.text("All vertices", "所有 vertex")) } " · " strong { (readable(&vertex.name)) } }
         }
         (parts::wide(context.text("Attempts over time", "各次嘗試的時間軸"), drawing(context, view, range, &paged.items, &changes)))
         (super::legend(&[
-            ("starting", context.text("deployed and restored", "部署與還原")),
+            ("starting", context.text("deploying and restoring", "部署與還原")),
             ("good", context.text("running", "執行中")),
             ("bad", context.text("✕ failed", "✕ 失敗")),
             ("done", context.text("ended", "已結束")),
@@ -99,10 +99,10 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
 
 fn verdict(context: &Context<'_>, changes: usize, restarts: u32) -> Markup {
     html! {
-        (context.text("Leader changes while it ran", "執行期間的 leader 更換")) ": " strong { (changes) } " · "
+        (context.text("Leader changes during this job", "執行期間的 leader 更換")) ": " strong { (changes) } " · "
         (context.text("restarts", "重啟")) ": " strong { (restarts) }
         @if changes > 0 && restarts == 0 {
-            " · " (parts::badge(Tone::Good, context.text("the job did not notice", "作業完全不受影響")))
+            " · " (parts::badge(Tone::Good, context.text("job unaffected", "作業完全不受影響")))
         }
     }
 }
@@ -110,7 +110,7 @@ fn verdict(context: &Context<'_>, changes: usize, restarts: u32) -> Markup {
 fn ranges(context: &Context<'_>, view: &View) -> Markup {
     let current = view.parameters.get("last").map_or("", String::as_str);
     let ranges = [("", context.text("All", "全部")), ("60", "1 h"), ("10", "10 min"), ("1", "1 min")];
-    html! { nav.filters aria-label=(context.text("Time shown", "顯示範圍")) { @for (key, label) in ranges {
+    html! { nav.filters aria-label=(context.text("Time range", "顯示範圍")) { @for (key, label) in ranges {
         a href=(link::with(view, "last", key)) aria-current=[(key == current).then_some("true")] { (label) }
     } } }
 }
@@ -138,7 +138,7 @@ fn drawing(context: &Context<'_>, view: &View, range: Range, lanes: &[Lane], cha
             }
             @for (y, lane) in &placed {
                 @match &lane.vertex {
-                    Some(vertex) => a href=(link::with(view, "v", &vertex.to_string())) { title { (lane.label) } text x="0" y=(y + 15.0) { (shorten(&lane.label, 34)) } },
+                    Some(vertex) => a href=(link::with(view, "v", &vertex.to_string())) { title { (lane.label) } text x="0" y=(y + 15.0) { (shorten(&readable(&lane.label), 32)) } },
                     None => text x="0" y=(y + 15.0) { (lane.label) },
                 }
                 @for (row, attempts) in lane.rows.iter().enumerate() {

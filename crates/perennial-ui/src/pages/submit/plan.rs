@@ -7,10 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::graph::{Sizes, draw, lay_out};
-use crate::pages::job::shorten;
-
-const SIZES: Sizes = Sizes { width: 210.0, height: 34.0, gap_x: 46.0, gap_y: 18.0 };
+use crate::graph::{Sizes, draw, label, lay_out};
 
 /// Nodes of a plan that are drawn. A larger one is counted.
 const NODES_MAX: usize = 80;
@@ -49,16 +46,17 @@ pub(super) fn drawing(context: &Context<'_>, answer: &Value) -> Markup {
         return html! { p { strong { (nodes.len()) } " " (context.text("vertices", "個 vertex")) } };
     }
     let (edges, ships) = edges(&nodes);
-    let layout = lay_out(nodes.len(), &edges, SIZES);
+    let name_height = label::height(nodes.iter().map(|node| node.description.as_str()));
+    let sizes = Sizes { width: label::WIDTH, height: name_height + 30.0, gap_x: 46.0, gap_y: 18.0 };
+    let layout = lay_out(nodes.len(), &edges, sizes);
     let boxes = html! { @for (node, (x, y)) in nodes.iter().zip(&layout.nodes) {
         g.node transform={ "translate(" (x) "," (y) ")" } {
-            title { (node.description) }
-            rect.box width=(SIZES.width) height=(SIZES.height) rx="8" {}
-            text.name x="10" y="21" { (shorten(&node.description, 23)) }
-            text.muted x=(SIZES.width - 10.0) y="21" text-anchor="end" { "×" (node.parallelism) }
+            rect.box width=(sizes.width) height=(sizes.height) rx="8" {}
+            (label::draw(&node.description))
+            text.muted x="10" y=(name_height + 20.0) { (context.text("parallelism", "平行度")) " " (node.parallelism) }
         }
     } };
-    draw(context.text("Plan of the job", "作業執行計畫"), &layout, &ships, &boxes)
+    draw(context.text("Job plan", "作業執行計畫"), &layout, &ships, &boxes)
 }
 
 #[cfg(test)]

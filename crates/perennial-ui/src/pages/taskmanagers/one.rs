@@ -5,8 +5,9 @@ use perennial_client::{Finding, Inquiry, Node, TaskManagerSummary, query};
 
 use super::{heartbeat, load, memory, state, unknown};
 use crate::context::Context;
+use crate::dialog::Dialog;
 use crate::pages::{Missing, View};
-use crate::parts::{self, Paged, action, careful_action, hidden};
+use crate::parts::{self, Paged, action, hidden};
 use crate::{Page, Section, link, units};
 
 pub(in crate::pages) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result<Page, Missing> {
@@ -46,21 +47,23 @@ fn sections(title: String, [buttons, facts, tabs, tab]: [Markup; 4]) -> Page {
 
 fn buttons(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
     let fields = |on: &str| html! { (hidden("taskmanager", &at.id.0)) (hidden("on", on)) };
-    let to = "/ui/taskmanagers/drain";
+    let drain = Dialog {
+        to: "/ui/taskmanagers/drain",
+        button: context.text("Drain", "排空"),
+        action: &format!("{} {}", context.text("Drain", "排空"), at.id.0),
+        effect: context.text(
+            "It stops offering slots, and its tasks move to other TaskManagers. Jobs wait if there are not enough free slots.",
+            "將停止提供 slot，並把執行中的任務移往其他 TaskManager。若空間不足，作業須等待。",
+        ),
+        fields: fields("true"),
+        is_disruptive: true,
+    };
     html! { div.row.buttons {
         a.button href=(link::to("/ui/logs", [("process", at.id.0.as_str())])) { (context.text("Logs", "日誌")) }
         @if at.slots == 0 && at.unfit.is_none() {
-            (action(to, context.text("Offer slots again", "重新提供 slot"), fields("false")))
+            (action(drain.to, context.text("Offer slots again", "重新提供 slot"), fields("false")))
         } @else {
-            (careful_action(
-                to,
-                context.text("Drain", "排空"),
-                context.text(
-                    "It stops offering slots, and its tasks move to other TaskManagers. Jobs wait if there are not enough free slots.",
-                    "將停止提供 slot，並把執行中的任務移往其他 TaskManager。若空間不足，作業須等待。",
-                ),
-                fields("true"),
-            ))
+            (drain.render(context))
         }
     } }
 }
@@ -74,7 +77,7 @@ fn facts(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
         div { span.muted { (context.text("Heartbeat", "心跳")) } strong { (heartbeat(context, at)) } }
         div { span.muted { (context.text("Process", "行程")) } strong { (at.pid) " @ " (at.host) } }
         @if at.stale_commands > 0 {
-            div { span.muted { (context.text("Commands of deposed leaders refused", "已拒絕的卸任 leader 命令")) } strong { (at.stale_commands) } }
+            div { span.muted { (context.text("Stale leader commands rejected", "已拒絕的卸任 leader 命令")) } strong { (at.stale_commands) } }
         }
     } } }
 }
@@ -84,7 +87,7 @@ async fn tasks(context: &Context<'_>, view: &View, at: &TaskManagerSummary) -> M
     let paged = Paged::new(view, found);
     html! {
         @if paged.items.is_empty() {
-            p.empty { (context.text("No task runs here.", "這裡沒有執行中的任務。")) }
+            p.empty { (context.text("No running tasks.", "這裡沒有執行中的任務。")) }
         } @else {
             (parts::wide(context.text("Tasks", "任務"), html! { table {
                 thead { tr {
