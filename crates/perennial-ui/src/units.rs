@@ -58,9 +58,9 @@ pub(crate) fn count(number: u64) -> String {
     text
 }
 
-/// Any value with every digit, and with up to three decimals: `-18 204.5`.
+/// Any value with every digit, and with up to two decimals, or three below 1: `-18 204.5`.
 pub(crate) fn number(value: f64) -> String {
-    let text = format!("{:.3}", value.abs());
+    let text = format!("{:.*}", if value.abs() < 1.0 { 3 } else { 2 }, value.abs());
     let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
     let Ok(whole) = whole.parse() else { return format!("{value:.3e}") };
     let decimals = decimals.trim_end_matches('0');

@@ -67,7 +67,7 @@ addEventListener("DOMContentLoaded", () => {
   };
 
   // The stream. One for each tab, and none while nobody looks.
-  let events, heard = Date.now(), opened, failures = 0, hiding;
+  let events, heard = Date.now(), opened, failures = 0, hiding, leaving = false;
   // As the cluster has it, whatever path a proxy puts in front.
   const { view } = $("main").dataset;
   const live = () => {
@@ -100,15 +100,16 @@ addEventListener("DOMContentLoaded", () => {
       tell($("heard"));
       banner.hidden = false;
       root.classList.add("stale");
-      const peer = await another();
-      // What somebody has typed would be lost.
-      const typed = [...document.querySelectorAll("main input, main textarea")].some((field) => field.value !== field.defaultValue);
-      if (peer && !typed) return location.replace(peer + view + location.hash);
     }
+    // Both at once: the port of a container that was just killed may accept a connection and never answer.
     setTimeout(() => document.hidden || connect(), failures < 6 ? 200 : 1000);
+    const peer = await another();
+    // What somebody has typed would be lost.
+    const typed = [...document.querySelectorAll("main input, main textarea")].some((field) => field.value !== field.defaultValue);
+    if (peer && failures && !typed && !leaving) leaving = true, location.replace(peer + view + location.hash);
   };
   // Whoever answers first, if the one that has served this page does not.
-  const answers = (origin) => fetch(origin + "/livez", { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(1000) }).then(() => origin);
+  const answers = (origin, ms) => fetch(origin + "/livez", { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(ms) }).then(() => origin);
   const near = (url) => /^(localhost|127\.|\[::1\])/.test(new URL(url).hostname);
   // Keep this page's host name where it means the same machine: the token's cookie belongs to it.
   const same = /^(localhost|127\.0\.0\.1)$/.test(location.hostname) ? /\/\/(\*|localhost|127\.0\.0\.1):/ : /\/\/\*:/;
@@ -118,9 +119,9 @@ addEventListener("DOMContentLoaded", () => {
     if (near(location.href) && !listed.includes(location.origin)) return null;
     const peers = listed.filter((peer) => peer !== location.origin && near(peer) === near(location.href));
     try {
-      await answers(location.origin);
+      await answers(location.origin, 400);
     } catch {
-      return Promise.any(peers.map(answers)).catch(() => null);
+      return Promise.any(peers.map((peer) => answers(peer, 2000))).catch(() => null);
     }
   };
   // A machine that is gone does not even close its connections.

@@ -75,7 +75,7 @@ fn state(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
 fn sum(context: &Context<'_>, all: &[TaskManagerSummary]) -> Markup {
     let (slots, free) = all.iter().fold((0, 0), |(slots, free), at| (slots + at.slots, free + at.free_slots));
     html! { p {
-        strong { (all.len()) } " TaskManagers · "
+        strong { (all.len()) } " TaskManager" @if all.len() != 1 { "s" } " · "
         (context.text("slots", "slot")) " " strong { (slots) } ", " (context.text("free", "可用")) " " strong { (free) }
     } }
 }

@@ -95,7 +95,7 @@ fn strip(context: &Context<'_>, view: &View, history: &[CheckpointStats]) -> Mar
                 line.grid x2=(width) y1=(y) y2=(y) {}
                 text.muted x="-6" y=(y + 4.0) text-anchor="end" { (units::duration(ms)) }
             }
-            @for (at, stats) in shown.iter().enumerate().step_by(10) {
+            @for (at, stats) in shown.iter().enumerate().step_by(5) {
                 text.muted x=(at * 12 + 6) y=(HEIGHT + 14.0) text-anchor="middle" { (stats.checkpoint) }
             }
             @for (at, (stats, height)) in bars {

@@ -81,7 +81,7 @@ fn collect(vertex: &JobVertex, executions: &[ExecutionSummary]) -> Metrics {
         // A chain may have several operators of one name.
         let count = *seen.entry(&operator.name).and_modify(|count| *count += 1).or_insert(1);
         let suffix = if count > 1 { format!(" #{count}") } else { String::new() };
-        prefixes.insert(operator.id, format!("{}{suffix}.", operator.name));
+        prefixes.insert(operator.id, format!("{}{suffix}.", readable(&operator.name)));
     }
     let mut all = Metrics::new();
     let mut add = |prefix: &str, name: &str, value: MetricValue| {

@@ -6,6 +6,7 @@ use perennial_client::{Finding, Inquiry, Node, TaskManagerSummary, query};
 use super::{heartbeat, load, memory, state, unknown};
 use crate::context::Context;
 use crate::dialog::Dialog;
+use crate::graph::label::readable;
 use crate::pages::{Missing, View};
 use crate::parts::{self, Paged, action, hidden};
 use crate::{Page, Section, link, units};
@@ -100,7 +101,7 @@ async fn tasks(context: &Context<'_>, view: &View, at: &TaskManagerSummary) -> M
                     th.num scope="col" { (context.text("Records out / s", "輸出筆數 / 秒")) }
                 } }
                 tbody { @for task in &paged.items { tr {
-                    td { (task.vertex) " #" (task.subtask + 1) }
+                    td { (readable(&task.vertex)) " #" (task.subtask + 1) }
                     td { a href={ "ui/jobs/" (task.job) } { (task.job_name) } }
                     td { @for state in task.load.states.keys() { (parts::execution_state(*state)) } }
                     @for share in [task.load.busy, task.load.back_pressured] { td.num { (format!("{:.0} %", 100.0 * share)) } }
