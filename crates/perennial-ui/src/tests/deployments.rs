@@ -13,8 +13,8 @@ async fn a_rollback_is_shown_wherever_the_job_is() {
         ("/ui/deployments", "Upgrade (revision 3)"),
         ("/ui/deployments/orders", "(current)"),
         ("/ui/jobs", "Deployment orders, revision 3"),
-        (&format!("/ui/jobs/{current}"), "Deployment orders, revision 2"),
-        (&format!("/ui/jobs/{failed}"), "Deployment orders, revision 3"),
+        (format!("/ui/jobs/{current}").as_str(), "Deployment orders, revision 2"),
+        (format!("/ui/jobs/{failed}").as_str(), "Deployment orders, revision 3"),
     ] {
         let html = get(&app, path).await.1;
         assert!(html.contains("rolled back") && html.contains(shows), "{path}: {html}");
