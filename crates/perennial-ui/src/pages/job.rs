@@ -27,7 +27,11 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
         tokio::join!(context.job(id, vertex), context.ask_leader(query::Explain(id)), context.deployments());
     let deployment = deployments::note(context, &deployed.unwrap_or_default(), id);
     let known = known?;
-    let job = known.value.ok_or(Missing::NotFound)?;
+    let mut job = known.value.ok_or(Missing::NotFound)?;
+    if known.age.is_some() {
+        // Only the leader has metrics, and zeros would look like a stalled job.
+        job.vertices.iter_mut().for_each(|vertex| vertex.load = query::Load::default());
+    }
     let tabs = parts::tabs(
         context,
         view,
