@@ -156,8 +156,9 @@ pub(crate) async fn status(context: &Context<'_>) -> Markup {
     let Ok(cluster) = context.gateway.ask(query::Cluster).await else { return html! {} };
     // Without a leader there is nobody to wait for.
     let (jobs, taskmanagers, verdict) = if cluster.leader.is_some() {
-        let (jobs, taskmanagers, verdict) =
-            tokio::join!(context.jobs(), context.taskmanagers(), health::ask(context, &cluster));
+        let (jobs, taskmanagers, health) = tokio::join!(context.jobs(), context.taskmanagers(), context.health());
+        // Deriving the verdict of an older leader reads every job, which is too slow for every page.
+        let verdict = health.ok().flatten().map(|health| health.verdict());
         (jobs.ok().map(|known| known.value), taskmanagers.ok(), verdict)
     } else {
         (

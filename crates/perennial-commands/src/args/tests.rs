@@ -174,7 +174,7 @@ fn every_command_has_an_example_that_parses() {
     let all = all_commands();
     for (path, command) in &all {
         let lines = examples(command);
-        assert!(!lines.is_empty() || path.starts_with("chaos"), "`{path}` has no example");
+        assert!(!lines.is_empty(), "`{path}` has no example");
         for line in lines {
             let line = line.strip_prefix("perennial ").unwrap();
             assert!(line.starts_with(path), "{path}: {line}");

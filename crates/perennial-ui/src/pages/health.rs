@@ -1,25 +1,14 @@
 //! The health verdict and its reasons, as `perennial status` has them.
 
 use maud::{Markup, html};
-use perennial_client::ClusterStatus;
 use perennial_client::query::{ClusterHealth, Reason, ReasonKind, Verdict};
 
-use super::cluster::Survey;
 use crate::context::{Context, Language};
 use crate::link;
 use crate::parts::{self, Tone};
 
 /// Reasons that are listed.
 const REASONS_MAX: usize = 20;
-
-/// The verdict of a cluster that has a leader; `None` if the leader does not answer in time.
-pub(crate) async fn ask(context: &Context<'_>, cluster: &ClusterStatus) -> Option<Verdict> {
-    let health = match context.health().await.ok()? {
-        Some(health) => health,
-        None => Survey::take(context.members, cluster.clone()).await.health(context).await,
-    };
-    Some(health.verdict())
-}
 
 /// The verdict in the header. It links to the overview, which has the reasons.
 pub(crate) fn chip(context: &Context<'_>, verdict: Option<Verdict>) -> Markup {
