@@ -16,7 +16,7 @@ use crate::backend::{Compose, relay, word};
 use crate::check::NOT_SHOWN;
 use crate::conclusion::{Conclusion, announce};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
-use crate::flags::{check_global, check_run};
+use crate::flags::check_run;
 use crate::job::Job;
 use crate::report::{self, Report};
 use crate::runner::{Runner, in_parallel};
@@ -26,7 +26,6 @@ use crate::{console, doctor, explore, fresh_seed};
 
 /// Carries out `perennial chaos`.
 pub fn run(mut command: ChaosCommand, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
-    check_global(&command, global, |name| std::env::var(name).ok()).map_err(usage)?;
     if let ChaosCommand::Run(options) = &mut command {
         find_project(options)?;
     }

@@ -1,37 +1,10 @@
 //! Refuses flags that would have no effect.
 
-use anyhow::{Result, bail, ensure};
-use perennial_commands::args::{ChaosCommand, ChaosRun, Global};
+use anyhow::{Result, ensure};
+use perennial_commands::args::ChaosRun;
 
 use crate::scenario::Scenario;
 use crate::sql::is_script;
-
-/// Every command has the global flags. Values from the environment are meant for other commands too, and pass.
-pub(crate) fn check_global(
-    command: &ChaosCommand,
-    global: &Global,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<()> {
-    let is_flag = |name, value: Option<String>| value.is_some() && value != variable(name);
-    ensure!(
-        !is_flag("PERENNIAL_ENDPOINTS", (!global.endpoints.is_empty()).then(|| global.endpoints.join(","))),
-        "`perennial chaos` does not use --endpoints; to test a running cluster, use `perennial chaos run --cluster`"
-    );
-    if matches!(command, ChaosCommand::Run(_) | ChaosCommand::Explore(_) | ChaosCommand::Replay { .. }) {
-        return Ok(());
-    }
-    let [config, directory] =
-        [&global.config, &global.config_dir].map(|path| Some(path.as_ref()?.display().to_string()));
-    let given = [
-        ("--config", is_flag("PERENNIAL_CONFIG", config)),
-        ("--configDir", is_flag("PERENNIAL_CONF_DIR", directory)),
-        ("-D", !global.options.is_empty()),
-    ];
-    match given.iter().find(|(_, is_given)| *is_given) {
-        Some((flag, _)) => bail!("this command runs no job, so it does not use {flag}"),
-        None => Ok(()),
-    }
-}
 
 /// `scenarios` is empty if they are generated later.
 pub(crate) fn check_run(options: &ChaosRun, scenarios: &[Scenario]) -> Result<()> {
@@ -60,7 +33,8 @@ pub(crate) fn check_run(options: &ChaosRun, scenarios: &[Scenario]) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use perennial_commands::args::{Cli, Command};
+    use anyhow::bail;
+    use perennial_commands::args::{ChaosCommand, Cli, Command};
 
     use super::*;
     use crate::scenario::find;
@@ -68,7 +42,6 @@ mod tests {
     fn check(line: &str) -> Result<()> {
         let cli = Cli::read(line.split(' ').map(Into::into).collect())?;
         let Command::Chaos { command } = cli.command else { bail!("not a chaos command") };
-        check_global(&command, &cli.global, |name| std::env::var(name).ok())?;
         let ChaosCommand::Run(options) = command else { return Ok(()) };
         check_run(&options, &find(options.scenarios.first().map_or("tour", String::as_str))?)
     }
@@ -76,10 +49,6 @@ mod tests {
     #[test]
     fn a_flag_without_effect_is_refused() {
         for (line, expected) in [
-            ("chaos run -m elsewhere:1", "--cluster"),
-            ("chaos list -D a=b", "-D"),
-            ("chaos check run --config other.yaml", "--config"),
-            ("chaos doctor --configDir other", "--configDir"),
             ("chaos run --job a.sql -c other", "--job-classname"),
             ("chaos run --job a.sql -- --out x", "no arguments"),
             ("chaos run --job a --check true --at-least-once", "no effect"),
@@ -95,12 +64,5 @@ mod tests {
         ] {
             check(line).unwrap();
         }
-    }
-
-    #[test]
-    fn the_environment_is_not_a_flag() {
-        let endpoints = vec!["a:1".to_owned(), "b:1".to_owned()];
-        let global = Global { endpoints, config: None, config_dir: None, options: Vec::new() };
-        check_global(&ChaosCommand::Doctor, &global, |_| Some("a:1,b:1".to_owned())).unwrap();
     }
 }

@@ -81,6 +81,7 @@ fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
 fn a_sql_job_passes_without_flags_and_leaves_its_sinks_alone() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let script = "
+        SET 'state.checkpoints.dir' = 'OUT/checkpoints';
         CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'filesystem', 'path' = 'numbers.csv', 'format' = 'csv');
         CREATE TABLE copied (n BIGINT) WITH ('connector' = 'filesystem', 'path' = 'OUT/copied', 'format' = 'json');
         CREATE TABLE sums (total BIGINT, k BIGINT) WITH ('connector' = 'filesystem', 'path' = 'OUT/sums', 'format' = 'debezium-json');

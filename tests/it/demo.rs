@@ -50,7 +50,7 @@ fn the_demonstration_ends_well_by_itself() -> Result<()> {
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
     for line in [
-        "killing jm-",
+        "killing the leader jm-",
         "first write accepted",
         "What the job noticed: nothing",
         "0 task restarts, 0 attempts changed, 0 executors restarted, 0 records lost, 0 duplicated",

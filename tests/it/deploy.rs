@@ -366,7 +366,7 @@ fn service_managers_and_health_checks_hear_how_it_is() -> Result<()> {
     let port = cluster.endpoint(0)?.to_string().replace("127.0.0.1:", "rest.port=");
     let elsewhere = ["health", "-D", "rest.address=192.0.2.1", "-D", &port];
     let healthy = cluster.run_cli(&elsewhere)?;
-    ensure!(healthy.starts_with("healthy: jm-1 serves"), "{healthy}");
+    ensure!(healthy.starts_with("healthy: jm-1 is ready"), "{healthy}");
     cluster.take_jobmanager(0)?.kill()?;
     let gone = cluster.cli(&elsewhere).output()?;
     ensure!(gone.status.code() == Some(3), "{gone:?}");

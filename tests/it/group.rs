@@ -135,7 +135,7 @@ fn a_member_cut_off_from_the_quorum_answers_only_stale_reads() -> Result<()> {
     assert!(status == 200 && body.contains("\"age-ms\":"), "{status}: {body}");
 
     let listed = cluster.run_cli(&["list", "--stale"])?;
-    assert!(listed.contains("stale: as jm-") && listed.contains(&job.job), "{listed}");
+    assert!(listed.contains("stale: read from jm-") && listed.contains(&job.job), "{listed}");
     let refused = cluster.cli(&["-Dclient.timeout=3s", "list"]).output()?;
     let stderr = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(3), "{stderr}");

@@ -302,7 +302,7 @@ fn a_snapshot_is_saved_inspected_and_restored_as_another_cluster() -> Result<()>
     let user = give_away(dir.parent().context("a directory of the member")?)?;
     let restored = cluster.run_cli(&restore)?;
     belongs_to(&dir, user)?;
-    assert!(restored.contains("new cluster") && restored.contains("artifacts are not restored"), "{restored}");
+    assert!(restored.contains("new cluster") && restored.contains("artifact files are not restored"), "{restored}");
     cluster.start_jobmanager(0)?;
     wait_for("the job to be listed by the new cluster", LIMIT, || {
         cluster.jobmanager(0)?.check_alive()?;

@@ -135,8 +135,10 @@ mod large_state {
         fs::write(&file, fields)?;
         cluster.run_cli(&["deploy", &file.to_string_lossy()])?;
         let overview = cluster.rest("/jobs/overview")?;
-        let newest =
-            overview["jobs"].as_array().and_then(|jobs| jobs.iter().max_by_key(|it| it["start-time"].as_u64()));
+        let newest = overview
+            .get("jobs")
+            .and_then(Value::as_array)
+            .and_then(|jobs| jobs.iter().max_by_key(|it| it["start-time"].as_u64()));
         Ok(newest.and_then(|job| job["jid"].as_str()).context("a job runs")?.to_owned())
     }
 

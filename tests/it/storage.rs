@@ -324,7 +324,7 @@ fn a_nearly_full_disk_refuses_new_work_and_takes_it_again() -> Result<()> {
         "{said}"
     );
     assert!(said.contains(" free, less than 64 mb (jobmanager.data-dir.min-free-space)"), "{said}");
-    assert!(said.contains("hint: free disk space there"), "{said}");
+    assert!(said.contains("hint: free disk space on that JobManager"), "{said}");
 
     assert_eq!(cluster.job_state(&job)?, "RUNNING");
     cluster.run_cli(&["cancel", &job.job])?;

@@ -120,9 +120,9 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
     match member.lag {
         Some(lag) if lag <= PROMOTION_LAG_MAX => Ok(()),
         lag => {
-            let lag = lag.map_or_else(|| "all".to_owned(), |lag| lag.to_string());
+            let lag = lag.map_or_else(|| "lacks all entries".to_owned(), |lag| format!("is {lag} log entries behind"));
             Err(GroupError::Refused(format!(
-                "{name} is {lag} log entries behind, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
+                "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
                  perennial member list shows less"
             )))
         }

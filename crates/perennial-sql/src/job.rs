@@ -6,7 +6,9 @@ use std::fs::File;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_planner::physical::{Operator, Source, Step};
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
-use perennial_types::config::options::{PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS, STATE_RECOVERY_PATH};
+use perennial_types::config::options::{
+    CHECKPOINTING_DIR, PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
+};
 use perennial_types::{PlanRequest, local_path};
 
 use crate::verify::ChaosTest;
@@ -20,9 +22,15 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
     let mut session = Session::new();
     let built = secrets::insert(&text, &values).and_then(|text| {
         let job = only_insert(&mut session, name, &text)?;
-        job.options.iter().for_each(|(key, value)| _ = env.set_option(key, value));
+        let test = ChaosTest::of(args);
+        for (key, value) in &job.options {
+            // A test leaves no checkpoints beside the real ones.
+            if test.is_none() || ![CHECKPOINTING_DIR.key, SAVEPOINT_DIR.key].contains(&key.as_str()) {
+                env.set_option(key, value);
+            }
+        }
         env.set_job_name(&job.name).set_option(PIPELINE_SQL_SCRIPT.key, &secrets::redact(&job.script));
-        match ChaosTest::of(args) {
+        match test {
             Some(test) => graph::build(env, &test.adapt(&job.plan), Some(&test)),
             None => graph::build(env, &job.plan, None),
         }

@@ -178,7 +178,7 @@ impl<'a> Runner<'a> {
 
 /// The engine's advice is for jobs written in Rust. Its error arrives as text, also from a cluster.
 fn with_restore_hint(failure: Failure) -> Failure {
-    if !["another uid", "their uids"].iter().any(|advice| failure.reason().contains(advice)) {
+    if !["another uid", "restore the uids", "their uids"].iter().any(|advice| failure.reason().contains(advice)) {
         return failure;
     }
     failure.hint(
@@ -240,7 +240,9 @@ mod tests {
     #[test]
     fn only_advice_about_uids_gets_the_restore_hint() {
         let shown = |reason: &'static str| with_restore_hint(anyhow::anyhow!(reason).into()).to_string();
-        assert!(shown("give the operator another uid").contains("hint: SQL sets uids itself"));
+        for advice in ["give the operator another uid", "restore the uids of the operators"] {
+            assert!(shown(advice).contains("hint: SQL sets uids itself"));
+        }
         assert_eq!(shown("no such file"), "error: no such file");
     }
 }

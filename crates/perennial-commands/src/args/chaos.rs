@@ -19,7 +19,7 @@ pub enum ChaosCommand {
     #[command(after_help = "Example:\n  perennial chaos explore --duration 10min --job revenue.sql")]
     Explore(Box<ChaosExplore>),
     /// List the built-in scenarios, or print one as a template
-    #[command(after_help = "Example:\n  perennial chaos list leader-paused >mine.yaml")]
+    #[command(after_help = "Example:\n  perennial chaos list leader-paused")]
     List {
         /// The scenario to print
         #[arg(value_name = "SCENARIO")]
