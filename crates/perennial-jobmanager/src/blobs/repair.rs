@@ -38,7 +38,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Time a change of the members waits for copies. What was copied counts at the next try.
 const BRING_MAX: Duration = Duration::from_secs(100);
 
-/// The longest wait for checkpoints between two removals, and how often the log is read meanwhile. A checkpoint that takes longer is
+/// The longest wait for checkpoints before a removal, and how often the log is read meanwhile. A checkpoint that takes longer is
 /// still uploading, and its replicas are counted among the voters of the time when it has finished.
 const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_secs(20);
 const IN_FLIGHT_POLL: Duration = Duration::from_millis(200);
@@ -60,8 +60,6 @@ struct Known {
     reader: Reader,
     lists: Lists,
     verifier: Verifier,
-    /// The reader's number of the newest checkpoint at the last attempt to remove a voter.
-    newest_at_removal: u64,
 }
 
 /// What members have.
@@ -192,35 +190,40 @@ impl Repair {
     /// Has every file at as many of these voters as have to have it when they are the voters. The error says what is in the way.
     pub(crate) async fn bring(&self, voters: &[JobManagerId]) -> Result<(), String> {
         let mut roster = (self.handle.roster)();
-        let is_removal = roster.voters().any(|voter| !voters.contains(&voter.id));
+        let leaving: Vec<Member> = roster.voters().filter(|voter| !voters.contains(&voter.id)).cloned().collect();
         roster.members.iter_mut().for_each(|member| member.voter = voters.contains(&member.id));
+        let mut first_answers = HashMap::new();
         let repair = async {
-            if is_removal {
-                _ = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints()).await;
+            if !leaving.is_empty() {
+                let waiting = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints());
+                (first_answers, _) = tokio::join!(self.handle.lists(&leaving), waiting);
             }
-            let repaired = self.repair(&roster, Begin::Now).await;
-            if is_removal {
-                let mut known = self.known.lock().await;
-                known.newest_at_removal = known.reader.look(&*self.log, &self.handle).await?.newest;
-            }
-            repaired
+            self.repair(&roster, Begin::Now).await
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
             return Err("checkpoint files are still being copied; try again".to_owned());
         };
-        repaired.map_err(|error| error.to_string())?.allows_change(&roster)
+        let repaired = repaired.map_err(|error| error.to_string())?;
+        // Only a member that was unreachable from the start is given up with its replicas.
+        let has_answered = |member: &&Member| first_answers.get(&member.id).is_some_and(Result::is_ok);
+        match leaving.iter().filter(has_answered).find(|member| repaired.silent.contains(&member.id)) {
+            Some(Member { name, .. }) => {
+                Err(format!("{name} stopped answering before its checkpoint files were verified; try again"))
+            }
+            None => repaired.allows_change(&roster),
+        }
     }
 
-    /// Waits for the checkpoints that were in flight at the last removal. Repair does not know their files yet, and a second removal
-    /// could take the last replica.
+    /// Waits for the checkpoints that are in flight now. Repair does not know their files yet, and after an earlier removal or a lost
+    /// disk, this removal could take the last replica.
     async fn wait_for_checkpoints(&self) -> Result<(), ReadError> {
+        let mut last_awaited = None;
         loop {
-            let mut known = self.known.lock().await;
-            let oldest = known.reader.look(&*self.log, &self.handle).await?.oldest;
-            if oldest.is_none_or(|oldest| oldest > known.newest_at_removal) {
+            let Wanted { oldest, newest, .. } = self.known.lock().await.reader.look(&*self.log, &self.handle).await?;
+            let last_awaited = *last_awaited.get_or_insert(newest);
+            if oldest.is_none_or(|oldest| oldest > last_awaited) {
                 return Ok(());
             }
-            drop(known);
             tokio::time::sleep(IN_FLIGHT_POLL).await;
         }
     }
