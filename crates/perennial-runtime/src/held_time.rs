@@ -9,9 +9,8 @@ const LOOK_PAUSE_MS: i64 = 20;
 
 /// Keeps watermarks from an operator whose queues have [unread](perennial_state::TimeQueue::has_unread) entries.
 ///
-/// To the operator and to those behind it, the watermarks are merely late. A savepoint waits for them, because a restored job gets a
-/// watermark only with its next records. A checkpoint overtakes them, unless the operator stores its watermark: its subtasks would
-/// disagree on what has fired, so that checkpoint is declined.
+/// To the operator and to those behind it, the watermarks are merely late. No snapshot may overtake them: a restored job would not get
+/// them again, and its subtasks would disagree on what has fired. So a savepoint waits for the queues, and a checkpoint is declined.
 pub(crate) struct HeldTime {
     clock: TaskClock,
     is_held: bool,
@@ -38,13 +37,13 @@ impl HeldTime {
     }
 
     /// Returns whether it keeps this event back.
-    pub(crate) fn keeps(&mut self, event: &mut ChainEvent<'_>, has_unread: bool, stores_watermark: bool) -> bool {
+    pub(crate) fn keeps(&mut self, event: &mut ChainEvent<'_>, has_unread: bool) -> bool {
         match event {
             _ if !self.is_held => {}
             ChainEvent::Snapshot(_) if self.watermark.is_none() => {}
             // A savepoint comes as a full checkpoint.
             ChainEvent::Snapshot(writer) if has_unread && writer.kind() == SnapshotKind::Checkpoint => {
-                writer.overtakes_watermark |= stores_watermark;
+                writer.overtakes_watermark = true;
             }
             ChainEvent::Snapshot(_) | ChainEvent::Watermark(i64::MAX) => {
                 (self.is_held, self.time) = (false, Some(self.clock.now_ms()));
@@ -76,7 +75,7 @@ mod tests {
     use crate::SnapshotWriter;
 
     /// The events that reach the operator. Its timers are known from the event `known` on.
-    fn passed(clock: &TaskClock, stores_watermark: bool, events: &str) -> String {
+    fn passed(clock: &TaskClock, events: &str) -> String {
         let (mut held, mut has_unread, mut passed) = (HeldTime::new(clock, true), true, Vec::new());
         for word in events.split(' ') {
             has_unread &= word != "known";
@@ -89,7 +88,7 @@ mod tests {
                 "idle" => ChainEvent::Idle,
                 _ => ChainEvent::Watermark(word.parse().unwrap_or(i64::MAX)),
             };
-            if !held.keeps(&mut event, has_unread, stores_watermark) {
+            if !held.keeps(&mut event, has_unread) {
                 passed.extend(std::iter::from_fn(|| held.release()).map(|earlier| match earlier {
                     ChainEvent::Watermark(time) => time.to_string(),
                     ChainEvent::Time(_) => "time".to_owned(),
@@ -112,19 +111,8 @@ mod tests {
             ("savepoint 5 savepoint 6", "savepoint time 5 savepoint 6"),
         ];
         for (events, expected) in table {
-            assert_eq!(passed(&TaskClock::new(), true, events), expected);
+            assert_eq!(passed(&TaskClock::new(), events), expected);
         }
-        assert_eq!(passed(&TaskClock::standing(0), true, "5 idle checkpoint"), "5 idle checkpoint");
-    }
-
-    #[test]
-    fn only_a_checkpoint_overtakes_the_watermark_of_an_operator_that_does_not_store_it() {
-        let table = [
-            ("5 checkpoint 6 checkpoint known checkpoint", "checkpoint checkpoint time 6 checkpoint"),
-            ("5 checkpoint savepoint", "checkpoint time 5 savepoint"),
-        ];
-        for (events, expected) in table {
-            assert_eq!(passed(&TaskClock::new(), false, events), expected);
-        }
+        assert_eq!(passed(&TaskClock::standing(0), "5 idle checkpoint"), "5 idle checkpoint");
     }
 }

@@ -24,7 +24,7 @@ pub struct SnapshotWriter {
     /// What tables are frozen for.
     freeze: Freeze,
     finished: bool,
-    /// An operator that stores its watermark [keeps one back](crate::held_time) that came before the barrier.
+    /// An operator [keeps a watermark back](crate::held_time) that came before the barrier.
     pub(crate) overtakes_watermark: bool,
     pub(crate) parts: BTreeMap<OperatorId, SnapshotPart>,
     pub(crate) durable: Vec<Durable>,

@@ -4,7 +4,6 @@ use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::Key;
 
 use crate::timeline::Timeline;
-use crate::windows::progress;
 use crate::{ChainEvent, StateContext, TaskError};
 
 /// The state timers lie under in a checkpoint.
@@ -58,10 +57,8 @@ impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
         let mut pending: KeyedStore<K, Times> = of.take_store(STATE)?;
-        // The checkpoints of such an operator wait for the queues, and those are built faster from memory.
-        if progress::is_saved(of) {
-            pending.finish_loading()?;
-        }
+        // Checkpoints would wait for the queues in any case, and those are built faster from memory.
+        pending.finish_loading()?;
         let event_time = TimeQueue::of(&pending, |(times, _), due| times.iter().copied().for_each(due))?;
         let processing_time = TimeQueue::of(&pending, |(_, times), due| times.iter().copied().for_each(due))?;
         Ok(Self { pending, event_time, processing_time })

@@ -200,7 +200,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         operator: &mut O,
         mut on_timer: impl OnTimer<O, K, S, U>,
     ) -> Result<(), TaskError> {
-        if self.held.keeps(event, self.scope.timers.has_unread()?, operator.checkpoints_watermark()) {
+        if self.held.keeps(event, self.scope.timers.has_unread()?) {
             return Ok(());
         }
         while let Some(mut earlier) = self.held.release() {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use perennial_state::{ByOwned, ClusterFiles, KeyedStore, Places, StateHome};
+use perennial_state::{ClusterFiles, KeyedStore, Places, StateHome};
 use perennial_types::{
     CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
@@ -17,7 +17,6 @@ use tempfile::TempDir;
 
 use super::PATIENCE;
 use crate::lineage::Lineage;
-use crate::timers::{TimeDomain, Timer, Timers};
 use crate::upload::{SnapshotOf, Taken, upload};
 use crate::{ChainEvent, OperatorState, Restored, SnapshotWriter, StateContext, Sweeping, TaskError};
 
@@ -69,7 +68,6 @@ struct Subtask {
     of: SnapshotOf,
     context: StateContext,
     table: KeyedStore<u64, String>,
-    timers: Timers<u64>,
     lineage: Arc<Lineage>,
 }
 
@@ -143,8 +141,8 @@ impl Job {
                 parallelism,
                 max_parallelism: max_parallelism(),
             };
-            let (table, timers) = (context.take_store("state").unwrap(), Timers::restore(&mut context).unwrap());
-            self.subtasks.push(Subtask { of, context, table, timers, lineage: Arc::default() });
+            let table = context.take_store("state").unwrap();
+            self.subtasks.push(Subtask { of, context, table, lineage: Arc::default() });
         }
     }
 
@@ -185,30 +183,19 @@ impl Job {
         }
     }
 
-    /// Registers or deletes a timer of each key of the only subtask, at the time of its number.
-    fn change_timers(&mut self, keys: Range<u64>, change: fn(&mut Timers<u64>, &u64, Timer) -> bool) {
-        let timers = &mut self.subtasks[0].timers;
-        for key in keys {
-            timers.begin(&[key], &ByOwned::new(|key: &u64| *key)).unwrap();
-            assert!(change(timers, &key, Timer::event_time(key as i64)), "key {key}");
-        }
-    }
-
     /// Takes a checkpoint, and returns the bytes that it had to wait for.
     fn checkpoint(&mut self, kind: SnapshotKind) -> u64 {
         self.checkpoint += 1;
         let (places, mut bytes) = (self.places(), 0);
         let directory = format!("{}/chk-{}", self.directory.path().display(), self.checkpoint);
         self.files.clear();
-        for Subtask { of, context, table, timers, lineage } in &mut self.subtasks {
+        for Subtask { of, context, table, lineage } in &mut self.subtasks {
             let (freeze, link) = lineage.link(kind);
             let mut writer = SnapshotWriter::frozen_for(CheckpointId(self.checkpoint), kind, freeze);
             ChainEvent::Snapshot(&mut writer).keyed(context, "state", table).unwrap();
             while table.is_swept() {
                 ChainEvent::Sweep(&mut Sweeping::new(Instant::now())).keyed(context, "state", table).unwrap();
             }
-            timers.control(context, &mut ChainEvent::Snapshot(&mut writer)).unwrap();
-            timers.control(context, &mut ChainEvent::Sweep(&mut Sweeping::new(Instant::now() + PATIENCE))).unwrap();
             let taken = Taken { of: *of, writer, link, align: Duration::ZERO, sync: Duration::ZERO };
             let mut snapshot = upload(&places, taken, &directory).unwrap();
             ChainEvent::Completed(CheckpointId(self.checkpoint)).keyed(context, "state", table).unwrap();
@@ -293,25 +280,6 @@ fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_down
     job.verify();
     job.restore(1, UNLIMITED);
     job.verify();
-}
-
-#[test]
-fn restored_timers_change_and_are_checkpointed_before_they_are_downloaded_and_each_fires_once() {
-    let mut job = Job::new(UNLIMITED);
-    job.change_timers(0..150_000, Timers::register);
-    job.checkpoint(SnapshotKind::Checkpoint);
-    job.compact();
-    job.store.hold_downloads(true);
-    for round in 0..2 {
-        job.restore(1, UNLIMITED);
-        job.change_timers(round * 10..round * 10 + 10, Timers::delete);
-        job.change_timers(150_000 + round..150_001 + round, Timers::register);
-        assert!(job.checkpoint(SnapshotKind::Checkpoint) < 100_000);
-        assert!(job.subtasks[0].timers.has_unread().unwrap());
-    }
-    job.store.hold_downloads(false);
-    let fired = std::iter::from_fn(|| job.subtasks[0].timers.pop(TimeDomain::EventTime, i64::MAX).unwrap());
-    assert!(fired.map(|(_, key)| key).eq(20..150_002));
 }
 
 #[test]

@@ -504,7 +504,7 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        if self.held.keeps(event, has_unread(&mut self.looks)?, true) {
+        if self.held.keeps(event, has_unread(&mut self.looks)?) {
             return Ok(());
         }
         while let Some(mut earlier) = self.held.release() {

@@ -6,7 +6,7 @@
 
 use perennial_types::Record;
 
-use crate::{Restored, SnapshotWriter, StateContext, TaskError};
+use crate::{SnapshotWriter, StateContext, TaskError};
 
 /// Keeps it in a snapshot.
 pub(crate) fn save(writer: &mut SnapshotWriter, of: &StateContext, progress: i64) {
@@ -21,11 +21,6 @@ pub(super) fn restore(of: &mut StateContext) -> Result<i64, TaskError> {
     let times = elements.iter().map(|element| i64::decode(&mut element.as_slice()));
     let times = times.collect::<Result<Vec<_>, _>>().map_err(|error| of.error(error))?;
     Ok(times.into_iter().min().unwrap_or(i64::MIN))
-}
-
-/// Whether the snapshot may have it. Ask before it is restored.
-pub(crate) fn is_saved(of: &StateContext) -> bool {
-    matches!(&of.restored, Restored::From(state) if !state.union_list.is_empty())
 }
 
 /// Like [`restore`], for a keyed operator. Its uid may have belonged to a function with named lists, whose elements are longer.
