@@ -144,7 +144,15 @@ impl Scene {
                 Ok(restarts)
             })
         };
-        let restarts = running_after(0)?;
+        // The damage may have restarted the job, which is RUNNING before it has an executor to kill.
+        let restarts = wait_for("the tasks to run", LIMIT, || {
+            let restarts = running_after(0)?;
+            let job = self.cluster.job(&self.job)?;
+            let vertices = job.get("vertices").and_then(|all| all.as_array()).context("a job has vertices")?;
+            ensure!(vertices.iter().all(|vertex| vertex.get("status").is_some_and(|status| status == "RUNNING")));
+            ensure!(self.cluster.restarts(&self.job)? == restarts, "it has restarted meanwhile");
+            Ok(restarts)
+        })?;
         // The TaskManager may have killed it for the damage.
         self.cluster.executors().into_iter().for_each(|pid| _ = send_signal(pid, Signal::KILL));
         running_after(restarts + 1).map(drop)
