@@ -160,9 +160,23 @@ impl BlobHandle {
                 Ok(None) => break,
                 // A disk may hang. Another member gets a replica too, and the first to finish counts.
                 Err(_) => {
-                    let Some(from) = holders.first().cloned() else { continue };
+                    let from = match holders.first() {
+                        Some(holder) => holder.clone(),
+                        None if writing.len() >= needed => continue,
+                        // Only the sender still has the bytes, and it tries again.
+                        None => {
+                            writing.iter().for_each(|id| self.slow_writers.mark(*id));
+                            break;
+                        }
+                    };
+                    if takers.is_empty() {
+                        // A member that has refused the file may be back by now.
+                        takers = roster.takers(file.digest);
+                        takers
+                            .retain(|it| !writing.contains(&it.id) && holders.iter().all(|holder| holder.id != it.id));
+                    }
                     let Some(to) = takers.pop_front() else { continue };
-                    writing.drain(..).for_each(|id| self.slow_writers.mark(id));
+                    writing.iter().for_each(|id| self.slow_writers.mark(*id));
                     writing.push(to.id);
                     let handle = self.clone();
                     puts.spawn(boxed(async move {

@@ -284,12 +284,11 @@ async fn members_that_did_not_answer_still_count_when_they_are_needed() {
     assert_eq!(group.holders(group.put(1, b"new").await.unwrap()).len(), 2);
 }
 
-#[tokio::test]
-async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
-    let group = Group::start(3, &[]).await;
+/// Blocks the disk of a member until the result is dropped.
+async fn hang_disk(group: &Group, number: usize) -> std::sync::mpsc::Sender<()> {
     let (release, released) = std::sync::mpsc::channel::<()>();
     let (hangs, is_hanging) = tokio::sync::oneshot::channel();
-    let disk = group.handles[1].store.disk().clone();
+    let disk = group.handles[number - 1].store.disk().clone();
     let hang = move || {
         hangs.send(()).unwrap();
         _ = released.recv();
@@ -297,7 +296,33 @@ async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
     };
     perennial_base::spawn(async move { disk.write(1 << 20, hang).await });
     is_hanging.await.unwrap();
+    release
+}
 
+#[tokio::test]
+async fn a_member_that_is_back_replaces_one_with_a_hanging_disk() {
+    let mut group = Group::start(3, &[]).await;
+    let _hanging = hang_disk(&group, 1).await;
+    group.stop(3);
+    drop(group.bind_again(3).await);
+    let (content, handle) = (&CONTENT[..200_000], group.handles[1].clone());
+    let file = blob(content);
+    let restart = async {
+        // The replicas have been chosen by then.
+        while group.holders(file).is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        group.restart(3).await;
+    };
+    let both = async { tokio::join!(handle.spread(file, Duration::ZERO, stream(content)), restart).0 };
+    tokio::time::timeout(Duration::from_secs(120), both).await.unwrap().unwrap();
+    assert_eq!(group.holders(file), [2, 3]);
+}
+
+#[tokio::test]
+async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
+    let group = Group::start(3, &[]).await;
+    let release = hang_disk(&group, 2).await;
     let first = group.put(2, &CONTENT[..200_000]).await.unwrap();
     assert_eq!(group.holders(first), [1, 3]);
     drop(release);
