@@ -259,6 +259,14 @@ impl BlobHandle {
     }
 }
 
+/// The next chunk of an upload. A sender that has given up before it was asked leaves its stream open, and keeps the file in memory until
+/// the call ends.
+async fn next_chunk(bytes: &mut ArtifactBytes, deadline: Duration) -> Result<Option<bytes::Bytes>, Unavailable> {
+    let chunk = tokio::time::timeout(replica_timeout(deadline), bytes.next()).await;
+    let chunk = chunk.unwrap_or_else(|elapsed| Some(Err(elapsed.into()))).transpose();
+    chunk.map_err(|error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") })
+}
+
 #[async_trait]
 impl BlobGateway for BlobHandle {
     async fn claim(&self, files: Vec<Blob>, keep: Duration, scope: PutScope) -> Result<Vec<bool>, Unavailable> {

@@ -15,10 +15,9 @@ use perennial_types::{FileDigest, JobManagerId};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{BlobHandle, MEMBER_DEADLINE, Roster};
+use super::{BlobHandle, MEMBER_DEADLINE, Roster, next_chunk};
 
 /// Chunks on their way to each member.
 const CHUNKS_AHEAD: usize = 4;
@@ -131,10 +130,8 @@ impl BlobHandle {
             return Err(too_few(holders.len() + ready.len(), needed, &refused));
         }
         while !ready.is_empty()
-            && let Some(chunk) = bytes.next().await
+            && let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await?
         {
-            let ended = |error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") };
-            let chunk = chunk.map_err(ended)?;
             for (taker, feed) in std::mem::take(&mut ready) {
                 match timeout(replica_timeout(CHUNK_DEADLINE), feed.send(Ok(chunk.clone()))).await {
                     Ok(Ok(())) => ready.push((taker, feed)),
@@ -191,6 +188,9 @@ impl BlobHandle {
             && let Some(from) = holders.first().cloned()
             && let Some(to) = takers.pop_front()
         {
+            if holders.iter().any(|holder| holder.id == to.id) {
+                continue;
+            }
             match self.copy(file, keep, &from, &to).await {
                 Ok(()) => holders.push(to),
                 Err(reason) => refused.push(reason),
@@ -206,6 +206,7 @@ impl BlobHandle {
 /// Notes what became of the file at a member.
 fn note(member: Member, put: Result<(), PutBlobError>, holders: &mut Vec<Member>, refused: &mut Vec<String>) {
     match put {
+        Ok(()) if holders.iter().any(|holder| holder.id == member.id) => {}
         Ok(()) => holders.push(member),
         Err(error @ PutBlobError::NoRoom { .. }) => refused.push(error.to_string()),
         Err(PutBlobError::Unavailable(Unavailable::Unreachable { .. })) => {

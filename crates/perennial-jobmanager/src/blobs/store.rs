@@ -22,7 +22,6 @@ use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, sync_directory};
 use tokio::time::Instant;
-use tokio_stream::StreamExt;
 use tracing::warn;
 
 use self::integrity::{CHECKSUMS, Checked, QUARANTINE, VERIFY_FIRST_BYTES_MAX};
@@ -30,11 +29,15 @@ pub(super) use self::integrity::{Condition, Replica};
 use super::checksums::{Hashed, Hasher};
 use super::disk::{Disk, Space};
 use super::files::{Draft, Files};
+use super::next_chunk;
 use super::wanted::Wanted;
 
 /// A file that is claimed for a time has the end of this time as that of its last change, so the next process knows of the claim. That process
 /// believes no more than this of it: the clock may have been set back.
 const KEEP_FOUND_MAX: Duration = Duration::from_secs(3600);
+
+/// Longest wait for a chunk. The member that forwards it may first wait for a slow third one.
+const SENDER_DEADLINE: Duration = Duration::from_secs(60);
 
 /// What is left free on the disk when nobody has said it: a twentieth of it, and no more than this.
 const MIN_FREE_MAX: u64 = 1 << 30;
@@ -214,10 +217,7 @@ impl BlobStore {
         };
         self.check_room(file.bytes)?;
         let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);
-        while let Some(chunk) = bytes.next().await {
-            let ended =
-                |error: io::Error| Unavailable::Unreachable { reason: format!("the upload was interrupted: {error}") };
-            let chunk = chunk.map_err(ended)?;
+        while let Some(chunk) = next_chunk(&mut bytes, SENDER_DEADLINE).await? {
             length += chunk.len() as u64;
             if length > file.bytes {
                 let reason = format!("the upload has more than the {} bytes that were announced", file.bytes);

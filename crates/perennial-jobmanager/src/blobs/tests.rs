@@ -329,3 +329,13 @@ async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
     let second = group.put(2, &CONTENT[..300_000]).await.unwrap();
     assert_eq!(group.holders(second), [1, 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_whose_sender_stays_silent_ends() {
+    let group = Group::start(1, &[]).await;
+    for scope in [PutScope::Replicated, PutScope::LocalOnly] {
+        let put = group.handles[0].put(blob(b"never sent"), Duration::ZERO, scope, Box::pin(tokio_stream::pending()));
+        let error = tokio::time::timeout(Duration::from_secs(3600), put).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("the upload was interrupted"), "{error}");
+    }
+}

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use perennial_base::{DiskGate, Sha256};
 
 use super::super::scrub;
+use tokio_stream::StreamExt;
+
 use super::*;
 
 fn blob(content: &[u8]) -> Blob {
