@@ -1,6 +1,7 @@
 //! Gives executors ranges of the cluster's files, so that a task begins before all its runs are on this machine. Uploads the runs
 //! that they make in the background, so that no checkpoint waits for those.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::ops::Range;
 use std::os::unix::ffi::OsStringExt;
@@ -11,8 +12,7 @@ use std::{fs, io};
 
 use perennial_base::{boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
-use perennial_rpc::blob::GetBlobError;
-use perennial_rpc::blob_bytes;
+use perennial_rpc::blob::{BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,6 +20,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
@@ -120,23 +121,48 @@ async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Re
     Ok(blob.digest.as_bytes().to_vec())
 }
 
+/// Looks for a JobManager that has the file before it lets one forward the read: the links between them may be what has failed.
 async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {
     let mut reasons = Vec::new();
     let mut is_missing = false;
-    for keeper in courier.silent_last(keepers) {
+    let mut attempts = VecDeque::from_iter(courier.silent_last(keepers).into_iter().map(|keeper| (keeper, false)));
+    while let Some((keeper, may_forward)) = attempts.pop_front() {
         let read = async {
             let client = courier.peers.client(keeper).map_err(io::Error::other)?;
-            let read = timeout(DEADLINE, blob_bytes::read(&client, digest, Some(range.clone()))).await;
+            let read = timeout(DEADLINE, read_range(&client, digest, range.clone(), may_forward)).await;
             read.inspect_err(|_| courier.peers.mark_silent(keeper))?
         };
-        match read.await {
+        let error = match read.await {
             Ok(bytes) => return Ok(bytes),
-            Err(error) => {
-                reasons.push(format!("{keeper}: {error}"));
-                is_missing |= matches!(error.downcast(), Ok(GetBlobError::NotFound { .. }));
-            }
+            Err(error) => error,
+        };
+        let reason = format!("{keeper}: {error}");
+        let is_not_found = matches!(error.downcast(), Ok(GetBlobError::NotFound { .. }));
+        if is_not_found && !may_forward {
+            attempts.push_back((keeper, true));
+        } else {
+            reasons.push(reason);
+            is_missing |= is_not_found;
         }
     }
     reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
     Err(format!("cannot download it from any JobManager: {}", reasons.join("; ")))
+}
+
+async fn read_range(
+    from: &BlobClient,
+    digest: FileDigest,
+    range: Range<u64>,
+    may_forward: bool,
+) -> io::Result<Vec<u8>> {
+    let wanted = range.end.saturating_sub(range.start);
+    let content = if may_forward { from.get(digest, Some(range)) } else { from.get_from_here(digest, Some(range)) };
+    let (mut chunks, mut bytes) = (content.await.map_err(io::Error::other)?.bytes, Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend_from_slice(&chunk?);
+    }
+    if bytes.len() as u64 != wanted {
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("file {digest} is incomplete")));
+    }
+    Ok(bytes)
 }

@@ -30,6 +30,8 @@ struct Kept {
     puts: usize,
     claims: usize,
     gets: usize,
+    /// Reads that a real member would have forwarded to another one.
+    forwarded: usize,
     is_full: bool,
     is_slow: bool,
     /// A member dies during the next transfer.
@@ -85,6 +87,12 @@ impl BlobGateway for Store {
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        let read = self.get_from_here(digest, range).await;
+        lock(&self.0).forwarded += usize::from(read.is_err());
+        read
+    }
+
+    async fn get_from_here(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
         let mut kept = lock(&self.0);
         kept.gets += 1;
         let bytes = kept.files.get(&digest).cloned().ok_or(GetBlobError::NotFound { digest })?;
@@ -283,12 +291,14 @@ async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
 
     let socket = there.path().join("relay");
     // The first JobManager has lost its files.
-    let (_keepers, keepers) = tokio::sync::watch::channel(vec![Store::default().serve().await, jobmanagers[0].clone()]);
+    let empty = Store::default();
+    let (_keepers, keepers) = tokio::sync::watch::channel(vec![empty.serve().await, jobmanagers[0].clone()]);
     perennial_base::spawn(Relay::bind(socket.clone()).unwrap().serve(other, keepers, CancellationToken::new()));
     let ask = move |digest| perennial_rpc::executor::relay::ask(&socket, digest, 3..11, Duration::from_secs(20));
     let answers = spawn_blocking(move || [digest_of_bytes(&content(2)), digest_of_bytes(b"")].map(ask));
     let [given, refused] = answers.await.unwrap();
     assert_eq!(given.unwrap(), content(2)[3..11]);
+    assert_eq!(lock(&empty.0).forwarded, 1, "only the read of the file that nobody has is forwarded");
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("is not in the cluster's store") && refused.ends_with(MISSING_STATE_HINT), "{refused}");
 }
