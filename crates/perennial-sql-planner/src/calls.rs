@@ -2,7 +2,7 @@
 
 use perennial_sql_expr::{DataType, Value};
 
-/// An aggregate function. All but `Lag` skip rows in which an argument is null.
+/// An aggregate function. All but `Lag` and the ranks skip rows in which an argument is null.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AggregateFunction {
     /// `COUNT` of any number of arguments; none for `COUNT(*)`.
@@ -33,6 +33,10 @@ pub enum AggregateFunction {
     StddevSamp,
     /// `LAG` with its offset and default, only with `OVER`.
     Lag(u64, Value),
+    /// `RANK`, only with `OVER`. Its arguments are the columns of `ORDER BY`.
+    Rank,
+    /// `DENSE_RANK`, likewise.
+    DenseRank,
 }
 
 /// An aggregate over columns of the input.
@@ -81,8 +85,10 @@ pub struct Window {
 pub enum Frame {
     /// The current row and this many before it.
     Rows(Option<u64>),
-    /// Rows from this many milliseconds earlier, up to all rows of the current time.
+    /// Rows from this many milliseconds earlier, up to all rows that tie with the current one.
     Range(Option<i64>),
+    /// All rows of the partition.
+    Whole,
 }
 
 /// Which rows a join keeps. `Semi` and `Anti` give only the left columns.

@@ -48,17 +48,20 @@ pub(crate) enum Node {
         keys: Vec<usize>,
         calls: Vec<AggregateCall>,
     },
-    /// Appends `ROW_NUMBER()`.
+    /// Appends `ROW_NUMBER()` or another ranking function.
     RowNumber {
+        function: Ranking,
         partition: Vec<usize>,
         order: Vec<SortField>,
     },
     /// Appends the results.
     Over {
         partition: Vec<usize>,
-        time: usize,
+        order: Vec<SortField>,
         frame: Frame,
         calls: Vec<AggregateCall>,
+        /// The calls disagree on the position of nulls, so the order must be a time attribute, which has none.
+        mixes_null_orders: bool,
     },
     /// `ORDER BY`, `LIMIT`, or both.
     Sort {
@@ -72,6 +75,28 @@ pub(crate) enum Node {
         condition: Expr,
         as_of: Option<usize>,
     },
+}
+
+/// A function that gives a row's position in its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ranking {
+    RowNumber,
+    Rank,
+    DenseRank,
+}
+
+impl Ranking {
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
+        [Self::RowNumber, Self::Rank, Self::DenseRank].into_iter().find(|function| function.name() == name)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::RowNumber => "ROW_NUMBER",
+            Self::Rank => "RANK",
+            Self::DenseRank => "DENSE_RANK",
+        }
+    }
 }
 
 /// A query and where its rows go.

@@ -122,6 +122,8 @@ pub enum Operator {
     WindowAggregate(WindowAggregate),
     /// Appends the results.
     Over(Over),
+    /// Appends the results, and updates them when their partition changes.
+    UpdatingOver(UpdatingOver),
     /// The first or last row of each key, by time. Takes only inserts.
     Deduplicate(Deduplicate),
     /// The rows with some ranks.
@@ -245,6 +247,21 @@ pub struct Over {
     pub frame: Frame,
     /// What to append.
     pub calls: Vec<AggregateCall>,
+}
+
+/// Aggregates and ranks in any order. Takes all changes. Among equal rows, the earlier one comes first.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UpdatingOver {
+    /// `PARTITION BY`.
+    pub partition: Vec<usize>,
+    /// `ORDER BY`. One timestamp if the frame is a `RANGE` of more than 0 ms.
+    pub order: Vec<SortField>,
+    /// Which rows count.
+    pub frame: Frame,
+    /// What to append.
+    pub calls: Vec<AggregateCall>,
+    /// If it is set, the only call is a rank, and rows with a greater one are left out.
+    pub last_rank: Option<u64>,
 }
 
 /// Keeping the first row gives only inserts.

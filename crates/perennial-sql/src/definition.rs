@@ -16,7 +16,7 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_types::layout::Definition;
 
 use crate::operators::lineage::{Lineage, shorten};
-use crate::operators::{join, over, window};
+use crate::operators::{join, over, sorted, window};
 
 /// The options that say which data a table stands for. Addresses and credentials may change.
 const IDENTITY: [&str; 8] =
@@ -310,6 +310,13 @@ fn operation(step: &Step, inputs: &[&Meaning], input: &mut Meaning) -> Operation
             let calls = input.calls(&spec.calls);
             let names = input.names().into_iter().chain(calls.iter().map(|call| format!("{call} {text}"))).collect();
             Operation { text, calls: Some(calls), names }
+        }
+        Operator::UpdatingOver(spec) => {
+            let (keys, order) = (input.keys(&spec.partition), input.order(&spec.order));
+            let text = format!("UPDATING OVER {keys} BY {order} {}", sorted::over::describe_extent(spec));
+            let results = input.calls(&spec.calls).into_iter().map(|call| format!("{call} {text}"));
+            let names = input.names().into_iter().chain(results).collect();
+            Operation { text, calls: None, names }
         }
         Operator::Deduplicate(spec) => {
             let which = if spec.keep_last { "LAST" } else { "FIRST" };

@@ -121,6 +121,7 @@ pub(crate) fn operator(
         (Operator::Aggregate(spec), [rows]) => aggregate::build(rows, spec, context),
         (Operator::WindowAggregate(spec), [rows]) => window::aggregate(rows, spec, context),
         (Operator::Over(spec), [rows]) => over::build(rows, spec, context),
+        (Operator::UpdatingOver(spec), [rows]) => crate::operators::sorted::over::build(rows, spec, context),
         (Operator::Deduplicate(spec), [rows]) => deduplicate::build(rows, spec, context),
         (Operator::TopN(spec), [rows]) => top_n::build(rows, spec, context),
         (Operator::TemporalSort(order), [rows]) => temporal_sort::build(rows, order, context),

@@ -5,9 +5,11 @@ use sqlparser::ast;
 
 use super::aggregate::{self, AGGREGATES};
 use super::block::{Block, Clause, Deferred};
+use super::over::WindowFunction;
 use super::syntax::Call;
 use super::{Binder, Result, build, literal, window};
 use crate::SqlError;
+use crate::logical::Ranking;
 use crate::parse::query::types::{self, Length};
 
 impl Block<'_> {
@@ -18,14 +20,16 @@ impl Block<'_> {
         if let Some(alternative) = alternative(name) {
             return Err(binder.unsupported(format!("the function {name}")).hint(alternative));
         }
+        let ranking = Ranking::by_name(name);
+        if let (Some(ranking), Some(window)) = (ranking, call.over) {
+            return self.over(WindowFunction::Ranking(ranking), &call, window);
+        }
         match (aggregate::by_name(name), call.over) {
-            (_, None) if matches!(name, "ROW_NUMBER" | "LAG") => {
+            (_, None) if ranking.is_some() || name == "LAG" => {
                 Err(binder.error(format!("{name} needs OVER")).hint("add OVER (PARTITION BY … ORDER BY …)"))
             }
-            (function, Some(window)) if function.is_some() || name == "ROW_NUMBER" => {
-                self.over(function, &call, window)
-            }
-            (Some(function), _) => {
+            (Some(function), Some(window)) => self.over(WindowFunction::Aggregate(function), &call, window),
+            (Some(function), None) => {
                 self.check_follows_grouping(name)?;
                 let aggregate = self.within(Clause::AggregateArgument, |block| block.aggregate(function, &call))?;
                 let ty = aggregate.ty.clone();
@@ -116,8 +120,8 @@ fn unknown(binder: Binder, name: &str) -> SqlError {
 /// What to write instead of an aggregate of Flink's that is not implemented.
 fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
-        "RANK" | "DENSE_RANK" | "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "use ROW_NUMBER",
-        "LEAD" => "use LAG on the later row",
+        "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute it from RANK and COUNT(*) OVER (…)",
+        "LEAD" => "use LAG with the opposite order",
         "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
         "ARRAY_AGG" | "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => "use COLLECT or LISTAGG",
         "PERCENTILE" => "count the rows in ranges with COUNT(*) FILTER (WHERE …)",

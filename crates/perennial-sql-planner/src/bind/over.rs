@@ -1,6 +1,6 @@
 //! Functions with `OVER`.
 
-use perennial_sql_expr::{DataType, Expr, Field};
+use perennial_sql_expr::{DataType, Expr, Field, SortField};
 use sqlparser::ast::{self, WindowFrameBound, WindowFrameUnits};
 
 use super::aggregate::{self, Aggregate};
@@ -10,19 +10,39 @@ use super::stage::Stage;
 use super::syntax::Call;
 use super::{Binder, Result, build};
 use crate::calls::{AggregateFunction, Frame};
-use crate::logical::Node;
+use crate::logical::{Node, Ranking};
 
 #[derive(PartialEq)]
 pub(super) enum Over {
-    RowNumber { partition: Vec<Expr>, order: Vec<OrderItem> },
+    Ranking { function: Ranking, partition: Vec<Expr>, order: Vec<OrderItem> },
     Aggregate(OverWindow, Box<Aggregate>),
 }
 
 #[derive(PartialEq)]
 pub(super) struct OverWindow {
     partition: Vec<Expr>,
-    time: Expr,
+    order: Vec<OrderItem>,
     frame: Frame,
+}
+
+impl OverWindow {
+    /// The column of an order that may be a time attribute.
+    fn time(&self) -> Option<&Expr> {
+        let [item] = self.order.as_slice() else { return None };
+        (!item.descending && item.expr.ty.is_timestamp()).then_some(&item.expr)
+    }
+
+    /// Whether one operation computes both. The position of nulls does not matter to a time attribute.
+    fn is_shared_with(&self, other: &Self) -> bool {
+        (&self.partition, self.frame) == (&other.partition, other.frame)
+            && (self.order == other.order || self.time().is_some() && self.time() == other.time())
+    }
+}
+
+/// A function that can have `OVER`.
+pub(super) enum WindowFunction {
+    Ranking(Ranking),
+    Aggregate(AggregateFunction),
 }
 
 /// A window with the parts that it inherits from named ones.
@@ -81,16 +101,18 @@ impl<'a> Specification<'a> {
         self.frame = self.frame.or(window_frame.as_ref());
         Ok(window_name.as_ref())
     }
+
+    fn require_order(&self, binder: Binder, function: &str) -> Result<()> {
+        if self.order.is_empty() {
+            let error = binder.error(format!("{function} needs ORDER BY"));
+            return Err(error.hint("for the order of arrival, write ORDER BY PROCTIME()"));
+        }
+        Ok(())
+    }
 }
 
 impl Block<'_> {
-    /// Without a `function`, it is `ROW_NUMBER`.
-    pub(super) fn over(
-        &mut self,
-        function: Option<AggregateFunction>,
-        call: &Call,
-        window: &ast::WindowType,
-    ) -> Result<Expr> {
+    pub(super) fn over(&mut self, function: WindowFunction, call: &Call, window: &ast::WindowType) -> Result<Expr> {
         if self.clause != Clause::Select {
             let error = self.binder.error(format!("a function with OVER is not allowed in {}", self.clause.name()));
             return Err(error.hint("compute it in a subquery, or filter by it with QUALIFY"));
@@ -100,52 +122,51 @@ impl Block<'_> {
         let is_named = !matches!(window, ast::WindowType::WindowSpec(ast::WindowSpec { window_name: None, .. }));
         let hidden = if is_named { std::mem::take(&mut self.outputs) } else { Vec::new() };
         let result = self.within(Clause::OverArgument, |block| match function {
-            Some(function) => block.over_aggregate(function, call, &specification),
-            None => block.row_number(call, &specification),
+            WindowFunction::Aggregate(function) => block.over_aggregate(function, call, &specification),
+            WindowFunction::Ranking(function) => block.ranking(function, call, &specification),
         });
         self.outputs.extend(hidden);
         result
     }
 
-    fn row_number(&mut self, call: &Call, window: &Specification) -> Result<Expr> {
+    fn ranking(&mut self, function: Ranking, call: &Call, window: &Specification) -> Result<Expr> {
         let binder = self.binder;
+        let name = function.name();
         binder.refuse(&[
-            (!call.arguments.is_empty(), "an argument of ROW_NUMBER"),
-            (call.filter.is_some() || call.null_treatment.is_some(), "ROW_NUMBER with FILTER or IGNORE NULLS"),
-            (window.frame.is_some(), "ROW_NUMBER with ROWS or RANGE"),
+            (!call.arguments.is_empty(), &format!("an argument of {name}")),
+            (call.filter.is_some() || call.null_treatment.is_some(), &format!("{name} with FILTER or IGNORE NULLS")),
+            (window.frame.is_some(), &format!("{name} with ROWS or RANGE")),
         ])?;
-        if window.order.is_empty() {
-            return Err(binder
-                .error("ROW_NUMBER needs ORDER BY")
-                .hint("for the order of arrival, write ORDER BY PROCTIME()"));
-        }
+        window.require_order(binder, name)?;
         let partition = self.exprs(window.partition)?;
-        let order =
-            window.order.iter().map(|item| binder.order_item(item, self.expr(&item.expr)?)).collect::<Result<_>>()?;
-        self.defer(Deferred::Over(Over::RowNumber { partition, order }), DataType::BigInt, binder.span)
+        let order = self.window_order(window)?;
+        self.defer(Deferred::Over(Over::Ranking { function, partition, order }), DataType::BigInt, binder.span)
+    }
+
+    fn window_order(&mut self, window: &Specification) -> Result<Vec<OrderItem>> {
+        let binder = self.binder;
+        window.order.iter().map(|item| binder.order_item(item, self.expr(&item.expr)?)).collect()
     }
 
     fn over_aggregate(&mut self, function: AggregateFunction, call: &Call, window: &Specification) -> Result<Expr> {
         let aggregate = self.aggregate(function, call)?;
         let partition = self.exprs(window.partition)?;
-        let unordered = |binder: Binder| {
-            let error = binder.error(format!("{} with OVER needs ORDER BY one time attribute, ascending", call.name));
-            error.hint("order by a column with a WATERMARK, or by PROCTIME()")
-        };
-        let [item] = window.order else { return Err(unordered(self.binder)) };
-        let binder = self.binder.at_expr(&item.expr);
-        let order = binder.order_item(item, self.expr(&item.expr)?)?;
-        if order.descending || !order.expr.ty.is_timestamp() {
-            return Err(unordered(binder));
-        }
+        let order = self.window_order(window)?;
+        let binder = window.order.first().map_or(self.binder, |item| self.binder.at_expr(&item.expr));
         let frame = match (&aggregate.function, window.frame) {
             // By the standard, LAG counts the rows of the partition, whatever the frame.
-            (AggregateFunction::Lag(..), _) => Frame::Rows(None),
+            (AggregateFunction::Lag(..), _) => window.require_order(binder, "LAG").map(|()| Frame::Rows(None))?,
+            (_, None) if order.is_empty() => Frame::Whole,
             (_, None) => Frame::Range(None),
             (_, Some(frame)) => binder.frame(frame)?,
         };
+        if matches!(frame, Frame::Range(Some(1..)))
+            && !matches!(order.as_slice(), [item] if item.expr.ty.is_timestamp())
+        {
+            return Err(binder.error("RANGE with an interval needs ORDER BY one timestamp").hint("use ROWS"));
+        }
         let ty = aggregate.ty.clone();
-        let over = Over::Aggregate(OverWindow { partition, time: order.expr, frame }, Box::new(aggregate));
+        let over = Over::Aggregate(OverWindow { partition, order, frame }, Box::new(aggregate));
         self.defer(Deferred::Over(over), ty, binder.span)
     }
 }
@@ -155,8 +176,11 @@ impl Binder<'_> {
         let ast::WindowFrame { units, start_bound, end_bound } = frame;
         let future = || {
             self.unsupported("a frame that does not end at the current row")
-                .hint("write BETWEEN … PRECEDING AND CURRENT ROW")
+                .hint("write BETWEEN … PRECEDING AND CURRENT ROW, or make both ends UNBOUNDED")
         };
+        if let (WindowFrameBound::Preceding(None), Some(WindowFrameBound::Following(None))) = (start_bound, end_bound) {
+            return Ok(Frame::Whole);
+        }
         if !matches!(end_bound, None | Some(WindowFrameBound::CurrentRow)) {
             return Err(future());
         }
@@ -179,7 +203,7 @@ impl Binder<'_> {
 }
 
 impl Stage<'_> {
-    /// Computes all functions with `OVER`. `ROW_NUMBER` comes last, since it turns the stream into an updating one.
+    /// Computes all functions with `OVER`. Rankings come last, since a filter on the last one makes it a top-N.
     pub(super) fn window_functions(&mut self) -> Result<()> {
         let block = self.block;
         for placeholder in &block.placeholders {
@@ -190,12 +214,11 @@ impl Stage<'_> {
             }
         }
         for Placeholder { expr, value, span } in &block.placeholders {
-            if let Deferred::Over(Over::RowNumber { partition, order }) = value {
+            if let Deferred::Over(Over::Ranking { function, partition, order }) = value {
                 let partition = self.columns(partition)?;
-                let columns = self.columns(order.iter().map(|item| &item.expr))?;
-                let order = order.iter().zip(columns).map(|(item, column)| item.field(column)).collect();
-                let added = vec![Field::new("ROW_NUMBER()", DataType::BigInt)];
-                self.append(block.binder.at(*span), Node::RowNumber { partition, order }, added, vec![expr.clone()])?;
+                let node = Node::RowNumber { function: *function, partition, order: self.sort_fields(order)? };
+                let added = vec![Field::new(format!("{}()", function.name()), DataType::BigInt)];
+                self.append(block.binder.at(*span), node, added, vec![expr.clone()])?;
             }
         }
         Ok(())
@@ -205,20 +228,27 @@ impl Stage<'_> {
     fn over_aggregates(&mut self, binder: Binder, window: &OverWindow) -> Result<()> {
         let mut aggregates = Vec::new();
         let mut results = Vec::new();
+        let mut mixes_null_orders = false;
         for placeholder in &self.block.placeholders {
             if let Deferred::Over(Over::Aggregate(own, aggregate)) = &placeholder.value
-                && own == window
+                && own.is_shared_with(window)
             {
+                mixes_null_orders |= own != window;
                 aggregates.push(aggregate.map(|argument| self.lower(argument))?);
                 results.push(placeholder.expr.clone());
             }
         }
         let partition = self.columns(&window.partition)?;
-        let time = self.lower(&window.time)?;
-        let time = binder.materialize_one(&mut self.relation, time)?;
+        let order = self.sort_fields(&window.order)?;
         let calls = binder.aggregate_calls(&mut self.relation, aggregates)?;
         let added = aggregate::results(&calls);
-        self.append(binder, Node::Over { partition, time, frame: window.frame, calls }, added, results)
+        let node = Node::Over { partition, order, frame: window.frame, calls, mixes_null_orders };
+        self.append(binder, node, added, results)
+    }
+
+    fn sort_fields(&mut self, order: &[OrderItem]) -> Result<Vec<SortField>> {
+        let columns = self.columns(order.iter().map(|item| &item.expr))?;
+        Ok(order.iter().zip(columns).map(|(item, column)| item.field(column)).collect())
     }
 
     fn append(&mut self, binder: Binder, node: Node, added: Vec<Field>, placeholders: Vec<Expr>) -> Result<()> {

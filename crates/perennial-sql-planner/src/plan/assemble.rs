@@ -77,6 +77,7 @@ fn kind(operator: &Operator) -> &'static str {
         Operator::Aggregate(_) => "aggregate",
         Operator::WindowAggregate(_) => "window-aggregate",
         Operator::Over(_) => "over",
+        Operator::UpdatingOver(_) => "updating-over",
         Operator::Deduplicate(_) => "deduplicate",
         Operator::TopN(TopN { window: None, .. }) => "top-n",
         Operator::TopN(_) => "window-top-n",

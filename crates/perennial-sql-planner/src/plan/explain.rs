@@ -94,6 +94,10 @@ impl Plan {
             Operator::Over(over) => {
                 vec![("order", clock(over.time, input)), ("frame", frame(over.frame)), computes(&over.calls)]
             }
+            Operator::UpdatingOver(over) => {
+                let extent = over.last_rank.map(|last| ("ranks", format!("1 to {last}")));
+                vec![order(&over.order, input), extent.unwrap_or(("frame", frame(over.frame))), computes(&over.calls)]
+            }
             Operator::Deduplicate(rows) => {
                 vec![(if rows.keep_last { "last by" } else { "first by" }, clock(rows.time, input))]
             }
@@ -123,6 +127,7 @@ fn title(operator: &Operator) -> &'static str {
         Operator::Aggregate(_) => "GroupAggregate",
         Operator::WindowAggregate(_) => "WindowAggregate",
         Operator::Over(_) => "OverAggregate",
+        Operator::UpdatingOver(_) => "UpdatingOver",
         Operator::Deduplicate(_) => "Deduplicate",
         Operator::TopN(TopN { window: None, .. }) => "TopN",
         Operator::TopN(_) => "WindowTopN",
@@ -211,6 +216,7 @@ fn frame(frame: Frame) -> String {
         Frame::Range(None) => "RANGE UNBOUNDED PRECEDING".to_owned(),
         Frame::Rows(Some(rows)) => format!("ROWS {rows} PRECEDING"),
         Frame::Range(Some(millis)) => format!("RANGE {} PRECEDING", duration(millis)),
+        Frame::Whole => "the whole partition".to_owned(),
     }
 }
 

@@ -104,6 +104,7 @@ fn drop_unused_results(tree: &mut Tree, forwarded: usize, required: &Columns) ->
         Operator::Aggregate(aggregate) => retain(&mut aggregate.calls, aggregate.keys.len(), required),
         Operator::WindowAggregate(window) => retain(&mut window.aggregate.calls, window.aggregate.keys.len(), required),
         Operator::Over(over) => retain(&mut over.calls, forwarded, required),
+        Operator::UpdatingOver(over) if over.last_rank.is_none() => retain(&mut over.calls, forwarded, required),
         Operator::TopN(top) => {
             top.with_rank &= required.contains(&forwarded);
             forwarded..width
@@ -152,6 +153,10 @@ impl<'a> References<'a> {
             Operator::Over(over) => {
                 found.add_aggregate(&mut over.partition, &mut over.calls);
                 found.left.extend(time_column(&mut over.time));
+            }
+            Operator::UpdatingOver(over) => {
+                found.add_aggregate(&mut over.partition, &mut over.calls);
+                found.left.extend(over.order.iter_mut().map(|field| &mut field.column));
             }
             Operator::Deduplicate(rows) => found.left.extend(rows.keys.iter_mut().chain(time_column(&mut rows.time))),
             Operator::TopN(top) => {

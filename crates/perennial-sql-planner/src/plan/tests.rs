@@ -153,6 +153,26 @@ fn ranks_use_the_operator_with_the_least_state() {
 }
 
 #[test]
+fn over_updates_its_results_unless_inserts_are_ordered_by_time() {
+    check_outlines(
+        "SELECT SUM(v) OVER (ORDER BY ts), MAX(v) OVER (ORDER BY ts NULLS LAST) FROM t => t OverAggregate;
+        SELECT RANK() OVER (PARTITION BY k ORDER BY ts) FROM t => t OverAggregate(k);
+        SELECT SUM(v) OVER (ORDER BY ts) FROM cdc => cdc UpdatingOver;
+        SELECT SUM(v) OVER (ORDER BY ts DESC) FROM t => t UpdatingOver;
+        SELECT SUM(v) OVER (ORDER BY ts ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) FROM t => t UpdatingOver;
+        SELECT ROW_NUMBER() OVER (ORDER BY v), SUM(v) OVER (PARTITION BY k), MAX(v) OVER (PARTITION BY k) FROM t
+            => t UpdatingOver(k) UpdatingOver;
+        INSERT INTO db SELECT k, SUM(n) OVER () FROM counts => t GroupAggregate(k) UpdatingOver;
+        INSERT INTO db SELECT k, COUNT(*) OVER (PARTITION BY n) FROM counts => t GroupAggregate(k) UpdatingOver(n) Materialize(k);",
+    );
+    check_explains(
+        "SELECT k FROM t QUALIFY DENSE_RANK() OVER (ORDER BY v) < 4 => ranks: 1 to 3;
+        SELECT SUM(v) OVER () FROM t => frame: the whole partition;
+        SELECT a FROM (SELECT SUM(v) OVER () AS a, MAX(s) OVER () FROM t) => computes: SUM(v);",
+    );
+}
+
+#[test]
 fn joins_use_the_strategy_with_the_least_state() {
     check_outlines(
         "SELECT 1 FROM t, u WHERE t.k = u.k AND t.pt BETWEEN u.pt AND u.pt + INTERVAL '1' HOUR => t u IntervalJoin(k);
@@ -206,8 +226,8 @@ fn refusals_have_a_position_and_a_way_out() {
         SELECT 1 FROM dim GROUP BY TUMBLE(since, INTERVAL '1' DAY) => add `WATERMARK FOR since;
         SELECT 1 FROM t, dim GROUP BY TUMBLE(ts, INTERVAL '1' DAY) => regular joins;
         SELECT 1 FROM (SELECT PROCTIME() AS pt FROM cdc) GROUP BY SESSION(pt, INTERVAL '1' DAY) => but the table `cdc` produces updates;
-        SELECT SUM(v) OVER (ORDER BY ts) FROM cdc => OVER takes only inserts;
-        SELECT ROW_NUMBER() OVER (ORDER BY v) FROM t => upper limit;
+        INSERT INTO files SELECT k, RANK() OVER (ORDER BY v) FROM t => but OVER without an ascending time attribute;
+        SELECT SUM(v) OVER (ORDER BY since), MAX(v) OVER (ORDER BY since NULLS LAST) FROM dim => differ only in NULLS;
         SELECT 1 FROM (SELECT ts, SUM(v) OVER (ORDER BY window_time) FROM w) GROUP BY TUMBLE(ts, INTERVAL '1' DAY)
             => needs a time attribute;
         SELECT v FROM t ORDER BY v => add a LIMIT;

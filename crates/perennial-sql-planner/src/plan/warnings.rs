@@ -67,6 +67,7 @@ impl Plan {
     fn expiry_warning(&self) -> Option<String> {
         let expires = |step: &&Step| match step.operator {
             Operator::Normalize(_) => expiry(&self.steps, step) == Expiry::IgnoresDeletions,
+            Operator::UpdatingOver(_) => self.takes_updates(step),
             Operator::Aggregate(_) | Operator::TopN(_) | Operator::Join(_) | Operator::Lookup(_) => {
                 self.takes_updates(step)
             }

@@ -9,7 +9,8 @@ use perennial_sql_expr::Row;
 use perennial_sql_planner::calls::Frame;
 use perennial_sql_planner::physical::{Over, Time};
 
-use self::partition::{Partition, is_bounded};
+use self::partition::Partition;
+pub(super) use self::partition::is_bounded;
 use super::aggregate::{Aggregator, Needs, setup};
 use super::keyed::{Call, Keyed, RowFunction};
 use super::window::event_time;
@@ -38,6 +39,7 @@ pub(crate) fn describe(frame: Frame) -> String {
         Frame::Rows(Some(count)) => format!("ROWS {count}"),
         Frame::Range(None) => "RANGE UNBOUNDED".to_owned(),
         Frame::Range(Some(millis)) => format!("RANGE {millis} ms"),
+        Frame::Whole => "WHOLE PARTITION".to_owned(),
     }
 }
 

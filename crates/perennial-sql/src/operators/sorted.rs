@@ -1,6 +1,7 @@
-//! Operators that keep the rows of a key in order: top-N, the sort by time, and the upsert materializer.
+//! Operators that keep the rows of a key in order: top-N, updating `OVER`, the sort by time, and the upsert materializer.
 
 pub(crate) mod materialize;
+pub(crate) mod over;
 pub(crate) mod results;
 pub(super) mod settle;
 pub(crate) mod temporal_sort;

@@ -86,7 +86,10 @@ impl Script {
     pub fn tolerance(&self) -> Option<f64> {
         let steps = &self.plan.steps;
         let aggregates = steps.iter().any(|step| {
-            matches!(step.operator, Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Over(_))
+            matches!(
+                step.operator,
+                Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Over(_) | Operator::UpdatingOver(_)
+            )
         });
         let writes = |ty: &DataType| sinks(steps).iter().flat_map(|table| &table.columns).any(|it| it.ty == *ty);
         let tolerances = [(DataType::Float, 1e-4), (DataType::Double, 1e-9)];

@@ -4,7 +4,7 @@
 //!
 //! - `expressions NAME from=TABLE`: each line has an expression, Flink's type and the values in the order of `id`.
 //! - `query NAME`: a script, `----`, whether it only `inserts` with its columns, then the final rows. It runs at parallelism 1, and at 3
-//!   with a tiny state budget unless it is `serial`.
+//!   with a tiny state budget unless it is `serial`. The answer of a `batch` query is from Flink's batch mode.
 
 #![expect(clippy::indexing_slicing, reason = "a result with too few columns fails the test")]
 
@@ -118,7 +118,7 @@ fn check_query(head: &str, settings: &str, body: &str) {
 
 #[test]
 fn results_equal_those_of_flink() {
-    for file in ["expressions", "rows", "aggregates", "windows", "joins"] {
+    for file in ["expressions", "rows", "aggregates", "windows", "joins", "ranks"] {
         for case in fs::read_to_string(format!("{CASES}/{file}.slt")).unwrap().split("\n\n") {
             let (head, body) = case.split_once('\n').unwrap();
             if head.starts_with("expressions") {

@@ -23,6 +23,7 @@ const QUERIES: &[&str] = &[
     "SELECT a, b, window_time ts FROM #W QUALIFY ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY b) < #N",
     "SELECT * FROM (#Q) QUALIFY ROW_NUMBER() OVER (PARTITION BY #E ORDER BY ts DESC) <= #N",
     "SELECT a, #A OVER (PARTITION BY a ORDER BY ts ROWS #N PRECEDING) b, ts FROM (#Q)",
+    "SELECT a, #A OVER (PARTITION BY #E) b, ts FROM (#Q) QUALIFY RANK() OVER (ORDER BY #E, ts) <= #N",
     "SELECT x.a, y.b, x.ts FROM (#Q) x #J JOIN (#Q) y ON x.a = y.a AND x.ts BETWEEN y.ts - #I AND y.ts + #I",
     "SELECT a, y.b, y.ts FROM (#Q) x #J JOIN (#Q) y USING (a)",
     "SELECT u.a, b, x.ts FROM (#Q) x #J JOIN u FOR SYSTEM_TIME AS OF x.ts ON x.b = u.a",

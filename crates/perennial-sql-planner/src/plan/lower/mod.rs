@@ -4,6 +4,7 @@ mod aggregate;
 mod interval;
 mod join;
 mod lookup;
+mod over;
 mod rank;
 mod refusals;
 mod stream;
@@ -17,7 +18,7 @@ use self::stream::{Attribute, Stream};
 use super::exprs::{self, Columns};
 use super::tree::Tree;
 use crate::logical::{Node, Output, Relation};
-use crate::physical::{Operator, Over, Source, Time, Unnest};
+use crate::physical::{Operator, Source, Time, Unnest, UpdatingOver};
 use crate::table::{Changes, ColumnKind, Connectors, Table};
 use crate::{Span, SqlError};
 
@@ -96,13 +97,13 @@ fn lower(relation: &Relation, connectors: &dyn Connectors) -> Result<Stream, Sql
         }
         Node::Window { window, time, partition } => window::assign(input()?, window, *time, partition, relation),
         Node::Aggregate { keys, calls } => aggregate::lower(relation, keys, calls, connectors),
-        Node::RowNumber { partition, order } => rank::row_number(input()?, partition, order, Vec::new(), relation),
-        Node::Over { partition, time, frame, calls } => {
-            let input = input()?;
-            let time = input.require_time(*time, "ORDER BY in OVER", span)?;
-            input.require_inserts("OVER", span, "use GROUP BY, or apply OVER to the rows before they are updated")?;
-            let over = Over { partition: partition.clone(), time, frame: *frame, calls: calls.clone() };
-            Ok(input.ordered_by(time).extend(Operator::Over(over), columns, span))
+        Node::RowNumber { function, partition, order } => {
+            Ok(rank::ranking(input()?, *function, partition, order, Vec::new(), relation))
+        }
+        Node::Over { partition, order, frame, calls, mixes_null_orders } => {
+            let (partition, order, calls) = (partition.clone(), order.clone(), calls.clone());
+            let over = UpdatingOver { partition, order, frame: *frame, calls, last_rank: None };
+            over::aggregates(input()?, over, *mixes_null_orders, relation)
         }
         Node::Sort { order, offset, limit } => rank::sort(input()?, order, *offset, *limit, relation),
         Node::Join { kind, condition, as_of } => join::lower(relation, *kind, condition, *as_of, connectors),
@@ -155,8 +156,8 @@ fn definitions(table: &Table) -> Vec<Expr> {
 
 fn filter(input: &Relation, condition: &Expr, span: Span, connectors: &dyn Connectors) -> Result<Stream, SqlError> {
     let conditions = exprs::conjuncts(condition);
-    if let Node::RowNumber { partition, order } = &input.node {
-        return rank::row_number(lower(input.input(0)?, connectors)?, partition, order, conditions, input);
+    if let Node::RowNumber { function, partition, order } = &input.node {
+        return Ok(rank::ranking(lower(input.input(0)?, connectors)?, *function, partition, order, conditions, input));
     }
     Ok(check_watermark_calls(lower(input, connectors)?, &conditions, span)?.filter(conditions, span))
 }

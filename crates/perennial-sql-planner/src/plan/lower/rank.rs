@@ -1,28 +1,30 @@
-//! `ROW_NUMBER()`, `ORDER BY` and `LIMIT`: deduplication, top-N and sorting by time.
+//! Ranking functions, `ORDER BY` and `LIMIT`: deduplication, top-N and sorting by time.
 
 use perennial_sql_expr::{DataType, Expr, SortField, Value};
 
+use super::over;
 use super::stream::{Attribute, Stream};
 use crate::SqlError;
-use crate::calls::{AggregateCall, AggregateFunction, Frame};
-use crate::logical::Relation;
-use crate::physical::{Deduplicate, Operator, Over, Time, TopN};
+use crate::logical::{Ranking, Relation};
+use crate::physical::{Deduplicate, Operator, Time, TopN};
 use crate::plan::exprs::{self, Bounds, Columns};
 use crate::plan::tree::Tree;
 
-/// `ROW_NUMBER()` and the conditions directly above it.
-pub(super) fn row_number(
+/// A ranking function and the conditions directly above it.
+pub(super) fn ranking(
     input: Stream,
+    function: Ranking,
     partition: &[usize],
     order: &[SortField],
     conditions: Vec<Expr>,
     relation: &Relation,
-) -> Result<Stream, SqlError> {
+) -> Stream {
     let rank = input.tree.width();
     let bounds = conditions.iter().map(|condition| implied_bounds(condition, rank));
     let bounds = bounds.fold(Bounds::default(), Bounds::intersect);
-    let Some(last) = bounds.upper else {
-        return Ok(running_count(input, partition, order, relation)?.filter(conditions, relation.span));
+    let Some(last) = bounds.upper.filter(|_| function == Ranking::RowNumber) else {
+        let last_rank = bounds.upper.map(|last| last.max(0).unsigned_abs());
+        return over::ranks(input, function, partition, order, last_rank, relation).filter(conditions, relation.span);
     };
     let first = bounds.lower.unwrap_or(1).max(1);
     let mut stream = if first > last {
@@ -44,7 +46,7 @@ pub(super) fn row_number(
         projection.push(Expr::literal(Value::Int(first), DataType::BigInt));
         stream = stream.project(projection, relation.columns.clone(), relation.span);
     }
-    Ok(stream.filter(conditions.into_iter().filter(|condition| exact_bounds(condition, rank).is_none()), relation.span))
+    stream.filter(conditions.into_iter().filter(|condition| exact_bounds(condition, rank).is_none()), relation.span)
 }
 
 /// The bounds of a condition that says nothing else.
@@ -68,31 +70,6 @@ fn implied_bounds(condition: &Expr, rank: usize) -> Bounds {
 fn time_order(input: &Stream, order: &[SortField]) -> Option<(Time, bool)> {
     let [field] = order else { return None };
     Some((input.time(field.column)?, field.descending))
-}
-
-/// Numbers all rows, which is possible only if no later row can come before an earlier one.
-fn running_count(
-    input: Stream,
-    partition: &[usize],
-    order: &[SortField],
-    relation: &Relation,
-) -> Result<Stream, SqlError> {
-    let hint = "limit it in an outer query, as in `SELECT * FROM (…) WHERE row_num <= 10`";
-    let Some((time, false)) = time_order(&input, order) else {
-        let message = "ROW_NUMBER() needs a constant upper limit, or an ascending time attribute as its order";
-        return Err(SqlError::new(relation.span, message).hint(hint));
-    };
-    input.require_inserts("ROW_NUMBER() without a limit", relation.span, hint)?;
-    let count = AggregateCall {
-        function: AggregateFunction::Count,
-        arguments: Vec::new(),
-        distinct: false,
-        filter: None,
-        ty: DataType::BigInt,
-        identity: "ROW_NUMBER()".to_owned(),
-    };
-    let over = Over { partition: partition.to_vec(), time, frame: Frame::Rows(None), calls: vec![count] };
-    Ok(input.ordered_by(time).extend(Operator::Over(over), relation.columns.clone(), relation.span))
 }
 
 fn ranked(input: Stream, mut top: TopN, relation: &Relation) -> Stream {

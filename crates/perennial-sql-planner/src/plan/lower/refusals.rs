@@ -15,6 +15,9 @@ pub(super) fn origin_of_updates(tree: &Tree) -> String {
     let origin = match &tree.operator {
         Operator::Source(source) => return format!("the table `{}`", source.table.name),
         Operator::Aggregate(_) => "an aggregation without a window",
+        Operator::UpdatingOver(over) if over.last_rank.is_none() => {
+            "OVER without an ascending time attribute as its order"
+        }
         Operator::Deduplicate(_) => "keeping the last row of each key",
         Operator::Join(join) if join.kind == JoinKind::Anti => "NOT IN, NOT EXISTS or EXCEPT",
         Operator::Join(_) => "an outer join without time bounds",

@@ -24,9 +24,9 @@ const SET_COUNT: i64 = 3;
 pub(super) struct Accumulator {
     /// The number of values.
     count: i64,
-    /// The sum, the moments or the result.
+    /// The sum, the moments, the result, or the order columns of the last ranked row.
     pub(super) value: Value,
-    /// The carry of a sum, or the arrival of a first or last value.
+    /// The carry of a sum, the arrival of a first or last value, or a rank.
     pub(super) extra: i64,
     /// Its first multiset, or 0 if it has none yet.
     first_set: i64,
@@ -108,7 +108,11 @@ impl Call {
     fn argument<'a>(&self, row: &'a [Value]) -> Option<Cow<'a, Value>> {
         let is_filtered = self.spec.filter.is_some_and(|column| !matches!(Value::at(row, column), Value::Bool(true)));
         let arguments = self.spec.arguments.iter().map(|column| Value::at(row, *column));
-        if is_filtered || arguments.clone().any(Value::is_null) || matches!(self.spec.function, Function::Lag(..)) {
+        let is_skipped = match self.spec.function {
+            Function::Lag(..) | Function::Rank | Function::DenseRank => true,
+            _ => arguments.clone().any(Value::is_null),
+        };
+        if is_filtered || is_skipped {
             return None;
         }
         Some(match self.spec.arguments.as_slice() {
@@ -242,8 +246,24 @@ impl Call {
         });
     }
 
-    /// Makes `row` the current row of `LAG`, which ignores the frame.
-    pub(super) fn advance_lag(&self, acc: &mut Accumulator, row: &[Value], sets: &mut Multisets) {
+    /// Makes `row` the current row of `LAG` or a rank, which ignore the frame.
+    pub(super) fn advance(&self, acc: &mut Accumulator, row: &[Value], sets: &mut Multisets) {
+        match self.spec.function {
+            Function::Rank | Function::DenseRank => self.advance_rank(acc, row),
+            _ => self.advance_lag(acc, row, sets),
+        }
+    }
+
+    fn advance_rank(&self, acc: &mut Accumulator, row: &[Value]) {
+        let order = self.spec.arguments.iter().map(|column| Value::at(row, *column));
+        acc.count += 1;
+        if !matches!(&acc.value, Value::List(previous) if order.clone().eq(previous)) {
+            acc.value = Value::List(order.cloned().collect());
+            acc.extra = if self.spec.function == Function::Rank { acc.count } else { acc.extra + 1 };
+        }
+    }
+
+    fn advance_lag(&self, acc: &mut Accumulator, row: &[Value], sets: &mut Multisets) {
         let (Function::Lag(offset, default), [column, ..]) = (&self.spec.function, self.spec.arguments.as_slice())
         else {
             return;
@@ -268,6 +288,7 @@ impl Call {
         let second = |entry: Option<Value>| entry.map_or(Value::Null, |entry| part(&entry, 1).clone());
         match (&self.spec.function, self.storage) {
             (Function::Count, _) => Value::Int(acc.count),
+            (Function::Rank | Function::DenseRank, _) => Value::Int(acc.extra),
             (Function::Collect, _) if acc.count == 0 => Value::Map(Vec::new()),
             _ if acc.count == 0 => Value::Null,
             (Function::Sum, _) => numeric::quotient(acc, self.scale, 1, ty),

@@ -130,8 +130,9 @@ impl Aggregator {
         group
     }
 
-    pub(crate) fn advance_lags(&self, group: &mut Group, row: &[Value], sets: &mut Multisets) {
-        self.each(group).for_each(|(call, acc)| call.advance_lag(acc, row, sets));
+    /// Makes `row` the current row of the functions that ignore the frame.
+    pub(crate) fn advance(&self, group: &mut Group, row: &[Value], sets: &mut Multisets) {
+        self.each(group).for_each(|(call, acc)| call.advance(acc, row, sets));
     }
 
     pub(crate) fn append_results(&self, group: &Group, sets: &Multisets, row: &mut Vec<Value>) {

@@ -55,6 +55,7 @@ impl Partition {
             while let Some(old) = pop_if(&mut self.frame, |first| match frame {
                 Frame::Rows(preceding) => preceding.is_some_and(|count| group.rows().unsigned_abs() > count),
                 Frame::Range(preceding) => preceding.is_some_and(|millis| first < time.saturating_sub(millis)),
+                Frame::Whole => false,
             }) {
                 aggregator.retract(group, &old.values, &mut self.sets);
             }
@@ -65,7 +66,7 @@ impl Partition {
                 }
             }
             for row in peers {
-                aggregator.advance_lags(group, &row.values, &mut self.sets);
+                aggregator.advance(group, &row.values, &mut self.sets);
                 aggregator.append_results(group, &self.sets, &mut row.values);
             }
         }
@@ -73,7 +74,7 @@ impl Partition {
     }
 }
 
-pub(super) fn is_bounded(frame: Frame) -> bool {
+pub(crate) fn is_bounded(frame: Frame) -> bool {
     matches!(frame, Frame::Rows(Some(_)) | Frame::Range(Some(_)))
 }
 

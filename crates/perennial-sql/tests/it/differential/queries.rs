@@ -31,8 +31,8 @@ impl Generator {
 
     pub(super) fn query(&mut self, depth: u32) -> String {
         let Some(depth) = depth.checked_sub(1) else { return format!("SELECT a, b, s FROM {}", self.pick(&NAMES)) };
-        let choice = self.rng.u32(..if self.tables < TABLES_MAX { 13 } else { 6 });
-        self.tables += usize::from(choice >= 6);
+        let choice = self.rng.u32(..if self.tables < TABLES_MAX { 15 } else { 8 });
+        self.tables += usize::from(choice >= 8);
         let x = self.input(depth, "x");
         match choice {
             0 => format!(
@@ -49,8 +49,9 @@ impl Generator {
                 self.rng.u32(1..6),
                 self.rng.u32(..2)
             ),
-            6..=9 => self.join(&x, depth),
-            10 | 11 => self.subquery(&x, depth),
+            6 | 7 => self.over(&x),
+            8..=11 => self.join(&x, depth),
+            12 | 13 => self.subquery(&x, depth),
             _ => {
                 let operator = self.pick(&["UNION", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"]);
                 let items = self.pick(&["a, b, s", "a, 0 AS b, s", "b AS a, b, CAST(NULL AS VARCHAR) AS s"]);
@@ -62,7 +63,7 @@ impl Generator {
     /// A query in whose result `a` is unique and not null.
     pub(super) fn keyed_query(&mut self, depth: u32) -> String {
         let Some(depth) = depth.checked_sub(1) else { return "SELECT id AS a, b, s FROM keyed".to_owned() };
-        match self.rng.u32(..7) {
+        match self.rng.u32(..9) {
             0 | 1 => {
                 let key = format!("COALESCE({}, -1)", self.column(&["x"]));
                 let x = self.input(depth, "x");
@@ -81,6 +82,11 @@ impl Generator {
                 format!("SELECT {key} AS a, b, s FROM ({}) x{}", self.keyed_query(depth), self.filter(&["x"]))
             }
             4 => format!("SELECT MAX(a) AS a, b, MIN(s) AS s FROM ({}) x GROUP BY b", self.keyed_query(depth)),
+            5 | 6 => {
+                let x = self.keyed_query(depth);
+                let b = if self.rng.bool() { self.rank() } else { self.window_call() };
+                format!("SELECT a, {b} AS b, s FROM ({x}) x")
+            }
             _ => {
                 let left = format!("({}) x {}", self.keyed_query(depth), self.pick(&["JOIN", "LEFT JOIN"]));
                 format!(
@@ -114,20 +120,61 @@ impl Generator {
     }
 
     fn call(&mut self, alias: &str) -> String {
+        self.call_over(alias, "")
+    }
+
+    /// PostgreSQL has no `DISTINCT` with `OVER`.
+    fn call_over(&mut self, alias: &str, over: &str) -> String {
         let function = self.pick(&["COUNT", "SUM", "MIN", "MAX", "AVG"]);
-        let argument = format!("{}{}", self.pick(&["", "", "DISTINCT "]), self.column(&[alias]));
+        let distinct = if over.is_empty() { self.pick(&["", "", "DISTINCT "]) } else { "" };
+        let argument = format!("{distinct}{}", self.column(&[alias]));
         let call = if self.one_in(6) { "COUNT(*)".to_owned() } else { format!("{function}({argument})") };
         let filter =
             if self.one_in(5) { format!(" FILTER (WHERE {})", self.condition(&[alias])) } else { String::new() };
-        format!("CAST({TRUNCATE}({call}{filter}) AS INT)")
+        format!("CAST({TRUNCATE}({call}{filter}{over}) AS INT)")
     }
 
     fn top_n(&mut self, x: &str) -> String {
-        let partition = self.pick(&["", "PARTITION BY a ", "PARTITION BY s ", "PARTITION BY b, s "]);
-        let ranked = format!("SELECT a, b, s, ROW_NUMBER() OVER ({partition}ORDER BY {}) AS n FROM {x}", self.order());
+        let ranked = format!("SELECT a, b, s, {} AS n FROM {x}", self.ranking());
         let ranks = self.pick(&["n = 1", "n = 2", "n <= 2", "n < 5", "3 >= n", "n BETWEEN 2 AND 4", "n IN (1, 3)"]);
         let items = self.pick(&["a, b, s", "a, CAST(n AS INT) AS b, s"]);
         format!("SELECT {items} FROM ({ranked}) x WHERE {ranks}{}", self.maybe("AND", &["x"]))
+    }
+
+    /// With two functions, at most one tells equal rows apart: the engines could pair their results differently.
+    fn over(&mut self, x: &str) -> String {
+        let a = if self.rng.bool() { "a".to_owned() } else { self.call_over("x", " OVER (PARTITION BY s)") };
+        let b = if self.one_in(3) { self.rank() } else { self.window_call() };
+        format!("SELECT {a} AS a, {b} AS b, s FROM {x}{}", self.filter(&["x"]))
+    }
+
+    fn window_call(&mut self) -> String {
+        let partition = self.partition();
+        let rest = match self.rng.u32(..4) {
+            0 => String::new(),
+            1 => format!("ORDER BY {}{}", self.order_with_ties(), self.pick(&["", " RANGE CURRENT ROW"])),
+            _ => format!("ORDER BY {} ROWS {} PRECEDING", self.order(), self.pick(&["UNBOUNDED", "1", "3"])),
+        };
+        self.call_over("x", &format!(" OVER ({partition}{rest})"))
+    }
+
+    fn rank(&mut self) -> String {
+        format!("CAST({} AS INT)", self.ranking())
+    }
+
+    fn ranking(&mut self) -> String {
+        let function = self.pick(&["ROW_NUMBER", "ROW_NUMBER", "RANK", "DENSE_RANK"]);
+        let order = if function == "ROW_NUMBER" { self.order() } else { self.order_with_ties() };
+        format!("{function}() OVER ({}ORDER BY {order})", self.partition())
+    }
+
+    fn partition(&mut self) -> &'static str {
+        self.pick(&["", "PARTITION BY a ", "PARTITION BY s ", "PARTITION BY b, s "])
+    }
+
+    fn order_with_ties(&mut self) -> String {
+        let count = self.rng.usize(1..=2);
+        Vec::from_iter(self.order().split(", ").take(count)).join(", ")
     }
 
     /// By all columns, so that only equal rows tie.

@@ -1,0 +1,151 @@
+//! Random changes against sorting all rows.
+
+use std::collections::BTreeSet;
+
+use fastrand::Rng;
+use perennial_sql_expr::{Row, Value};
+
+use super::PAUSE_MS_MAX;
+use crate::operators::aggregate::model::{Aggregates, Ordered, Query, retraction, show};
+use crate::operators::test_driver::{KEY, NUMBER, TIME, Table, apply, random_row, row, sorted, time};
+
+/// Sends random changes. Between them, passes run, the job restarts, and the output is compared with the model's.
+fn check(script: &str, seed: u64, model: &dyn Fn(&Table) -> Table) {
+    let rng = &mut Rng::with_seed(seed);
+    let mut query = Query::start(script);
+    let (mut input, mut output, mut clock) = (Table::new(), Table::new(), 0);
+    for step in 0..70 {
+        let rate = if script.contains("updates") { [0.2, 0.6][step / 45] } else { 0.0 };
+        let old = rng.choice(&input).filter(|_| rng.f64() < rate);
+        // Often after all other rows, where a scan continues.
+        let at = if rng.bool() { step as i64 / 2 } else { rng.i64(0..8) } * 1000;
+        let change = old.map_or_else(|| random_row(rng, at), |old| retraction(Row::insert(old.clone())));
+        apply(&mut input, [change.clone()]);
+        apply(&mut output, query.send(change));
+        if rng.u8(..3) == 0 {
+            // A clock that passes the due time makes the next pause long, so changes queue up.
+            clock += PAUSE_MS_MAX + 1000;
+            apply(&mut output, query.set_clock(clock));
+            assert_eq!(sorted(output.clone()), sorted(model(&input)), "seed {seed}, step {step}: {script}");
+        } else if rng.u8(..20) == 0 {
+            query = query.change_to(script).unwrap();
+            apply(&mut output, query.set_clock(clock));
+        }
+    }
+    apply(&mut output, query.watermark(i64::MAX));
+    let last = random_row(rng, 0);
+    input.push(last.values.clone());
+    apply(&mut output, query.send(last));
+    assert_eq!(sorted(output), sorted(model(&input)), "seed {seed}: {script}");
+}
+
+/// Whether a frame includes a row that is this many rows and milliseconds before the current one.
+type Includes = fn(i64, i64) -> bool;
+
+const FRAMES: [(&str, Includes); 7] = [
+    ("ROWS UNBOUNDED PRECEDING", |rows, _| rows >= 0),
+    ("ROWS CURRENT ROW", |rows, _| rows == 0),
+    ("ROWS 4 PRECEDING", |rows, _| (0..=4).contains(&rows)),
+    ("", |_, millis| millis >= 0),
+    ("RANGE CURRENT ROW", |_, millis| millis == 0),
+    ("RANGE INTERVAL '2' SECOND PRECEDING", |_, millis| (0..=2000).contains(&millis)),
+    ("ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING", |_, _| true),
+];
+
+#[test]
+fn frames_follow_their_input() {
+    let aggregates = Aggregates::new(Ordered::WithoutDistinct);
+    for (seed, (frame, includes)) in (0..14).zip(FRAMES.into_iter().cycle()) {
+        let (direction, sign) = if seed < 7 { ("ASC", 1) } else { ("DESC", -1) };
+        let calls = aggregates.sql(" OVER w");
+        let script =
+            format!("SELECT k, n, t, {calls} FROM updates WINDOW w AS (PARTITION BY k ORDER BY t {direction} {frame})");
+        check(&script, seed, &|input| {
+            let mut rows = input.clone();
+            rows.sort_by_key(|row| (row[KEY].clone(), sign * time(row)));
+            let results = (0..).zip(&rows).map(|(index, current)| {
+                let is_in_frame = |(other, row): &(i64, &Vec<Value>)| {
+                    row[KEY] == current[KEY] && includes(index - other, sign * (time(current) - time(row)))
+                };
+                let frame: Table = (0..).zip(&rows).filter(is_in_frame).map(|(_, row)| row.clone()).collect();
+                aggregates.row(current, &frame)
+            });
+            results.collect()
+        });
+    }
+}
+
+#[test]
+fn ranks_follow_their_input() {
+    for seed in 0..32 {
+        let is_dense = seed & 1 == 0;
+        let table = if seed & 2 == 0 { "updates" } else { "inserts" };
+        let (order, columns) = if seed & 4 == 0 { ("n", &[NUMBER][..]) } else { ("t, n", &[TIME, NUMBER][..]) };
+        let last = [None, Some(1), Some(3), Some(9)][seed as usize / 8];
+        let function = if is_dense { "DENSE_RANK" } else { "RANK" };
+        let limit = last.map(|last| format!("QUALIFY r <= {last}")).unwrap_or_default();
+        let script =
+            format!("SELECT k, n, t, {function}() OVER (PARTITION BY k ORDER BY {order}) AS r FROM {table} {limit}");
+        let key = |row: &[Value]| Vec::from_iter(columns.iter().map(|column| row[*column].clone()));
+        check(&script, seed, &|input| {
+            let ranked = input.iter().filter_map(|row| {
+                let partition = input.iter().filter(|other| other[KEY] == row[KEY]);
+                let before = partition.map(|other| key(other)).filter(|other| *other < key(row));
+                let rank = 1 + if is_dense { BTreeSet::from_iter(before).len() } else { before.count() };
+                last.is_none_or(|last| rank <= last).then(|| [row.clone(), vec![Value::Int(rank as i64)]].concat())
+            });
+            ranked.collect()
+        });
+    }
+}
+
+/// A query whose first pass has taken 100 ms, and ended at 1,100 ms.
+fn after_slow_pass(settings: &str) -> Query {
+    let mut query = Query::start(&format!("{settings} SELECT n, SUM(n) OVER () FROM updates"));
+    query.set_clock(1_000);
+    let mut first = query.send(row(1, 1, 0));
+    first.extend(query.set_clock(1_100));
+    assert_eq!(show(first), "+I[1, 1]");
+    query
+}
+
+#[test]
+fn changes_during_a_pause_are_applied_together() {
+    let mut query = after_slow_pass("");
+    for change in [row(1, 2, 0), row(1, 4, 0), retraction(row(1, 2, 0))] {
+        assert_eq!(show(query.send(change)), "");
+    }
+    assert_eq!(show(query.set_clock(1_499)), "");
+    assert_eq!(show(query.set_clock(1_500)), "-U[1, 1] +U[1, 5] +I[4, 5]");
+}
+
+#[test]
+fn a_partition_expires_only_when_no_change_waits() {
+    let mut query = after_slow_pass("SET 'table.exec.state.ttl' = '1 s';");
+    query.send(row(1, 2, 0));
+    assert_eq!(show(query.set_clock(10_000)), "-U[1, 1] +U[1, 3] +I[2, 3]");
+    query.set_clock(11_000);
+    let mut changes = query.send(retraction(row(1, 2, 0)));
+    changes.extend(query.send(row(1, 4, 0)));
+    changes.extend(query.watermark(i64::MAX));
+    assert_eq!(show(changes), "+I[4, 4]");
+}
+
+#[test]
+fn a_savepoint_of_other_results_is_refused() {
+    let sum = "SELECT SUM(n) OVER (PARTITION BY k ORDER BY n ROWS 2 PRECEDING) FROM inserts";
+    let rank = "SELECT k FROM inserts QUALIFY RANK() OVER (ORDER BY n) < 3";
+    for (script, old, new) in [
+        (sum, "SUM", "MAX"),
+        (sum, "BY n", "BY n DESC"),
+        (sum, "2 PRECEDING", "3 PRECEDING"),
+        (sum, "inserts", "updates"),
+        (rank, "RANK", "DENSE_RANK"),
+        (rank, "< 3", "< 4"),
+    ] {
+        let mut query = Query::start(script);
+        query.send(row(1, 5, 0));
+        let error = query.change_to(&script.replace(old, new)).err().map(|error| perennial_types::error_chain(&error));
+        assert!(error.as_ref().is_some_and(|error| error.contains("cannot be read")), "{script} with {new}: {error:?}");
+    }
+}
