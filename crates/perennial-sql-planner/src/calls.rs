@@ -2,7 +2,7 @@
 
 use perennial_sql_expr::{DataType, Value};
 
-/// An aggregate function. All but `Lag` and the ranks skip rows in which an argument is null.
+/// An aggregate function. All but `ArrayAgg`, `Lag` and the ranks skip rows in which an argument is null.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AggregateFunction {
     /// `COUNT` of any number of arguments; none for `COUNT(*)`.
@@ -23,6 +23,8 @@ pub enum AggregateFunction {
     ListAgg(String),
     /// `COLLECT`.
     Collect,
+    /// `ARRAY_AGG`. `IGNORE NULLS` is a filter, and the JSON aggregates are functions of its result.
+    ArrayAgg,
     /// `VAR_POP`.
     VarPop,
     /// `VAR_SAMP`.

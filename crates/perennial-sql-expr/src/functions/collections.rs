@@ -46,12 +46,15 @@ pub(super) fn table() -> Vec<Function> {
             c.strict_in_first(|a| collect(a.list(0).iter().filter(|item| *item != a.value(1))))
         }),
         strict("ARRAY_DISTINCT(array)", "The first occurrence of each element.", unary, distinct),
-        strict(
-            "ARRAY_UNION(a, b)",
-            "The distinct elements of both.",
-            |s| s.takes(&[Array; 2])?.returns_common(),
-            distinct,
-        ),
+        strict("ARRAY_UNION(a, b)", "The distinct elements of both.", binary, distinct),
+        strict("ARRAY_INTERSECT(a, b)", "The distinct elements of `a` that are in `b`.", binary, |a| {
+            let mut remaining = BTreeSet::from_iter(a.list(1));
+            collect(a.list(0).iter().filter(|item| remaining.remove(item)))
+        }),
+        strict("ARRAY_EXCEPT(a, b)", "The distinct elements of `a` that are not in `b`.", binary, |a| {
+            let mut seen = BTreeSet::from_iter(a.list(1));
+            collect(a.list(0).iter().filter(|item| seen.insert(*item)))
+        }),
         compiled("ARRAY_CONCAT(array, …)", "All elements.", |s| s.takes_many(Array)?.returns_common(), concat),
         strict("ARRAY_REVERSE(array)", "Backwards.", unary, |a| collect(a.list(0).iter().rev())),
         strict("ARRAY_MAX(array)", "The greatest element.", to_element, |a| or_null(a.list(0).iter().max())),
@@ -104,6 +107,14 @@ pub(super) fn table() -> Vec<Function> {
             |s| of_map(s, |_, value| value),
             |a| collect(a.entries(0).iter().map(|(_, value)| value)),
         ),
+        compiled("MAP_UNION(map, …)", "All entries. The last value of a key wins.", check_map_union, map_union),
+        strict(
+            "MAP_FROM_ARRAYS(keys, values)",
+            "A map. Arrays of different lengths fail the job.",
+            check_from_arrays,
+            from_arrays,
+        )
+        .fallible(),
     ]
 }
 
@@ -117,6 +128,10 @@ fn element_type(s: &Signature) -> DataType {
 
 fn unary(s: Signature) -> Checked {
     s.takes(&[Array])?.returns_first()
+}
+
+fn binary(s: Signature) -> Checked {
+    s.takes(&[Array; 2])?.returns_common()
 }
 
 fn to_element(s: Signature) -> Checked {
@@ -151,6 +166,19 @@ fn check_map(mut s: Signature) -> Checked {
     let key = s.unify(&|index| index % 2 == 0)?;
     let value = s.unify(&|index| index % 2 == 1)?;
     s.takes_many(Any)?.returns(DataType::Map(Box::new(key), Box::new(value)))
+}
+
+fn check_map_union(mut s: Signature) -> Checked {
+    let ty = s.unify(&|_| true)?;
+    s.require(matches!(ty, DataType::Map(..)))?;
+    s.returns(ty)
+}
+
+fn check_from_arrays(s: Signature) -> Checked {
+    let s = s.takes(&[Array; 2])?;
+    let (DataType::Array(key), DataType::Array(value)) = (s.ty(0), s.ty(1)) else { return Err(s.mismatch()) };
+    let ty = DataType::Map(key.clone(), value.clone());
+    s.returns(ty)
 }
 
 fn check_row(s: Signature) -> Checked {
@@ -225,6 +253,27 @@ fn concat(call: Call) -> Compiled {
         }
         Ok(Value::List(all))
     }))
+}
+
+fn map_union(call: Call) -> Compiled {
+    let nodes = call.nodes;
+    Ok(Node::function(move |row| {
+        let mut all = Vec::new();
+        for node in &nodes {
+            let Value::Map(entries) = &*node.eval(row)? else { return Ok(Value::Null) };
+            all.extend_from_slice(entries);
+        }
+        Ok(Value::map(all))
+    }))
+}
+
+fn from_arrays(a: &Arguments) -> Evaluated {
+    let (keys, values) = (a.list(0), a.list(1));
+    if keys.len() != values.len() {
+        let message = format!("`MAP_FROM_ARRAYS` got arrays of the lengths {} and {}", keys.len(), values.len());
+        return Err(EvalError::Argument(message.into()));
+    }
+    Ok(Value::map(keys.iter().cloned().zip(values.iter().cloned()).collect()))
 }
 
 fn item(a: &Arguments) -> Evaluated {

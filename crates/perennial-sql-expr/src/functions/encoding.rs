@@ -1,6 +1,7 @@
 //! Hashes, encodings and URLs.
 
 use std::fmt::Write;
+use std::net::Ipv4Addr;
 
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -37,6 +38,12 @@ pub(super) fn table() -> Vec<Function> {
             |a| string(format!("{:b}", a.int(0))),
         ),
         strict("HEX(string | integer)", "In hexadecimal.", |s| string_or_integer(s, DataType::String), to_hex),
+        strict(
+            "UNHEX(string)",
+            "The bytes of hexadecimal digits, or null. As in Flink, a digit without a partner is 0.",
+            |s| s.takes(&[Text])?.returns(DataType::Bytes),
+            |a| Ok(from_hex(a.bytes(0)).map_or(Value::Null, Value::Bytes)),
+        ),
         strict("TO_BASE64(string)", "In Base64.", binary, to_base64),
         strict("FROM_BASE64(string)", "The string that Base64 encodes.", binary, from_base64).fallible(),
         compiled(
@@ -58,6 +65,18 @@ pub(super) fn table() -> Vec<Function> {
             "PROTOCOL, AUTHORITY, USERINFO, HOST, FILE, PATH, QUERY or REF; or one value of QUERY.",
             |s| s.takes_optional(&[Text, Text], &[Text])?.returns_first(),
             |a| string_or_null(url_part(a.str(0), a.str(1), a.value(2).as_str())),
+        ),
+        strict(
+            "INET_ATON(string)",
+            "An IPv4 address as a number, or null. `10.1` is `10.0.0.1`.",
+            |s| s.takes(&[Text])?.returns(DataType::BigInt),
+            |a| Ok(address_number(a.str(0)).map_or(Value::Null, |number| Value::Int(number.into()))),
+        ),
+        strict(
+            "INET_NTOA(integer)",
+            "The inverse of `INET_ATON`, or null.",
+            |s| s.takes(&[Integer])?.returns(DataType::String),
+            |a| u32::try_from(a.int(0)).map_or(Ok(Value::Null), |number| string(Ipv4Addr::from(number).to_string())),
         ),
         strict("URL_ENCODE(string)", "Escapes as an HTML form does.", binary, url_encode),
         strict("URL_DECODE(string)", "The inverse of `URL_ENCODE`, or null.", binary, |a| {
@@ -125,6 +144,27 @@ fn uuid(_: &Arguments) -> Evaluated {
 fn to_hex(a: &Arguments) -> Evaluated {
     check_size(a.bytes(0).len() * 2)?;
     string(a.value(0).as_int().map_or_else(|| hex(a.bytes(0)).to_ascii_uppercase(), |number| format!("{number:X}")))
+}
+
+fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let bytes = digits.rchunks(2).rev().map(|chunk| match chunk {
+        [high, low] => Some((digit(high)? * 16 + digit(low)?) as u8),
+        _ => chunk.first().and_then(digit).map(|_| 0),
+    });
+    bytes.collect()
+}
+
+fn address_number(address: &str) -> Option<u32> {
+    let parts = address.split('.').map(|part| part.parse().ok().filter(|_| !part.starts_with('+')));
+    let bytes = match *parts.take(5).collect::<Option<Vec<u8>>>()?.as_slice() {
+        [d] => [0, 0, 0, d],
+        [a, d] => [a, 0, 0, d],
+        [a, b, d] => [a, b, 0, d],
+        [a, b, c, d] => [a, b, c, d],
+        _ => return None,
+    };
+    Some(u32::from_be_bytes(bytes))
 }
 
 fn to_base64(a: &Arguments) -> Evaluated {

@@ -41,7 +41,7 @@ pub(super) fn table() -> Vec<Function> {
         )
         .fallible_if(can_fail),
         compiled(
-            "JSON_QUERY(json, path [WITH [CONDITIONAL] WRAPPER] [NULL | ERROR | EMPTY … ON EMPTY | ERROR])",
+            "JSON_QUERY(json, path [RETURNING ARRAY<STRING>] [WITH [CONDITIONAL] WRAPPER] [NULL | ERROR | EMPTY … ON EMPTY | ERROR])",
             "The object or array at a path.",
             check_query,
             query,
@@ -171,7 +171,9 @@ fn big_decimal(number: &str) -> Option<String> {
 fn check_query(s: Signature) -> Checked {
     let wrapper = Keyword(&["WITHOUT", "CONDITIONAL", "UNCONDITIONAL"]);
     let behavior = Keyword(&["NULL", "EMPTY ARRAY", "EMPTY OBJECT", "ERROR"]);
-    s.takes(&[Text, Text, wrapper, behavior, behavior])?.compiles_to(DataType::String)
+    let s = s.takes_optional(&[Text, Text, wrapper, behavior, behavior], &[Keyword(&["ARRAY"])])?;
+    let ty = if s.keyword(5).is_empty() { DataType::String } else { DataType::Array(Box::new(DataType::String)) };
+    s.compiles_to(ty)
 }
 
 fn query(mut call: Call) -> Compiled {
@@ -179,25 +181,37 @@ fn query(mut call: Call) -> Compiled {
     let [wrapper, on_empty, on_error] = [2, 3, 4].map(|index| call.keyword(index).to_owned());
     call.nodes.truncate(2);
     call.strict(move |a| {
+        let result = |json: &str| if *a.result == DataType::String { string(json) } else { Ok(strings(json)) };
         let default = |behavior: &str| match behavior {
-            "EMPTY ARRAY" => string("[]"),
-            "EMPTY OBJECT" => string("{}"),
+            "EMPTY ARRAY" => result("[]"),
+            "EMPTY OBJECT" => result("{}"),
             "ERROR" => Err(no_result(a.str(1))),
             _ => Ok(Value::Null),
         };
         let needs_wrapper =
             |json: &str| wrapper == "UNCONDITIONAL" || wrapper == "CONDITIONAL" && !json.starts_with('[');
         prepared.with(a.str(1), |path| match path.select(a.str(0)).map(|json| normalize(&json, 0)) {
-            Some(Some(json)) if needs_wrapper(&json) => string(format!("[{json}]")),
-            Some(Some(json)) if !is_scalar(&json) => string(json),
+            Some(Some(json)) if needs_wrapper(&json) => result(&format!("[{json}]")),
+            Some(Some(json)) if json.starts_with('{') && *a.result != DataType::String => default(&on_error),
+            Some(Some(json)) if !is_scalar(&json) => result(&json),
             Some(None) => default(&on_error),
             _ => default(if path.is_lax { &on_empty } else { &on_error }),
         })
     })
 }
 
+/// The elements of an array: strings without their quotes, others as JSON. Null if it is no array.
+fn strings(json: &str) -> Value {
+    let text = |json: &str| match json {
+        "null" => Value::Null,
+        _ if is_scalar(json) => unquote(json).map_or(Value::Null, |text| Value::String(text.into())),
+        _ => Value::String(json.into()),
+    };
+    elements(json).map_or(Value::Null, |elements| Value::List(elements.iter().map(|it| text(it.get())).collect()))
+}
+
 /// Without whitespace and needless escapes.
-fn normalize(json: &str, depth: usize) -> Option<String> {
+pub(super) fn normalize(json: &str, depth: usize) -> Option<String> {
     match json.chars().next().filter(|_| depth <= DEPTH_MAX)? {
         '{' => {
             let members = members(json)?
@@ -219,7 +233,7 @@ fn quote(text: &str) -> String {
     serde_json::to_string(text).unwrap_or_default()
 }
 
-fn json_object(members: BTreeMap<String, String>) -> String {
+pub(super) fn json_object(members: BTreeMap<String, String>) -> String {
     let mut out = String::new();
     write_list(&mut out, ["{", ",", "}"], members, |out, (name, json)| out.extend([&quote(&name), ":", &json]));
     out
@@ -269,11 +283,17 @@ fn check_constructor(s: Signature, entry: &[Parameter]) -> Checked {
     parameters.insert(0, Keyword(&["NULL", "ABSENT"]));
     let mut s = s.takes(&parameters)?;
     for value in s.arguments.iter_mut().step_by(entry.len()).skip(1) {
-        if !matches!(value.kind, ExprKind::Call("JSON_OBJECT" | "JSON_ARRAY", _)) {
-            *value = super::call("JSON_STRING", vec![value.clone()])?;
-        }
+        *value = json_text(value.clone())?;
     }
     s.returns(DataType::String)
+}
+
+/// The JSON text of a value in an object or array. The result of a scalar function that builds JSON is not quoted.
+pub fn json_text(value: Expr) -> Checked {
+    match value.kind {
+        ExprKind::Call("JSON" | "JSON_OBJECT" | "JSON_ARRAY", _) => Ok(value),
+        _ => super::call("JSON_STRING", vec![value]),
+    }
 }
 
 /// `None` if the value is left out.

@@ -51,6 +51,12 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes_optional(&[Text, Text], &[Integer])?.compiles_to(DataType::Array(Box::new(DataType::String))),
             |c| c.with_pattern(parse, extract_all),
         ),
+        compiled(
+            "REGEXP_INSTR(string, regex)",
+            "Where the first match starts, or 0.",
+            |s| s.takes(&[Text, Text])?.compiles_to(DataType::Int),
+            |c| c.with_pattern(parse, position),
+        ),
         rewritten("REGEXP_SUBSTR(string, regex)", "The first match, or null.", |s| {
             s.takes(&[Text, Text])?.means("REGEXP_EXTRACT")
         }),
@@ -104,6 +110,10 @@ fn extract_all(a: &Arguments, regex: &Regex) -> Evaluated {
     let parts =
         matches(regex, a.str(0)).map(|found| Some(regex.captures_at(a.str(0), found.start())?.get(group)?.as_str()));
     parts.map(string_or_null).collect::<Result<_, _>>().map(Value::List)
+}
+
+fn position(a: &Arguments, regex: &Regex) -> Evaluated {
+    int(regex.find(a.str(0)).map_or(0, |found| a.str(0).split_at(found.start()).0.chars().count() + 1))
 }
 
 fn replace(a: &Arguments, regex: &Regex) -> Evaluated {

@@ -8,9 +8,11 @@ mod comparison;
 mod compile;
 mod encoding;
 mod json;
+mod json_text;
 mod logic;
 mod matching;
 mod math;
+mod printf;
 mod signature;
 mod strings;
 #[cfg(test)]
@@ -21,6 +23,7 @@ mod time_units;
 use std::sync::LazyLock;
 
 use self::compile::{Arguments, Call};
+pub use self::json::json_text;
 use self::signature::Signature;
 pub use crate::coercion::{assign, cast, common_type, try_cast};
 use crate::evaluator::Node;
@@ -135,6 +138,7 @@ pub fn all() -> &'static [Function] {
             ("Time conversion", time_conversion::table()),
             ("Collections", collections::table()),
             ("JSON", json::table()),
+            ("JSON", json_text::table()),
         ];
         categories
             .into_iter()

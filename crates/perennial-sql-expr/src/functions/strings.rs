@@ -3,8 +3,8 @@
 use compact_str::CompactString;
 
 use super::compile::{string, string_or_null};
-use super::signature::Parameter::{Binary, Integer, Keyword, Text};
-use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, compiled, rewritten, strict};
+use super::signature::Parameter::{Any, Binary, Integer, Keyword, Text};
+use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, compiled, printf, rewritten, strict};
 use crate::error::check_size;
 use crate::evaluator::Node;
 use crate::{DataType, EvalError, Value, Zone, text};
@@ -97,6 +97,16 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes(&[Text; 3])?.returns_first(),
             |c| c.strict_in_first(translate),
         ),
+        compiled("ELT(n, string, …)", "The `n`th string, or null.", check_choice, choose),
+        compiled(
+            "PRINTF(format, x, …)",
+            "As Java's `String.format`, with `%b %c %d %e %f %g %n %o %s %x`. Null if the format does not fit.",
+            |s| {
+                let arguments = vec![Any; s.arguments.len()];
+                s.takes_optional(&[Text], &arguments)?.returns_first()
+            },
+            printf::compile,
+        ),
         compiled("IS_ALPHA(string)", "Whether it consists of letters. Never null.", classify, |c| {
             is(c, |text| text.chars().all(char::is_alphabetic))
         }),
@@ -118,7 +128,7 @@ pub(super) fn table() -> Vec<Function> {
     ]
 }
 
-fn unary(s: Signature) -> Checked {
+pub(super) fn unary(s: Signature) -> Checked {
     s.takes(&[Text])?.returns_first()
 }
 
@@ -162,6 +172,24 @@ fn check_split_index(mut s: Signature) -> Checked {
         *code = super::call("CHR", vec![code.clone()])?;
     }
     s.takes(&[Text, Text, Integer])?.returns_first()
+}
+
+fn check_choice(mut s: Signature) -> Checked {
+    s.unify(&|index| index > 0)?;
+    let mut parameters = vec![Binary; s.arguments.len().saturating_sub(1).max(1)];
+    parameters.insert(0, Integer);
+    let s = s.takes(&parameters)?;
+    let ty = s.ty(1).clone();
+    s.returns(ty)
+}
+
+fn choose(mut call: Call) -> Compiled {
+    let [number] = call.take();
+    let choices = call.nodes;
+    Ok(Node::function(move |row| {
+        let index = number.eval(row)?.as_int().and_then(|number| usize::try_from(number).ok()?.checked_sub(1));
+        index.and_then(|index| choices.get(index)).map_or(Ok(Value::Null), |choice| choice.owned(row))
+    }))
 }
 
 pub(super) fn int(count: usize) -> Evaluated {

@@ -41,6 +41,10 @@ const STRINGS: &[&str] = &[
     "UTF-16",
     "Pacific/Apia",
     "GMT-18",
+    "%(,09.0f",
+    "%-9.0G%<e%1$.400f",
+    "%#X%<c%<o",
+    "%99999999999999999999s%0$d",
 ];
 const UNITS: &[&str] =
     &["MILLENNIUM", "YEAR", "QUARTER", "WEEK", "DAY", "DOY", "HOUR", "MILLISECOND", "NANOSECOND", "EPOCH"];
@@ -120,7 +124,7 @@ fn keywords(name: &str) -> &'static [&'static [&'static str]] {
         "FLOOR" | "CEIL" => &[&[], UNITS],
         "TRIM" => &[&["BOTH", "LEADING"]],
         "IS JSON" => &[&[], &["VALUE", "SCALAR"]],
-        "JSON_OBJECT" | "JSON_ARRAY" => &[&["NULL", "ABSENT"]],
+        "JSON_OBJECT" | "JSON_ARRAY" | "JSON_OBJECTAGG" | "JSON_ARRAYAGG" => &[&["NULL", "ABSENT"]],
         "JSON_EXISTS" => &[&[], &[], &["TRUE", "ERROR"]],
         "JSON_VALUE" => &[&[], &[], &[], &["DEFAULT", "ERROR"], &[], &["DEFAULT"]],
         "JSON_QUERY" => &[&[], &[], &["WITHOUT", "CONDITIONAL"], &["NULL"], &["EMPTY ARRAY", "ERROR"]],

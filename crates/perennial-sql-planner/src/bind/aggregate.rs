@@ -11,6 +11,10 @@ use crate::logical::{Node, Relation};
 
 /// The name and description of each aggregate and window function.
 pub const AGGREGATES: &[(&str, &str)] = &[
+    (
+        "ARRAY_AGG",
+        "`ARRAY_AGG(x [IGNORE NULLS])` has the values in the order of arrival. See also the [JSON](#json) aggregates.",
+    ),
     ("AVG", "The mean. Of integers it is an integer; of decimals it has at least 6 fractional digits."),
     ("COLLECT", "The values as a `MULTISET`."),
     ("COUNT", "The number of rows in which no argument is null. `COUNT(*)` counts all rows."),
@@ -34,6 +38,7 @@ pub const AGGREGATES: &[(&str, &str)] = &[
 /// The function with its default parameters.
 pub(super) fn by_name(name: &str) -> Option<Function> {
     Some(match name {
+        "ARRAY_AGG" => Function::ArrayAgg,
         "AVG" => Function::Avg,
         "COLLECT" => Function::Collect,
         "COUNT" => Function::Count,
@@ -75,6 +80,11 @@ impl Aggregate {
         }
     }
 
+    pub(super) fn array(element: Expr) -> Self {
+        let ty = DataType::Array(Box::new(element.ty.clone()));
+        Self { name: "ARRAY_AGG".to_owned(), function: Function::ArrayAgg, ty, ..Self::count(vec![element]) }
+    }
+
     pub(super) fn map(&self, mut lower: impl FnMut(&Expr) -> Result<Expr>) -> Result<Self> {
         let arguments = self.arguments.iter().map(&mut lower).collect::<Result<_>>()?;
         Ok(Self { arguments, filter: self.filter.as_ref().map(lower).transpose()?, ..self.clone() })
@@ -104,12 +114,13 @@ impl Block<'_> {
     pub(super) fn aggregate(&mut self, mut function: Function, call: &Call) -> Result<Aggregate> {
         let binder = self.binder;
         let is_lag = matches!(function, Function::Lag(..));
+        let keeps_nulls = is_lag || function == Function::ArrayAgg;
         binder.refuse(&[
             (is_lag && (call.distinct || call.filter.is_some()), "LAG with DISTINCT or FILTER"),
             (is_lag && call.null_treatment == Some(ast::NullTreatment::IgnoreNulls), "LAG with IGNORE NULLS"),
-            (!is_lag && call.null_treatment == Some(ast::NullTreatment::RespectNulls), "RESPECT NULLS"),
+            (!keeps_nulls && call.null_treatment == Some(ast::NullTreatment::RespectNulls), "RESPECT NULLS"),
         ])?;
-        let filter = call.filter.map(|filter| self.condition(filter)).transpose()?;
+        let mut filter = call.filter.map(|filter| self.condition(filter)).transpose()?;
         if function == Function::Count {
             return Ok(Aggregate { distinct: call.distinct, filter, ..Aggregate::count(self.counted(call)?) });
         }
@@ -129,6 +140,10 @@ impl Block<'_> {
                 .hint(format!("convert it, as in CAST(… AS {wanted})"))
         })?;
         self.parameters(&mut function, parameters, &ty)?;
+        if keeps_nulls && call.null_treatment == Some(ast::NullTreatment::IgnoreNulls) {
+            let is_present = binder.not_if(true, binder.call("IS NULL", vec![binder.copy(&value)?])?)?;
+            filter = Some(binder.and(filter.into_iter().chain([is_present]).collect())?);
+        }
         let name = match call.name.as_str() {
             "STDDEV" => "STDDEV_SAMP",
             "VARIANCE" => "VAR_SAMP",
@@ -176,6 +191,7 @@ impl Block<'_> {
 
 fn result_type(function: &Function, argument: &DataType) -> Option<DataType> {
     match (function, argument) {
+        (Function::ArrayAgg, _) => Some(DataType::Array(Box::new(argument.clone()))),
         (Function::Collect, _) => Some(DataType::Multiset(Box::new(argument.clone()))),
         (Function::Min | Function::Max, DataType::Map(..) | DataType::Multiset(_)) => None,
         (Function::Min | Function::Max | Function::FirstValue | Function::LastValue | Function::Lag(..), _) => {

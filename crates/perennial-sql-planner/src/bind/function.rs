@@ -3,7 +3,7 @@
 use perennial_sql_expr::{DataType, Expr, TypeError, functions};
 use sqlparser::ast;
 
-use super::aggregate::{self, AGGREGATES};
+use super::aggregate::{self, AGGREGATES, Aggregate};
 use super::block::{Block, Clause, Deferred};
 use super::over::WindowFunction;
 use super::syntax::Call;
@@ -29,18 +29,46 @@ impl Block<'_> {
                 Err(binder.error(format!("{name} needs OVER")).hint("add OVER (PARTITION BY … ORDER BY …)"))
             }
             (Some(function), Some(window)) => self.over(WindowFunction::Aggregate(function), &call, window),
-            (Some(function), None) => {
-                self.check_follows_grouping(name)?;
-                let aggregate = self.within(Clause::AggregateArgument, |block| block.aggregate(function, &call))?;
-                let ty = aggregate.ty.clone();
-                self.defer(Deferred::Aggregate(aggregate), ty, binder.span)
-            }
+            (Some(function), None) => self.group_aggregate(name, |block| block.aggregate(function, &call)),
             (None, _) => {
                 let expr = self.plain_function(&call)?;
                 binder.check_plain(&call)?;
                 Ok(expr)
             }
         }
+    }
+
+    /// The placeholder of an aggregate without `OVER`.
+    fn group_aggregate(&mut self, name: &str, bind: impl FnOnce(&mut Self) -> Result<Aggregate>) -> Result<Expr> {
+        self.check_follows_grouping(name)?;
+        let aggregate = self.within(Clause::AggregateArgument, bind)?;
+        let ty = aggregate.ty.clone();
+        self.defer(Deferred::Aggregate(aggregate), ty, self.binder.span)
+    }
+
+    /// `JSON_ARRAYAGG` and `JSON_OBJECTAGG` collect JSON texts in an array, and a scalar function of the same name joins them.
+    fn json_aggregate(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Expr> {
+        let binder = self.binder;
+        let json = |value| functions::json_text(value).map_err(|error| binder.type_error(&error));
+        let invalid =
+            || binder.error(format!("{name} takes one value")).hint("nest several in JSON_ARRAY or JSON_OBJECT");
+        let (on_null, entry) = arguments.split_first().ok_or_else(invalid)?;
+        let entries = self.group_aggregate(name, |block| {
+            let entry = match (name, entry) {
+                ("JSON_ARRAYAGG", [value]) => json(block.expr(value)?)?,
+                ("JSON_OBJECTAGG", [key, value]) => {
+                    let key = block.expr(key)?;
+                    if key.ty != DataType::String {
+                        let error = binder.error(format!("the key of {name} is {}, not a string", key.ty));
+                        return Err(error.hint("convert it, as in CAST(… AS STRING)"));
+                    }
+                    binder.call("ARRAY", vec![key, json(block.expr(value)?)?])?
+                }
+                _ => return Err(invalid()),
+            };
+            Ok(Aggregate::array(entry))
+        })?;
+        binder.call(name, vec![self.expr(on_null)?, entries])
     }
 
     fn plain_function(&mut self, call: &Call) -> Result<Expr> {
@@ -52,6 +80,7 @@ impl Block<'_> {
         }
         match name {
             "CAST" | "TRY_CAST" => self.cast(name, &binder.positional(call.arguments)?),
+            "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => self.json_aggregate(name, &binder.positional(call.arguments)?),
             "GROUPING" | "GROUPING_ID" => {
                 self.check_follows_grouping(name)?;
                 let keys =
@@ -123,7 +152,6 @@ fn alternative(name: &str) -> Option<&'static str> {
         "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute it from RANK and COUNT(*) OVER (…)",
         "LEAD" => "use LAG with the opposite order",
         "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
-        "ARRAY_AGG" | "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => "use COLLECT or LISTAGG",
         "PERCENTILE" => "count the rows in ranges with COUNT(*) FILTER (WHERE …)",
         _ => return None,
     })

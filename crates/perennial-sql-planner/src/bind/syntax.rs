@@ -88,23 +88,20 @@ impl Binder<'_> {
             (!matches!(parameters, ast::FunctionArguments::None), "a second list of arguments"),
             (!within_group.is_empty(), "WITHIN GROUP"),
         ])?;
+        let mut null_treatment = *null_treatment;
         let (arguments, distinct) = match args {
             ast::FunctionArguments::None => (&[][..], false),
             ast::FunctionArguments::Subquery(_) => return Err(self.unsupported("a query as a list of arguments")),
             ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment, args, clauses }) => {
-                self.refuse(&[(!clauses.is_empty(), "a clause such as ORDER BY among the arguments")])?;
+                match clauses.as_slice() {
+                    [ast::FunctionArgumentClause::IgnoreOrRespectNulls(treatment)] => null_treatment = Some(*treatment),
+                    _ => self.refuse(&[(!clauses.is_empty(), "a clause such as ORDER BY among the arguments")])?,
+                }
                 (args.as_slice(), *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct))
             }
         };
         let name = function_name(name);
-        Ok(Call {
-            name,
-            arguments,
-            distinct,
-            filter: filter.as_deref(),
-            null_treatment: *null_treatment,
-            over: over.as_ref(),
-        })
+        Ok(Call { name, arguments, distinct, filter: filter.as_deref(), null_treatment, over: over.as_ref() })
     }
 
     /// Refuses the clauses that only an aggregate can have.

@@ -112,9 +112,9 @@ impl Plan {
 }
 
 fn keeps_values(calls: &[AggregateCall], retracts: bool) -> bool {
-    use AggregateFunction::{Collect, FirstValue, LastValue, ListAgg, Max, Min};
+    use AggregateFunction::{ArrayAgg, Collect, FirstValue, LastValue, ListAgg, Max, Min};
     calls.iter().any(|call| match call.function {
-        Collect | ListAgg(_) => true,
+        ArrayAgg | Collect | ListAgg(_) => true,
         Min | Max | FirstValue | LastValue => retracts,
         _ => call.distinct,
     })

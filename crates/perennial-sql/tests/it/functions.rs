@@ -53,6 +53,8 @@ fn strings() {
     assert_values(
         "UTC",
         r"UPPER('straße') => STRASSE
+        PRINTF('%,.2f %.1f %.2f %.0e', 1234.565, 0.04, 0.005e0, 0e0) => 1,234.57 0.0 0.01 0e+00
+        SUBSTRING(JSON_QUOTE('🌊'), 2, 12) => \ud83c\udf0a
         SUBSTRING('añejo', -4, 2) => ñe
         SUBSTRING('abc', 1, -1) => NULL
         RPAD('é', 4, 'ñx') => éñxñ

@@ -47,7 +47,7 @@ fn jobs() -> Vec<(String, String)> {
         ("released".to_owned(), read("../../../tests/released/job.sql")),
     ];
     let tables = read("cases/tables.sql");
-    for file in ["rows", "aggregates", "windows", "joins", "ranks"] {
+    for file in ["rows", "aggregates", "windows", "joins", "ranks", "collections"] {
         for case in read(&format!("cases/{file}.slt")).split("\n\n") {
             let (head, body) = case.split_once('\n').unwrap();
             let Some(head) = head.strip_prefix("query ") else { continue };

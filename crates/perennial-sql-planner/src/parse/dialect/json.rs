@@ -52,9 +52,7 @@ pub(super) fn value(parser: &mut Parser) -> Parsed<Vec<Expr>> {
 
 pub(super) fn query(parser: &mut Parser) -> Parsed<Vec<Expr>> {
     let mut arguments = document_and_path(parser)?;
-    if accept(parser, "RETURNING") && !accept(parser, "VARCHAR") {
-        expect(parser, "STRING")?;
-    }
+    let returns_array = accept(parser, "RETURNING") && query_type(parser)?;
     let wrapper = accept_any(parser, &["WITHOUT", "WITH CONDITIONAL", "WITH UNCONDITIONAL", "WITH"]);
     if wrapper.is_some() {
         accept(parser, "ARRAY");
@@ -70,7 +68,23 @@ pub(super) fn query(parser: &mut Parser) -> Parsed<Vec<Expr>> {
         *event(parser, &mut behaviors)? = behavior;
     }
     arguments.extend(behaviors.map(string));
+    arguments.extend(returns_array.then(|| string("ARRAY")));
     Ok(arguments)
+}
+
+/// Parses `STRING` or `ARRAY<STRING>`, and returns whether it is the array.
+fn query_type(parser: &mut Parser) -> Parsed<bool> {
+    let is_array = accept(parser, "ARRAY");
+    if is_array {
+        parser.expect_token(&Token::Lt)?;
+    }
+    if !accept(parser, "VARCHAR") {
+        expect(parser, "STRING")?;
+    }
+    if is_array {
+        parser.expect_token(&Token::Gt)?;
+    }
+    Ok(is_array)
 }
 
 pub(super) fn exists(parser: &mut Parser) -> Parsed<Vec<Expr>> {

@@ -92,6 +92,7 @@ impl Call {
     pub(super) fn new(spec: &AggregateCall, input: &[Field], needs: Needs) -> Self {
         let storage = match spec.function {
             Function::Collect => Storage::Sorted,
+            Function::ArrayAgg => Storage::Sequence,
             Function::Min | Function::Max if needs.retract => Storage::Sorted,
             Function::FirstValue | Function::LastValue if needs.retract || spec.distinct => Storage::Sequence,
             Function::ListAgg(_) if needs.retract || needs.merge => Storage::Sequence,
@@ -110,6 +111,7 @@ impl Call {
         let arguments = self.spec.arguments.iter().map(|column| Value::at(row, *column));
         let is_skipped = match self.spec.function {
             Function::Lag(..) | Function::Rank | Function::DenseRank => true,
+            Function::ArrayAgg => false,
             _ => arguments.clone().any(Value::is_null),
         };
         if is_filtered || is_skipped {
@@ -302,6 +304,11 @@ impl Call {
                 let mut entries = Vec::new();
                 sets.for_each(values, |value, count| entries.push((value.clone(), Value::Int(count))));
                 Value::Map(entries)
+            }
+            (Function::ArrayAgg, _) => {
+                let mut elements = Vec::new();
+                sets.for_each(values, |entry, _| elements.push(part(entry, 1).clone()));
+                Value::List(elements)
             }
             (Function::FirstValue, Storage::Sequence) => second(sets.least(values, Value::Null)),
             (Function::LastValue, Storage::Sequence) => second(sets.greatest(values)),

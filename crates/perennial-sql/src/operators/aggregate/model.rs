@@ -117,8 +117,8 @@ pub(crate) fn retraction(row: Row) -> Row {
 
 type Naive = fn(&[i64]) -> Option<Value>;
 
-/// `?` is the place of `DISTINCT`. The last three depend on the order of rows.
-const FUNCTIONS: [(&str, Naive); 15] = [
+/// `?` is the place of `DISTINCT`. The last four depend on the order of rows.
+const FUNCTIONS: [(&str, Naive); 16] = [
     ("COUNT(?n)", |all| Some(Value::Int(all.len() as i64))),
     ("SUM(?n)", |all| sum(all).map(Value::Int)),
     ("SUM(?CAST(n AS DOUBLE))", |all| Some(Value::Float(sum(all)? as f64))),
@@ -138,6 +138,9 @@ const FUNCTIONS: [(&str, Naive); 15] = [
     }),
     ("FIRST_VALUE(?n)", |all| all.first().copied().map(Value::Int)),
     ("LAST_VALUE(?n)", |all| all.last().copied().map(Value::Int)),
+    ("ARRAY_AGG(?n IGNORE NULLS)", |all| {
+        (!all.is_empty()).then(|| Value::List(all.iter().copied().map(Value::Int).collect()))
+    }),
     ("LISTAGG(?CAST(n AS STRING), '-')", |all| {
         Some(Value::String(all.iter().map(i64::to_string).reduce(|list, item| list + "-" + &item)?.into()))
     }),
@@ -168,7 +171,7 @@ impl Aggregates {
     pub(crate) fn new(ordered: Ordered) -> Self {
         let mut calls = Vec::new();
         for (distinct, needed) in [("", Ordered::WithoutDistinct), ("DISTINCT ", Ordered::All)] {
-            for (call, naive) in &FUNCTIONS[..FUNCTIONS.len() - if ordered >= needed { 0 } else { 3 }] {
+            for (call, naive) in &FUNCTIONS[..FUNCTIONS.len() - if ordered >= needed { 0 } else { 4 }] {
                 calls
                     .extend(["", " FILTER (WHERE n > 1)"].map(|filter| (call.replace('?', distinct) + filter, *naive)));
             }

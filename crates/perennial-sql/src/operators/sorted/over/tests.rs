@@ -3,17 +3,21 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use perennial_sql_expr::{Row, Value};
+use perennial::Record;
+use perennial_sql_expr::{DataType, Row, SortField, Value};
+use perennial_sql_planner::calls::{AggregateCall, AggregateFunction, Frame};
 
-use super::PAUSE_MS_MAX;
+use super::{Aggregator, Needs, Order, OverFunction, PAUSE_MS_MAX, Partition, Phase, StoredRow};
 use crate::operators::aggregate::model::{Aggregates, Ordered, Query, retraction, show};
-use crate::operators::test_driver::{KEY, NUMBER, TIME, Table, apply, random_row, row, sorted, time};
+use crate::operators::test_driver::{KEY, NUMBER, TIME, Table, apply, random_change, random_row, row, sorted, time};
 
 /// Sends random changes. Between them, passes run, the job restarts, and the output is compared with the model's.
-fn check(script: &str, seed: u64, model: &dyn Fn(&Table) -> Table) {
+/// Returns whether any change had to wait.
+fn check(script: &str, seed: u64, model: &dyn Fn(&Table) -> Table) -> bool {
     let rng = &mut Rng::with_seed(seed);
     let mut query = Query::start(script);
     let (mut input, mut output, mut clock) = (Table::new(), Table::new(), 0);
+    let mut has_queued = false;
     for step in 0..70 {
         let rate = if script.contains("updates") { [0.2, 0.6][step / 45] } else { 0.0 };
         let old = rng.choice(&input).filter(|_| rng.f64() < rate);
@@ -23,13 +27,14 @@ fn check(script: &str, seed: u64, model: &dyn Fn(&Table) -> Table) {
         apply(&mut input, [change.clone()]);
         apply(&mut output, query.send(change));
         if rng.u8(..3) == 0 {
-            // A clock that passes the due time makes the next pause long, so changes queue up.
             clock += PAUSE_MS_MAX + 1000;
-            apply(&mut output, query.set_clock(clock));
+            let delayed = query.set_clock(clock);
+            has_queued |= !delayed.is_empty();
+            apply(&mut output, delayed);
             assert_eq!(sorted(output.clone()), sorted(model(&input)), "seed {seed}, step {step}: {script}");
-        } else if rng.u8(..20) == 0 {
+        } else if rng.u8(..12) == 0 {
+            // The clock starts at 0 again, so changes queue up. Their pass is then late, which makes the next pause long too.
             query = query.change_to(script).unwrap();
-            apply(&mut output, query.set_clock(clock));
         }
     }
     apply(&mut output, query.watermark(i64::MAX));
@@ -37,6 +42,7 @@ fn check(script: &str, seed: u64, model: &dyn Fn(&Table) -> Table) {
     input.push(last.values.clone());
     apply(&mut output, query.send(last));
     assert_eq!(sorted(output), sorted(model(&input)), "seed {seed}: {script}");
+    has_queued
 }
 
 /// Whether a frame includes a row that is this many rows and milliseconds before the current one.
@@ -55,12 +61,13 @@ const FRAMES: [(&str, Includes); 7] = [
 #[test]
 fn frames_follow_their_input() {
     let aggregates = Aggregates::new(Ordered::WithoutDistinct);
+    let mut queued = 0;
     for (seed, (frame, includes)) in (0..14).zip(FRAMES.into_iter().cycle()) {
         let (direction, sign) = if seed < 7 { ("ASC", 1) } else { ("DESC", -1) };
         let calls = aggregates.sql(" OVER w");
         let script =
             format!("SELECT k, n, t, {calls} FROM updates WINDOW w AS (PARTITION BY k ORDER BY t {direction} {frame})");
-        check(&script, seed, &|input| {
+        queued += usize::from(check(&script, seed, &|input| {
             let mut rows = input.clone();
             rows.sort_by_key(|row| (row[KEY].clone(), sign * time(row)));
             let results = (0..).zip(&rows).map(|(index, current)| {
@@ -71,8 +78,9 @@ fn frames_follow_their_input() {
                 aggregates.row(current, &frame)
             });
             results.collect()
-        });
+        }));
     }
+    assert!(queued > 7, "too few changes waited to prove anything");
 }
 
 #[test]
@@ -99,13 +107,60 @@ fn ranks_follow_their_input() {
     }
 }
 
-/// A query whose first pass has taken 100 ms, and ended at 1,100 ms.
+#[test]
+fn a_pass_survives_checkpoints_and_changes_between_its_calls() {
+    let sum = AggregateCall {
+        function: AggregateFunction::Sum,
+        arguments: vec![NUMBER],
+        distinct: false,
+        filter: None,
+        ty: DataType::Int,
+        identity: "SUM(n)".to_owned(),
+    };
+    let function = OverFunction {
+        aggregator: Aggregator::new(&[sum], &[], Needs { retract: true, merge: false }),
+        order: Order { fields: vec![SortField::ascending(NUMBER)], later_wins: false, takes_retractions: true },
+        frame: Frame::Rows(Some(4)),
+        last_rank: None,
+        ttl_ms: None,
+    };
+    let rng = &mut Rng::with_seed(0);
+    let (mut state, mut input, mut applied, mut changes) =
+        (Partition::default(), Table::new(), Table::new(), Vec::new());
+    let mut output = Table::new();
+    for _ in 0..300 {
+        state.changes.insert(state.change_count, StoredRow::new(&random_change(rng, &mut input, 0.45)));
+        state.change_count += 1;
+        if state.phase == Phase::Idle {
+            applied.clone_from(&input);
+        }
+        function.work(&mut state, &mut changes).unwrap();
+        let mut bytes = Vec::new();
+        state.encode(&mut bytes);
+        state = Partition::decode(&mut bytes.as_slice()).unwrap();
+        if state.phase == Phase::Idle {
+            applied.sort_by_key(|row| row[NUMBER].clone());
+            let expected = applied.iter().enumerate().map(|(index, row)| {
+                let numbers = applied[index.saturating_sub(4)..=index].iter().filter_map(|row| row[NUMBER].as_int());
+                [row.clone(), vec![numbers.reduce(|a, b| a + b).map_or(Value::Null, Value::Int)]].concat()
+            });
+            apply(&mut output, changes.drain(..));
+            assert_eq!(sorted(output.clone()), sorted(expected.collect()));
+        }
+    }
+}
+
+/// A query whose last pass was due at 1,000 ms, and ended 100 ms later.
 fn after_slow_pass(settings: &str) -> Query {
-    let mut query = Query::start(&format!("{settings} SELECT n, SUM(n) OVER () FROM updates"));
+    let script = format!("{settings} SELECT n, SUM(n) OVER () FROM updates");
+    let mut query = Query::start(&script);
     query.set_clock(1_000);
-    let mut first = query.send(row(1, 1, 0));
-    first.extend(query.set_clock(1_100));
-    assert_eq!(show(first), "+I[1, 1]");
+    assert_eq!(show(query.send(row(1, 8, 0))), "+I[8, 8]");
+    // The clock starts at 0 again.
+    let mut query = query.change_to(&script).unwrap();
+    query.send(retraction(row(1, 8, 0)));
+    query.send(row(1, 1, 0));
+    assert_eq!(show(query.set_clock(1_100)), "-D[8, 8] +I[1, 1]");
     query
 }
 
@@ -125,10 +180,8 @@ fn a_partition_expires_only_when_no_change_waits() {
     query.send(row(1, 2, 0));
     assert_eq!(show(query.set_clock(10_000)), "-U[1, 1] +U[1, 3] +I[2, 3]");
     query.set_clock(11_000);
-    let mut changes = query.send(retraction(row(1, 2, 0)));
-    changes.extend(query.send(row(1, 4, 0)));
-    changes.extend(query.watermark(i64::MAX));
-    assert_eq!(show(changes), "+I[4, 4]");
+    assert_eq!(show(query.send(retraction(row(1, 2, 0)))), "");
+    assert_eq!(show(query.send(row(1, 4, 0))), "+I[4, 4]");
 }
 
 #[test]
