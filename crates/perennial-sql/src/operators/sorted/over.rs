@@ -27,7 +27,11 @@ use crate::operators::{Context, StateKey, key_by, lineage};
 /// A pause is this many times as long as the pass before it, including its wait for the passes of other partitions.
 const PAUSE_FACTOR: i64 = 4;
 
+/// Limits the pause of a small partition after a pass that seemed long because the job was down or under backpressure.
 const PAUSE_MS_MAX: i64 = 5_000;
+
+/// That limit grows by a millisecond for this many rows. With a fixed one, passes over a huge partition would take all the time.
+const ROWS_PER_PAUSE_MS: u64 = 5;
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &UpdatingOver, context: &Context<'_>) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
@@ -85,6 +89,10 @@ struct Partition {
 impl Partition {
     fn has_work(&self) -> bool {
         self.phase != Phase::Idle || !self.changes.is_empty()
+    }
+
+    fn pause_ms_max(&self) -> i64 {
+        PAUSE_MS_MAX.saturating_add_unsigned(self.sorted.rows.len() / ROWS_PER_PAUSE_MS)
     }
 }
 
@@ -174,7 +182,7 @@ impl OverFunction {
             let is_idle = state.phase == Phase::Idle;
             if is_idle {
                 // The upper bound applies if the clock has been set back.
-                state.due_at = state.due_at.clamp(now, now.saturating_add(PAUSE_MS_MAX));
+                state.due_at = state.due_at.clamp(now, now.saturating_add(state.pause_ms_max()));
             }
             key.register_processing_time_timer(if is_idle { state.due_at } else { 0 });
             // The end of the input does not wait for processing-time timers.
@@ -220,7 +228,7 @@ impl RowFunction<Partition> for OverFunction {
         if state.phase == Phase::Idle {
             let now = call.key.current_processing_time();
             let pause = now.saturating_sub(state.due_at).saturating_mul(PAUSE_FACTOR);
-            state.due_at = now.saturating_add(pause.clamp(0, PAUSE_MS_MAX));
+            state.due_at = now.saturating_add(pause.clamp(0, state.pause_ms_max()));
         }
         self.schedule(state, call.key);
         Ok(())
