@@ -33,6 +33,14 @@ pub trait Operator<U>: Send {
         false
     }
 
+    /// Called after the last of the records that have arrived together. An operator that emits all it buffers here delays no record,
+    /// and needs no other method. Not called for keyed operators.
+    #[inline(always)]
+    fn on_batch_end(&mut self, out: &mut Collector<'_, U>) -> Result<(), UserError> {
+        let _ = out;
+        Ok(())
+    }
+
     /// Called at the interval of `OperatorSetup::with_tick_interval`, with the processing time in ms since 1970.
     fn on_tick(&mut self, now_ms: i64, out: &mut Collector<'_, U>) -> Result<(), UserError> {
         let _ = (now_ms, out);

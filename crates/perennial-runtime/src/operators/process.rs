@@ -48,6 +48,7 @@ impl<T: Send, U: Send, F: ProcessFunction<T, U> + Operator<U>> Output<T> for Pro
         }
         let mut rest: Vec<T> = records.collect();
         batch.append(&mut rest);
+        outputs.call(|out| function.on_batch_end(out))?;
         outputs.flush()
     }
 
