@@ -145,3 +145,33 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
     ensure!(field(serde_json::from_str(&plan)?, "action")? == "start", "{plan}");
     Ok(())
 }
+
+#[test]
+fn a_job_with_the_state_of_the_first_planner_keeps_its_plan() -> Result<()> {
+    let binary = stripped_binary()?.display().to_string();
+    let cluster = ClusterBuilder::new(&binary).jobmanagers(1).taskmanagers(1, 2).start()?;
+    let sink = "CREATE TABLE large (n INT) WITH ('connector' = 'blackhole');";
+    let insert = "INSERT INTO large SELECT n FROM numbers WHERE n > (SELECT MAX(n) - 1 FROM numbers);";
+    fs::write(cluster.dir().join("large.sql"), [ENDLESS, sink, insert].join("\n"))?;
+    let field = |args: &[&str], name: &str| -> Result<String> {
+        let value: Value = serde_json::from_str(&cluster.run_cli(&[args, &["-o", "json"]].concat())?)?;
+        value.get(name).and_then(Value::as_str).map(str::to_owned).context(value)
+    };
+    let has_new_plan = |job: &str| {
+        Ok::<_, anyhow::Error>(cluster.rest_of(0, &format!("/jobs/{job}/plan"))?.1.contains("ThresholdJoin"))
+    };
+    let deploy = |rest: &str| {
+        fs::write(cluster.dir().join("job.yaml"), format!("name: large\n{rest}"))?;
+        field(&["deploy", "-f", "job.yaml"], "job")
+    };
+
+    let old = deploy(&format!(
+        "artifact: {binary}\nentry: sql\nfiles: [large.sql]\narguments: [--file, large.sql, --planner, '1']\n"
+    ))?;
+    let upgraded = deploy("sql: large.sql\nallow-non-restored-state: true\noptions: {pipeline.name: next}\n")?;
+    ensure!(upgraded != old && !has_new_plan(&upgraded)?);
+    let savepoint = field(&["savepoint", &upgraded], "location")?;
+    ensure!(has_new_plan(&deploy("sql: large.sql\nupgrade-mode: stateless\n")?)?);
+    ensure!(!has_new_plan(&field(&["sql", "-s", &savepoint, "-f", "large.sql"], "job")?)?);
+    Ok(())
+}

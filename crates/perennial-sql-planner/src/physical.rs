@@ -16,11 +16,19 @@ use crate::table::{Changes, Table};
 pub struct Plan {
     /// Each comes after its inputs.
     pub steps: Vec<Step>,
+    /// The steps that version 1 of the planner gives, if they are other ones. Its savepoints need them.
+    pub first_version: Option<Vec<Step>>,
     /// What they were planned with.
     pub settings: Settings,
 }
 
 impl Plan {
+    /// The plan of version 1 of the planner.
+    pub fn of_first_version(&self) -> Self {
+        let steps = self.first_version.as_ref().unwrap_or(&self.steps).clone();
+        Self { steps, first_version: None, settings: self.settings.clone() }
+    }
+
     /// The `ORDER BY … LIMIT` or `LIMIT` that a `SELECT` ends with, and for each result column the column of that step which it shows.
     fn final_top_n(&self) -> Option<(&TopN, Vec<Option<usize>>)> {
         let mut step = self.steps.iter().find(|step| step.operator == Operator::Collect)?;
@@ -67,6 +75,8 @@ pub struct Settings {
     pub drop_nulls: bool,
     /// `table.exec.source.cdc-events-duplicate`, if it is set.
     pub has_repeated_changes: Option<bool>,
+    /// `table.exec.mini-batch.enabled`: even sinks that show every change get only one for each key and batch.
+    pub skips_shown_changes: bool,
 }
 
 /// An operator and its place in the graph.
@@ -323,6 +333,9 @@ pub struct Join {
 pub enum JoinStrategy {
     /// Keeps both sides. Takes all changes.
     Regular,
+    /// `Semi`, without keys. The right input has at most one row, and each `-U` of it is followed by its `+U`. The condition is `<`,
+    /// `<=`, `>` or `>=` between a value of the left and one of the right input. Takes all changes.
+    Threshold,
     /// The left time minus the right time is in this range of milliseconds. Inserts only; not `Semi` or `Anti`.
     Interval(Time, Time, std::ops::RangeInclusive<i64>),
     /// The keys include the window's start and end. Inserts only.

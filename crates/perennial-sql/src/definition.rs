@@ -35,6 +35,10 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
         if plan.settings.drop_nulls && matches!(step.operator, Operator::Sink(_)) {
             parts.insert("dropping of nulls".to_owned(), String::new());
         }
+        // A restore refuses unmarked state for such a plan, and the client then asks for the first version.
+        if plan.first_version.is_some() && matches!(step.operator, Operator::Sink(_)) {
+            parts.insert("planner version".to_owned(), "2".to_owned());
+        }
         definitions.push((!step.operator.is_stateless()).then(|| definition(step, &inputs, parts)));
         meanings.push(meaning);
     }
@@ -335,7 +339,7 @@ fn operation(step: &Step, inputs: &[&Meaning], input: &mut Meaning) -> Operation
         Operator::Join(spec) => {
             let right = inputs.get(1).copied().cloned().unwrap_or_default();
             let strategy = match &spec.strategy {
-                JoinStrategy::Regular | JoinStrategy::Window(..) => String::new(),
+                JoinStrategy::Regular | JoinStrategy::Threshold | JoinStrategy::Window(..) => String::new(),
                 JoinStrategy::Interval(a, b, bounds) => {
                     format!(
                         " AND {} - {} FROM {} TO {} ms",

@@ -12,6 +12,7 @@ use perennial_sql_planner::table::Changes;
 use perennial_sql_planner::{Span, SqlError};
 use perennial_types::layout::Definition;
 
+use crate::operators::batch::{self, Demands, Identity, consolidate};
 use crate::operators::sorted::{materialize, temporal_sort, top_n};
 use crate::operators::{Context, aggregate, calc, consumers, deduplicate, join, over, unnest, values, window};
 use crate::verify::ChaosTest;
@@ -26,7 +27,8 @@ pub(crate) fn build(
     let mut definitions = definition::of(plan);
     // The last step is a sink. Whoever deploys the job sees only its graph.
     definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
-    let mut graph = Graph { env, plan, test, definitions: &definitions, streams: BTreeMap::new(), result: None };
+    let (definitions, demands) = (&definitions, Demands::of(plan));
+    let mut graph = Graph { env, plan, test, definitions, demands, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
@@ -41,6 +43,7 @@ struct Graph<'a> {
     plan: &'a Plan,
     test: Option<&'a ChaosTest>,
     definitions: &'a [Option<Definition>],
+    demands: Vec<Demands>,
     /// The output of each step.
     streams: BTreeMap<usize, DataStream<Row>>,
     result: Option<DataStream<Row>>,
@@ -49,6 +52,7 @@ struct Graph<'a> {
 impl Graph<'_> {
     fn add(&mut self, index: usize, step: &Step) -> Result<(), SqlError> {
         let plan = self.plan;
+        let demands = self.demands.get(index).copied().unwrap_or_default();
         let context = Context {
             step,
             inputs: step.inputs.iter().filter_map(|input| plan.steps.get(*input)).collect(),
@@ -56,8 +60,14 @@ impl Graph<'_> {
             settings: &plan.settings,
             name: plan.describe(index),
             definition: self.definitions.get(index).and_then(Option::as_ref),
+            may_skip_results: demands.may_skip_results(step),
         };
-        let inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
+        let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
+        for ((rows, input), number) in inputs.iter_mut().zip(&context.inputs).zip(1..) {
+            if demands.may_skip_input(step, input, &plan.steps) {
+                *rows = consolidate::build(rows, Identity::Values, &format!("{}/input-{number}", step.uid));
+            }
+        }
         match (&step.operator, inputs.as_slice()) {
             (Operator::Source(source), []) => {
                 let mut rows = connect::source(self.env, source, self.test, &context)?;
@@ -79,7 +89,13 @@ impl Graph<'_> {
                 self.streams.insert(index, rows.clone());
             }
             (Operator::Calc(calc), [rows]) => self.add_calcs(index, calc, rows, &context),
-            _ => self.set_output(index, operator(self.env, &inputs, &context)?),
+            _ => {
+                let mut rows = operator(self.env, &inputs, &context)?;
+                if let Some(identity) = batch::identity(step).filter(|_| context.may_skip_results) {
+                    rows = consolidate::build(&keep_order(rows, step), identity, &format!("{}/output", step.uid));
+                }
+                self.set_output(index, rows);
+            }
         }
         Ok(())
     }

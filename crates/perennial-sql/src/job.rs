@@ -14,14 +14,23 @@ use perennial_types::{PlanRequest, local_path};
 use crate::verify::ChaosTest;
 use crate::{Error, execute, graph, read_script};
 
-/// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`.
+/// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
+/// gives the plan that older savepoints need.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let (name, text) = script(env, args)?;
     let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
     let values = values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set it to a JSON array of strings"))?;
+    let needs_first_version = match args.get("planner") {
+        None => false,
+        Some("1") => true,
+        Some(_) => return Err(usage("`--planner` takes only the value 1", "remove it to get the current planner")),
+    };
     let mut session = Session::new();
     let built = secrets::insert(&text, &values).and_then(|text| {
-        let job = only_insert(&mut session, name, &text)?;
+        let mut job = only_insert(&mut session, name, &text)?;
+        if needs_first_version {
+            job.plan = job.plan.of_first_version();
+        }
         let test = ChaosTest::of(args);
         for (key, value) in &job.options {
             // A test leaves no checkpoints beside the real ones.

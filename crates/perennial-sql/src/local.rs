@@ -7,8 +7,11 @@ use std::time::Duration;
 use perennial::testing::TestJob;
 use perennial::{JobError, Sink, StreamExecutionEnvironment, UserError};
 use perennial_sql_expr::{Field, Row, Zone};
+use perennial_sql_planner::physical::Plan;
 use perennial_sql_planner::{Action, Job, Session, SqlError};
-use perennial_types::config::options::{CHECKPOINTING_INTERVAL, MANAGED_MEMORY_SIZE, PARALLELISM_DEFAULT};
+use perennial_types::config::options::{
+    CHECKPOINTING_INTERVAL, MANAGED_MEMORY_SIZE, PARALLELISM_DEFAULT, STATE_RECOVERY_PATH,
+};
 use perennial_types::error_chain;
 
 use crate::{Error, execute, graph};
@@ -27,6 +30,9 @@ const CHECKPOINT_INTERVAL: &str = "10 s";
 
 /// A query ignores these: a restart would repeat its rows, and the session's savepoint belongs to an `INSERT`.
 const RECOVERY_OPTIONS: [&str; 3] = ["execution.checkpointing.", "execution.state-recovery.", "restart-strategy."];
+
+/// What the refusal of a savepoint recommends if it has the state of an older plan.
+const FIRST_PLANNER: &str = "`--planner 1`";
 
 struct ResultSink(SyncSender<Vec<Row>>);
 
@@ -55,19 +61,33 @@ pub fn run_local(
 ) -> Result<(), SqlError> {
     options.extend(job.options.clone());
     options.entry(CHECKPOINTING_INTERVAL.key.to_owned()).or_insert_with(|| CHECKPOINT_INTERVAL.to_owned());
-    let is_query = job.result_columns().is_some();
-    if is_query {
+    if job.result_columns().is_some() {
         options.retain(|key, _| !RECOVERY_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
     }
-    let env = environment(&options);
+    match run_plan(job, &job.plan, &options, receive) {
+        Err(refusal) if options.contains_key(STATE_RECOVERY_PATH.key) && refusal.message.contains(FIRST_PLANNER) => {
+            run_plan(job, &job.plan.of_first_version(), &options, receive)
+        }
+        ended => ended,
+    }
+}
+
+fn run_plan(
+    job: &Job,
+    plan: &Plan,
+    options: &BTreeMap<String, String>,
+    receive: &mut dyn FnMut(Vec<Row>) -> bool,
+) -> Result<(), SqlError> {
+    let is_query = job.result_columns().is_some();
+    let env = environment(options);
     let (sender, batches) = sync_channel(QUEUED_BATCHES);
-    if let Some(rows) = graph::build(env.set_job_name(&job.name), &job.plan, None)? {
+    if let Some(rows) = graph::build(env.set_job_name(&job.name), plan, None)? {
         let sender = sender.clone();
         rows.sink_to(move |_| ResultSink(sender.clone())).name("Result").set_parallelism(1);
     }
     let failed = |error: JobError| SqlError::new(job.span, error_chain(&error));
     let running = TestJob::start(&env).map_err(failed)?;
-    let mut missing = job.plan.result_limit();
+    let mut missing = plan.result_limit();
     while !running.has_ended() {
         let batch = batches.recv_timeout(POLL_INTERVAL).unwrap_or_default();
         missing = missing.map(|rows| rows.saturating_sub(batch.len() as u64));

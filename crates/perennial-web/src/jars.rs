@@ -168,17 +168,25 @@ pub(crate) async fn run(
     Query(parameters): Parameters,
     body: axum::body::Bytes,
 ) -> Result<Json<Submitted>, Refusal> {
-    let Wanted { plan, job, restore } = Wanted::read(&parameters, &body, &jars.config)?;
-    let prepared = jars.prepare(&jars.find(&id).await?, plan).await?;
-    let submit = SubmitJob {
-        request: RequestId::random(),
-        job,
-        artifact: prepared.artifact.digest(),
-        plan: prepared.request,
-        graph: prepared.plan.graph,
-        restore,
-    };
-    Ok(Json(Submitted { jobid: jars.dispatcher.submit_job(submit).await? }))
+    let Wanted { mut plan, job, restore } = Wanted::read(&parameters, &body, &jars.config)?;
+    let upload = jars.find(&id).await?;
+    loop {
+        let prepared = jars.prepare(&upload, plan).await?;
+        let submit = SubmitJob {
+            request: RequestId::random(),
+            job,
+            artifact: prepared.artifact.digest(),
+            plan: prepared.request.clone(),
+            graph: prepared.plan.graph.clone(),
+            restore: restore.clone(),
+        };
+        plan = match jars.dispatcher.submit_job(submit).await {
+            Err(SubmitJobError::CannotRestore { reason }) => {
+                prepared.request_for_older_plan(&reason).ok_or(SubmitJobError::CannotRestore { reason })?
+            }
+            submitted => return Ok(Json(Submitted { jobid: submitted? })),
+        };
+    }
 }
 
 impl Jars {

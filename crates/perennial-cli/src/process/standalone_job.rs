@@ -130,12 +130,21 @@ impl Application {
     /// Plans and submits it. What is made for that is in `directory`.
     async fn submit(&self, client: &Client, job: JobId, directory: &Path) -> Result<(), Failure> {
         let artifact = self.jars.artifact(directory, &self.config).await?;
-        let prepared = Prepared::new(&artifact, self.request.clone(), self.plan_timeout).await;
-        // The exit code of an application that cannot be planned is documented as 1, also if its artifact is missing.
-        let prepared = prepared.map_err(|error| Failure::from(error).with_exit(Exit::Failed))?;
-        // Whoever submits it says the same request, so there is one job whatever happens to answers and leaders.
-        match client.submit_as(&prepared, RequestId::from_bytes(*job.as_bytes()), Some(job), self.restore.clone()).await
-        {
+        let mut request = self.request.clone();
+        let submitted = loop {
+            let prepared = Prepared::new(&artifact, request, self.plan_timeout).await;
+            // The exit code of an application that cannot be planned is documented as 1, also if its artifact is missing.
+            let prepared = prepared.map_err(|error| Failure::from(error).with_exit(Exit::Failed))?;
+            // Whoever submits it says the same request, so there is one job whatever happens to answers and leaders.
+            let id = RequestId::from_bytes(*job.as_bytes());
+            let submitted = client.submit_as(&prepared, id, Some(job), self.restore.clone()).await;
+            let Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) = &submitted else {
+                break submitted;
+            };
+            let Some(older) = prepared.request_for_older_plan(reason) else { break submitted };
+            request = older;
+        };
+        match submitted {
             Ok(_) => info!(%job, artifact = %artifact.display(), "the application's job is submitted"),
             Err(SubmitError::Submit(SubmitJobError::Duplicate { .. })) => {}
             Err(SubmitError::Unavailable(error)) => {

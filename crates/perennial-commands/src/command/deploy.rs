@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use perennial_client::{
-    ApplyDeployment, Artifact, Ask, Client, DeploymentError, DispatcherGateway, RollBackDeployment, SubmitError,
+    ApplyDeployment, Ask, Client, DeploymentError, DispatcherGateway, Prepared, RollBackDeployment, SubmitError,
     SubmitJobError, query,
 };
 use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase, UpgradeMode};
@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::deployment::{POLL, find};
-use super::run::{bring, connect_during, location, with_upload_progress};
+use super::run::{bring, connect_during, location, with_older_plan, with_upload_progress};
 use super::signals::StopSignals;
 use super::sql;
 use crate::args::{Change, Deploy, Global, Rollback};
@@ -51,7 +51,7 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
     request.dry_run = options.change.dry_run;
     request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
-    let plan = apply(&client, request, &prepared.artifact, config).await?;
+    let plan = apply(&client, request, prepared, config).await?;
     drop(scratch);
     report(&client, file.name, plan, &options.change).await
 }
@@ -111,7 +111,7 @@ async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &C
 async fn apply(
     client: &Client,
     mut request: ApplyDeployment,
-    artifact: &Artifact,
+    mut prepared: Prepared,
     config: &Configuration,
 ) -> Result<DeploymentPlan, Failure> {
     let mut savepoint = savepoint_of(&mut request).clone();
@@ -119,7 +119,16 @@ async fn apply(
     let mut busy_since: Option<Instant> = None;
     loop {
         let may_wait = !request.dry_run && busy_since.is_none_or(|since| since.elapsed() < request.spec.timeout);
-        match client.apply_deployment(request.clone()).await {
+        let applied = client.apply_deployment(request.clone()).await;
+        if let Err(DeploymentError::CannotRestore { reason }) = &applied
+            && let Some(older) = with_older_plan(&prepared, reason, config).await?
+        {
+            (request.spec.plan, request.spec.graph) = (older.request.clone(), older.plan.graph.clone());
+            prepared = older;
+            continue;
+        }
+        let artifact = &prepared.artifact;
+        match applied {
             Err(DeploymentError::UnknownArtifact { .. }) if !is_uploaded => {
                 with_upload_progress(artifact, client.upload_for_job(artifact)).await?;
                 is_uploaded = true;

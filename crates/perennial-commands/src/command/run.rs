@@ -77,16 +77,36 @@ fn runtime_ms(summary: &JobSummary) -> u64 {
 pub(super) async fn submit_with_savepoint(
     client: &Client,
     prepared: &Prepared,
-    restore: Option<RestoreSettings>,
+    mut restore: Option<RestoreSettings>,
     config: &Configuration,
 ) -> Result<JobId, Failure> {
-    match submit(client, prepared, restore.clone()).await {
-        Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => {
-            let restore = bring(client, config, restore, reason).await?;
-            Ok(submit(client, prepared, Some(restore)).await?)
+    let (mut older, mut is_uploaded) = (None, false);
+    loop {
+        let prepared = older.as_ref().unwrap_or(prepared);
+        let reason = match submit(client, prepared, restore.clone()).await {
+            Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => reason,
+            submitted => return Ok(submitted?),
+        };
+        match with_older_plan(prepared, &reason, config).await? {
+            Some(planned) => older = Some(planned),
+            None if is_uploaded => return Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason }).into()),
+            None => (restore, is_uploaded) = (Some(bring(client, config, restore, reason).await?), true),
         }
-        submitted => Ok(submitted?),
     }
+}
+
+/// Plans a SQL job again if `refusal` says that its state is that of an older planner.
+pub(super) async fn with_older_plan(
+    prepared: &Prepared,
+    refusal: &str,
+    config: &Configuration,
+) -> Result<Option<Prepared>, Failure> {
+    let Some(request) = prepared.request_for_older_plan(refusal) else { return Ok(None) };
+    eprintln!(
+        "note: the job keeps the plan that wrote its state; it gets the optimized plan when it starts without state"
+    );
+    let limit = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
+    Ok(Some(Prepared::new(prepared.artifact.path(), request, limit).await?))
 }
 
 /// Connects while the artifact plans. An error of the artifact is reported first.

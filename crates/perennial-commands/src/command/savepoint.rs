@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use perennial_client::Unavailable;
+use perennial_client::{Prepared, Unavailable};
 use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare, differences};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
@@ -11,7 +11,7 @@ use perennial_state::{
 use perennial_types::{CheckpointMetadata, Configuration, Home, JobGraph, OperatorId, SnapshotKind, error_chain};
 use serde::Serialize;
 
-use super::run::{location, prepare};
+use super::run::{location, prepare, with_older_plan};
 use super::{kept, retained};
 use crate::args::{Format, Global, JobChoice, SavepointCommand};
 use crate::failure::{Exit, Failure};
@@ -27,7 +27,7 @@ fn places(path: &str, global: &Global, config: &Configuration) -> Result<Places,
 /// Prints how the results of a job that starts from this savepoint differ from those over all input.
 pub(super) async fn warn_of_differences(
     path: &str,
-    graph: &JobGraph,
+    prepared: &Prepared,
     global: &Global,
     config: &Configuration,
 ) -> Result<(), Failure> {
@@ -42,8 +42,16 @@ pub(super) async fn warn_of_differences(
     };
     let (metadata, states) =
         blocking(move || read().map_err(|error: MetadataError| Failure::new(Exit::Refused, error))).await?;
-    warn(&Taken { metadata: &metadata, keyed: &Vec::from_iter(states.iter().map(StateHeader::written)) }, graph);
+    let taken = Taken { metadata: &metadata, keyed: &Vec::from_iter(states.iter().map(StateHeader::written)) };
+    warn(&taken, &graph_for(&taken, prepared, config).await?);
     Ok(())
+}
+
+/// The graph with which a job would start from a savepoint.
+async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuration) -> Result<JobGraph, Failure> {
+    let refusal = adapt(taken, &mut prepared.plan.graph.clone(), true).err().map(|error| error.to_string());
+    let older = with_older_plan(prepared, &refusal.unwrap_or_default(), config).await?;
+    Ok(older.as_ref().unwrap_or(prepared).plan.graph.clone())
 }
 
 fn warn(taken: &Taken<'_>, graph: &JobGraph) {
@@ -238,10 +246,10 @@ async fn check(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let (prepared, _) = prepare(choice, global, config).await?;
-    let mut graph = prepared.plan.graph;
+    let (prepared, _scratch) = prepare(choice, global, config).await?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
+    let mut graph = graph_for(&taken, &prepared, config).await?;
     let fits = compare(&taken, &graph);
     let adapted = adapt(&taken, &mut graph, allow_non_restored);
     let lines: Vec<[String; 4]> = fits.iter().map(fate).collect();

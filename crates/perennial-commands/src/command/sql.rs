@@ -56,7 +56,7 @@ pub async fn submit(
     let accepted = restore.as_ref().filter(|restore| restore.allow_non_restored);
     if let Some(RestoreSettings { path, .. }) = accepted {
         // The cluster may be able to read a savepoint that this machine cannot.
-        let listed = savepoint::warn_of_differences(path, &prepared.plan.graph, global, config).await;
+        let listed = savepoint::warn_of_differences(path, &prepared, global, config).await;
         listed.unwrap_or_else(|_| {
             eprintln!("warning: {path} cannot be read here, so changes of the query are not listed")
         });

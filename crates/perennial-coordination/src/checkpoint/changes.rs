@@ -10,6 +10,9 @@ use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
 use super::fit::Taken;
 
+/// The part that marks the sinks of a SQL job whose plan differs from that of the planner's first version.
+const PLANNER_VERSION: &str = "planner version";
+
 /// The operators that have another uid than in the checkpoint, such as those of swapped branches.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
@@ -34,6 +37,15 @@ fn is_keyed(operator: &OperatorInfo) -> bool {
 pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool {
     one.definition_text() == other.definition_text()
         || one.definition().zip(other.definition()).is_some_and(|(one, other)| one.computes_the_same(&other))
+}
+
+/// Whether the checkpoint has the state of a plan that the job gets only from the first version of the SQL planner.
+pub(super) fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
+    let is_marked =
+        |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(PLANNER_VERSION));
+    let stored = stored(metadata);
+    defined(graph).any(|operator| is_marked(operator) && stored.contains_key(&operator.id))
+        && !stored.into_values().any(is_marked)
 }
 
 /// The producer of an updating stream knows its consumers by their uids.
@@ -160,7 +172,7 @@ fn accumulators<'a>(layouts: impl Iterator<Item = &'a Layout>) -> BTreeMap<Strin
 
 fn describe_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {
     // A table may gain and lose columns, but none may be read from elsewhere.
-    let is_optional = |name: &str| name.starts_with("origin of ");
+    let is_optional = |name: &str| name.starts_with("origin of ") || name == PLANNER_VERSION;
     let dropped = old.keys().filter(|name| !new.contains_key(*name) && !is_optional(name));
     let dropped = dropped.map(|name| format!("drops its {name}"));
     let others = new.iter().filter_map(|(name, now)| match old.get(name) {

@@ -13,7 +13,7 @@ use perennial_types::{
 };
 
 use super::assign::taken_with;
-use super::changes::{Moves, compute_the_same, differences};
+use super::changes::{Moves, compute_the_same, differences, needs_first_planner};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -131,6 +131,9 @@ pub enum CannotRestore {
         /// The sink.
         uid: String,
     },
+    /// The job has to be planned again. Clients recognize the argument in the text, and do that themselves.
+    #[error("it holds the state of an older plan of this query; add the job argument `--planner 1` to keep that plan")]
+    OlderPlan,
     /// The metadata makes no sense.
     #[error("its metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
@@ -294,6 +297,10 @@ pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
 /// The number of key groups is part of the state: one that the user chose differently is refused, one that was derived gives
 /// way.
 pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
+    // Not even `allow_non_restored` accepts this: the user has not asked for another plan.
+    if needs_first_planner(taken.metadata, graph) {
+        return Err(CannotRestore::OlderPlan);
+    }
     check_uids(taken, graph, allow_non_restored)?;
     let left_out: Vec<OperatorFit> = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none()).collect();
     let changed = differences(taken, graph);

@@ -2,24 +2,28 @@
 //!
 //! A uid is the sink, the kind of operator, and its number among those of its kind, counted from the sink with left
 //! inputs first: `revenue/aggregate-1`. Filters, projections and other sinks therefore do not affect it. Sources and
-//! stateless steps are shared. Stateful steps are not: an edit to one of their users would leave the other without state.
+//! stateless steps are shared. A stateful step is shared only within one query: between sinks, an edit to one of
+//! them would leave the other without state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use perennial_sql_expr::Field;
+use perennial_sql_expr::functions::is_deterministic;
 
+use super::Version;
 use super::tree::Tree;
 use crate::physical::{JoinStrategy, Operator, Step, TopN};
 use crate::table::Table;
 
 /// `ttl` applies wherever no hint sets one.
-pub(super) fn assemble(trees: Vec<Tree>, ttl: Option<Duration>) -> Vec<Step> {
-    let mut graph = Graph { ttl, ..Graph::default() };
+pub(super) fn assemble(trees: Vec<Tree>, ttl: Option<Duration>, version: Version) -> Vec<Step> {
+    let mut graph = Graph { ttl, shares_state: version == Version::Second, ..Graph::default() };
     for tree in trees {
         let sink = if let Operator::Sink(table) = &tree.operator { table.name.clone() } else { "select".to_owned() };
         let query = unique(&mut graph.queries, &sink);
         graph.numbers.clear();
+        graph.first_step = graph.steps.len();
         graph.add(tree, &query);
     }
     name_sources(&mut graph.steps);
@@ -29,7 +33,10 @@ pub(super) fn assemble(trees: Vec<Tree>, ttl: Option<Duration>) -> Vec<Step> {
 #[derive(Default)]
 struct Graph {
     ttl: Option<Duration>,
+    shares_state: bool,
     steps: Vec<Step>,
+    /// Of the current query.
+    first_step: usize,
     queries: BTreeSet<String>,
     /// The operators of each kind in the current query so far.
     numbers: BTreeMap<&'static str, usize>,
@@ -57,7 +64,11 @@ impl Graph {
         let inputs = inputs.into_iter().map(|input| self.add(input, query)).collect();
         let ttls = ttls.map(|hinted| hinted.or(self.ttl).filter(|ttl| !ttl.is_zero()));
         let step = Step { operator, inputs, columns, changes, uid, ttls };
-        self.steps.iter().position(|earlier| can_share(earlier, &step)).unwrap_or_else(|| {
+        let is_shared = |(index, earlier): (usize, &Step)| {
+            can_share(earlier, &step)
+                || (self.shares_state && index >= self.first_step && is_repetition(earlier, &step))
+        };
+        self.steps.iter().enumerate().position(is_shared).unwrap_or_else(|| {
             self.steps.push(step);
             self.steps.len() - 1
         })
@@ -84,6 +95,7 @@ fn kind(operator: &Operator) -> &'static str {
         Operator::TemporalSort(_) => "sort",
         Operator::Join(join) => match join.strategy {
             JoinStrategy::Regular => "join",
+            JoinStrategy::Threshold => "threshold-join",
             JoinStrategy::Interval(..) => "interval-join",
             JoinStrategy::Window(..) => "window-join",
             JoinStrategy::Temporal(..) => "temporal-join",
@@ -103,6 +115,17 @@ fn can_share(a: &Step, b: &Step) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether two steps of one query give the same rows.
+fn is_repetition(a: &Step, b: &Step) -> bool {
+    let is_shareable = match &a.operator {
+        Operator::Union | Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Join(_) => true,
+        Operator::Over(_) | Operator::UpdatingOver(_) | Operator::Deduplicate(_) | Operator::TopN(_) => true,
+        Operator::Unnest(unnest) => is_deterministic(&unnest.collection),
+        _ => false,
+    };
+    is_shareable && (&a.operator, &a.inputs, &a.columns, a.ttls) == (&b.operator, &b.inputs, &b.columns, b.ttls)
 }
 
 /// Ignores the positions of options: equal hints may be written in several places.

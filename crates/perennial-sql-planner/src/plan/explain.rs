@@ -23,6 +23,10 @@ impl Plan {
                 self.explain_step(index, "", &mut shown, &mut text);
             }
         }
+        if self.first_version.is_some() && self.steps.iter().any(|step| matches!(step.operator, Operator::Sink(_))) {
+            text += "\nA job that resumes from the state of planner version 1 keeps the plan of that version. To get this plan, \
+                     start the job without state.\n";
+        }
         text
     }
 
@@ -134,6 +138,7 @@ fn title(operator: &Operator) -> &'static str {
         Operator::TemporalSort(_) => "TemporalSort",
         Operator::Join(join) => match join.strategy {
             JoinStrategy::Regular => "Join",
+            JoinStrategy::Threshold => "ThresholdJoin",
             JoinStrategy::Interval(..) => "IntervalJoin",
             JoinStrategy::Window(..) => "WindowJoin",
             JoinStrategy::Temporal(..) => "TemporalJoin",
@@ -231,7 +236,7 @@ fn join_details(join: &Join, left: &[Field], right: &[Field]) -> Vec<(&'static s
             ));
         }
         JoinStrategy::Temporal(time, _) => details.push(("as of", exprs::field(left, *time).name)),
-        JoinStrategy::Regular | JoinStrategy::Window(..) => {}
+        JoinStrategy::Regular | JoinStrategy::Threshold | JoinStrategy::Window(..) => {}
     }
     details
 }

@@ -2,46 +2,93 @@
 //!
 //! Each query passes through these stages, and then [`assemble`] joins the queries of a job into one graph:
 //!
-//! 1. [`filters`] moves conditions towards the sources.
-//! 2. [`lower`] chooses operators, by what it knows about time attributes, keys and changes.
-//! 3. [`prune`] removes unused columns and merges adjacent `Calc`s.
-//! 4. [`determinism`] makes sure that each retraction equals the row that it removes.
+//! 1. [`filters`] moves conditions towards the sources, with those that they [imply](implied).
+//! 2. [`join_order`] avoids cross products.
+//! 3. [`lower`] chooses operators, by what it knows about time attributes, keys and changes.
+//! 4. [`prune`] removes unused columns and merges adjacent `Calc`s.
+//! 5. [`determinism`] makes sure that each retraction equals the row that it removes.
+//! 6. [`threshold`] replaces joins with a single row.
 //!
-//! There is no cost model, and joins keep their written order: the same text always gives the same state.
+//! There is no cost model: the same text and the same [`Version`] always give the same state.
 
 mod assemble;
 mod determinism;
 mod explain;
 mod exprs;
 mod filters;
+mod implied;
+mod join_order;
 mod lower;
 mod prune;
 mod state;
 #[cfg(test)]
 mod tests;
+mod threshold;
 mod tree;
 mod usage;
 mod warnings;
 
+use self::tree::Tree;
 use crate::SqlError;
 use crate::logical::Output;
-use crate::physical::{Plan, Settings};
+use crate::physical::{JoinStrategy, Operator, Plan, Settings};
 use crate::table::{Changes, Connectors, Table};
+
+/// Which rules the planner applies. Savepoints depend on the plans of each version, so those never change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Version {
+    /// Joins keep their written order, and no state is shared.
+    First,
+    Second,
+}
 
 /// Plans the queries of one job.
 pub(crate) fn plan(outputs: Vec<Output>, settings: &Settings, connectors: &dyn Connectors) -> Result<Plan, SqlError> {
     let by_key = ByKey(connectors);
     let connectors = if settings.has_repeated_changes == Some(true) { &by_key } else { connectors };
-    let mut trees = Vec::new();
-    for mut output in outputs {
-        output.query = filters::push_down(output.query);
-        // Pruning comes first, so that an unused column is no reason to refuse a query.
-        let tree = prune::prune(lower::output(&output, connectors)?);
-        trees.push(prune::prune(determinism::ensure(tree)?));
+    let (mut first, mut second) = (Vec::new(), Vec::new());
+    for output in outputs {
+        // The first version decides which queries are valid, and what they mean.
+        let written = operators(output.clone(), Version::First, settings, connectors)?;
+        let optimized = operators(output, Version::Second, settings, connectors).ok();
+        second.push(optimized.filter(|tree| has_same_semantics(tree, &written)).unwrap_or_else(|| written.clone()));
+        first.push(written);
     }
-    let mut steps = assemble::assemble(trees, settings.state_ttl);
-    usage::narrow_sources(&mut steps);
-    Ok(Plan { steps, settings: settings.clone() })
+    let [first, steps] = [(first, Version::First), (second, Version::Second)].map(|(trees, version)| {
+        let mut steps = assemble::assemble(trees, settings.state_ttl, version);
+        usage::narrow_sources(&mut steps);
+        steps
+    });
+    Ok(Plan { first_version: (first != steps).then_some(first), steps, settings: settings.clone() })
+}
+
+fn operators(
+    mut output: Output,
+    version: Version,
+    settings: &Settings,
+    connectors: &dyn Connectors,
+) -> Result<Tree, SqlError> {
+    output.query = filters::push_down(output.query, version);
+    if version == Version::Second && join_order::reorder(&mut output.query) {
+        output.query = filters::push_down(output.query, version);
+    }
+    // Pruning comes first, so that an unused column is no reason to refuse a query.
+    let tree = prune::prune(lower::output(&output, connectors)?);
+    let mut tree = prune::prune(determinism::ensure(tree)?);
+    if version == Version::Second && settings.state_ttl.is_none() {
+        threshold::apply(&mut tree);
+    }
+    Ok(tree)
+}
+
+/// Joins by time drop late rows and free their state, so a rewrite must neither add nor remove one.
+fn has_same_semantics(a: &Tree, b: &Tree) -> bool {
+    fn joins_by_time(tree: &Tree) -> usize {
+        let is_by_time = matches!(&tree.operator, Operator::Join(join)
+            if !matches!(join.strategy, JoinStrategy::Regular | JoinStrategy::Threshold));
+        usize::from(is_by_time) + tree.inputs.iter().map(joins_by_time).sum::<usize>()
+    }
+    a.is_updating() == b.is_updating() && joins_by_time(a) == joins_by_time(b)
 }
 
 /// Reads each changelog that has a primary key as upserts, so that neither repeated changes nor their old rows matter.

@@ -188,7 +188,7 @@ impl<'a> References<'a> {
     fn add_join(&mut self, join: &'a mut Join) {
         self.exprs.extend(&mut join.condition);
         let times = match &mut join.strategy {
-            JoinStrategy::Regular => None,
+            JoinStrategy::Regular | JoinStrategy::Threshold => None,
             JoinStrategy::Interval(left, right, _) => time_column(left).zip(time_column(right)),
             JoinStrategy::Window(left, right) => Some((&mut left.column, &mut right.column)),
             JoinStrategy::Temporal(left, right) => Some((left, right)),

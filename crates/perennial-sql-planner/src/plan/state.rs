@@ -68,6 +68,7 @@ impl Plan {
             Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) => {
                 "left rows and versions of the right row"
             }
+            Operator::Join(Join { strategy: JoinStrategy::Threshold, .. }) => "all left rows, sorted",
             Operator::Join(_) => "all rows of both inputs",
             _ => return None,
         })
@@ -100,6 +101,7 @@ impl Plan {
                 _ => by_ttl,
             },
             Operator::Join(join) => match join.strategy {
+                JoinStrategy::Threshold => by_ttl,
                 JoinStrategy::Regular if by_ttl == of_right => by_ttl,
                 JoinStrategy::Regular => format!("{by_ttl} on the left, {of_right} on the right"),
                 JoinStrategy::Interval(..) => "until time has passed their bounds".to_owned(),

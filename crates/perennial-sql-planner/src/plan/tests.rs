@@ -115,6 +115,49 @@ fn an_expression_that_can_fail_stays_behind_its_guard() {
 }
 
 #[test]
+fn conditions_that_every_match_implies_are_applied_early() {
+    check_outlines(
+        "SELECT 1 FROM t, u WHERE (t.k = u.k AND t.v = 1 AND u.v = 2) OR (u.k = t.k AND t.v = 3) => t [(v = 1) OR (v = 3)] u Join(k);
+        SELECT 1 FROM t, u WHERE t.k = u.k OR (t.k = u.k AND t.v = 3) => t u Join(k);
+        SELECT 1 FROM t, u WHERE (t.v <> 0 AND 1 / t.v = u.k) OR (t.v > 5 AND 1 / t.v = u.k) => t [(v <> 0) OR (v > 5)] u Join;
+        SELECT 1 FROM t JOIN u ON t.k = u.k WHERE t.k > 1 => t [k > 1] u [k > 1] Join(k);
+        SELECT 1 FROM t LEFT JOIN u ON t.k = u.k WHERE t.k > 1 => t [k > 1] u [k > 1] Join(k);
+        SELECT 1 FROM t LEFT JOIN u ON t.k = u.k AND u.k > 1 => t u [k > 1] Join(k);
+        SELECT 1 FROM t FULL JOIN u ON t.k = u.k AND (t.v = 1 OR (t.v = 2 AND u.v = 2)) => t u Join(k);
+        SELECT 1 FROM t WHERE NOT EXISTS (SELECT 1 FROM u WHERE t.k = u.k AND u.k > 1) => t u [k > 1] Join(k);",
+    );
+}
+
+#[test]
+fn an_input_waits_for_the_one_that_connects_it() {
+    check_outlines(
+        "SELECT 1 FROM t, u, dim WHERE t.k = dim.k AND u.v = dim.v => t dim Join(k) u Join(v);
+        SELECT 1 FROM t, u, dim WHERE u.v = dim.v => t u dim Join(v) Join;
+        SELECT 1 FROM t, u, dim WHERE t.v < u.v AND CAST(t.s AS INT) = dim.k AND u.v = dim.v
+            => t u Join dim Join(CAST(s AS INT), v0);
+        SELECT 1 FROM t, u, dim WHERE t.k + u.k = dim.k => t u Join dim Join(k + k0);",
+    );
+    assert!(plan("SELECT 1 FROM t, u, dim WHERE t.k = u.k AND u.v = dim.v").first_version.is_none());
+}
+
+#[test]
+fn a_view_that_is_used_twice_is_computed_once() {
+    check_outlines(
+        "SELECT a.n - b.n FROM counts a JOIN counts b ON a.k = b.k => t GroupAggregate(k) Join(k);
+        SELECT n FROM counts WHERE k > 1 UNION ALL SELECT n FROM counts => t [k > 1] GroupAggregate(k) GroupAggregate(k) Union;",
+    );
+}
+
+#[test]
+fn a_comparison_with_one_changing_value_is_a_threshold() {
+    check_outlines(
+        "SELECT k FROM t WHERE v > (SELECT 2 * AVG(v) FROM u) => t u GroupAggregate ThresholdJoin;
+        SELECT m FROM t, (SELECT MAX(v) AS m FROM u) WHERE v > m => t u GroupAggregate Join;
+        SELECT k FROM t WHERE v <> (SELECT MAX(v) FROM u) => t u GroupAggregate Join;",
+    );
+}
+
+#[test]
 fn nested_projections_do_not_grow_exponentially() {
     let views: String = (0..60).map(|n| format!("CREATE VIEW v{} AS SELECT k + k AS k FROM v{n};", n + 1)).collect();
     let plan = plan(&format!("CREATE VIEW v0 AS SELECT k FROM t; {views} SELECT k FROM v60 WHERE k > 0"));

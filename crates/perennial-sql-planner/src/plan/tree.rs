@@ -10,6 +10,7 @@ use crate::physical::{Calc, Operator};
 use crate::table::Changes;
 
 /// An operator that owns its inputs.
+#[derive(Clone)]
 pub(super) struct Tree {
     pub(super) operator: Operator,
     pub(super) inputs: Vec<Tree>,

@@ -12,13 +12,16 @@ impl Plan {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for step in &self.steps {
-            let Operator::Join(Join { strategy: JoinStrategy::Regular, keys, .. }) = &step.operator else { continue };
+            let Operator::Join(Join { strategy, keys, .. }) = &step.operator else { continue };
+            if !matches!(strategy, JoinStrategy::Regular | JoinStrategy::Threshold) {
+                continue;
+            }
             let uid = &step.uid;
             if !step.has_ttl() {
                 warnings
                     .push(format!("`{uid}` keeps both inputs forever: set 'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
             }
-            if keys.is_empty() {
+            if keys.is_empty() && *strategy == JoinStrategy::Regular {
                 warnings.push(format!("`{uid}` has no equality to partition by, so one subtask compares all pairs"));
             }
         }

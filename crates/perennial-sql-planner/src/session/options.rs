@@ -21,6 +21,7 @@ pub const DML_SYNC: &str = "table.dml-sync";
 pub const RESULT_MODE: &str = "sql-client.execution.result-mode";
 /// The key that makes changelogs count by their primary keys.
 pub const REPEATED_CHANGES: &str = "table.exec.source.cdc-events-duplicate";
+const MINI_BATCH: &str = "table.exec.mini-batch.enabled";
 const MATERIALIZE: &str = "table.exec.sink.upsert-materialize";
 const STATE_TTL: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
@@ -28,7 +29,7 @@ const NOT_NULL_ENFORCER: &str = "table.exec.sink.not-null-enforcer";
 const RUNTIME_MODE: &str = "execution.runtime-mode";
 
 /// Key, default and description of each option of SQL, for the reference.
-pub const SESSION_OPTIONS: [(&str, &str, &str); 8] = [
+pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         TIME_ZONE,
         "",
@@ -42,6 +43,11 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 8] = [
         "false",
         "Stores the last row of each primary key of a changelog, so that repeated changes and incomplete old rows do no harm",
     ),
+    (
+        MINI_BATCH,
+        "false",
+        "`print`, `debezium-json` and the shell get one change for each key and batch, as other sinks do. No row waits",
+    ),
     (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
     (
         RESULT_MODE,
@@ -52,7 +58,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 8] = [
 ];
 
 /// Options with their supported values, the default first. Flink's other values would change results.
-const CHOICES: [(&str, &str); 13] = [
+const CHOICES: [(&str, &str); 14] = [
     (DML_SYNC, "false true"),
     (RESULT_MODE, "tableau changelog table"),
     (NOT_NULL_ENFORCER, "error drop"),
@@ -63,6 +69,7 @@ const CHOICES: [(&str, &str); 13] = [
     ("table.exec.sink.type-length-enforcer", "ignore"),
     ("table.exec.sink.nested-constraint-enforcer", "ignore"),
     (REPEATED_CHANGES, "false true"),
+    (MINI_BATCH, "false true"),
     ("table.exec.emit.early-fire.enabled", "false"),
     ("table.exec.emit.late-fire.enabled", "false"),
     ("table.exec.deduplicate.insert-update-after-sensitive-enabled", "true"),
@@ -176,6 +183,7 @@ impl Options {
             idle_timeout: self.duration(IDLE_TIMEOUT),
             drop_nulls: self.is(NOT_NULL_ENFORCER, "drop"),
             has_repeated_changes: self.0.contains_key(REPEATED_CHANGES).then(|| self.is(REPEATED_CHANGES, "true")),
+            skips_shown_changes: self.is(MINI_BATCH, "true"),
         }
     }
 

@@ -24,6 +24,7 @@ use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 
+pub(crate) use registry::shows_every_change;
 pub use registry::{CONNECTORS, ConnectorSpec, Registry};
 pub use warnings::warnings;
 

@@ -120,6 +120,15 @@ pub(super) fn sink(target: &Target<'_>) -> Result<TableSink, SqlError> {
     connector.sink.ok_or_else(|| connector.cannot(table, "written"))?(target)
 }
 
+/// Whether the readers of a sink see each change, as opposed to the latest row of each key.
+pub(crate) fn shows_every_change(table: &Table) -> bool {
+    match table.option("connector").map(|option| option.value.as_str()) {
+        Some("print") => true,
+        Some("blackhole") => false,
+        _ => Registry.sink(table).is_ok_and(|changes| changes == Changes::Retract),
+    }
+}
+
 pub(super) fn lookup(table: &Table, zone: &Zone) -> Result<jdbc::Database, SqlError> {
     let connector = ConnectorSpec::of(table)?;
     if connector.name != jdbc::JDBC.name {

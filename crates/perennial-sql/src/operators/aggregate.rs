@@ -1,6 +1,7 @@
 //! `GROUP BY` without a window, and the accumulators that windows and `OVER` share with it.
 
 mod accumulator;
+mod combine;
 mod group;
 mod layout;
 #[cfg(test)]
@@ -25,8 +26,12 @@ use super::{Context, key_by, lineage};
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
     let needs = Needs { retract: context.is_updating(0), merge: false };
+    let aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
+    let is_combined = combine::applies(spec, context);
+    let rows = &if is_combined { combine::build(rows, &spec.keys, aggregator.clone(), context) } else { rows.clone() };
     let function = GroupBy {
-        aggregator: Aggregator::new(&calls, context.input_columns(0), needs),
+        aggregator,
+        is_combined,
         key_count: spec.keys.len(),
         repeats_results: context.refreshes_state() && context.step.changes != Changes::InsertOnly,
     };
@@ -42,23 +47,30 @@ struct GroupState {
 
 struct GroupBy {
     aggregator: Aggregator,
+    /// Its input has partial rows.
+    is_combined: bool,
     key_count: usize,
     /// Emits unchanged results too, so that they do not expire downstream while their group is active.
     repeats_results: bool,
 }
 
 impl RowFunction<GroupState> for GroupBy {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, mut row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
         let is_new = state.group.rows() == 0;
         if is_new && row.kind.is_retraction() {
             return Ok(());
         }
         let aggregator = &self.aggregator;
+        let partial = if self.is_combined { combine::take_partial(&mut row)? } else { None };
+        let apply = |group: &mut Group, sets: &mut Multisets| match &partial {
+            Some(partial) => aggregator.merge(group, partial, sets),
+            None => aggregator.apply(group, &row, sets),
+        };
         let GroupState { group, sets } = &mut **state;
         aggregator.remove_unused([&*group], sets);
         if is_new {
             *group = aggregator.group();
-            aggregator.add(group, &row.values, sets);
+            apply(group, sets);
         }
         let mut current = Vec::with_capacity(self.key_count + aggregator.width());
         call.key.key().0.append_values(&mut current)?;
@@ -67,7 +79,7 @@ impl RowFunction<GroupState> for GroupBy {
             call.out.push(Row::insert(current));
             return Ok(());
         }
-        aggregator.apply(group, &row, sets);
+        apply(group, sets);
         if group.rows() == 0 {
             call.out.push(Row::new(RowKind::Delete, current));
             state.clear();

@@ -5,6 +5,7 @@ mod regular;
 mod temporal;
 #[cfg(test)]
 mod tests;
+mod threshold;
 mod window;
 
 use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig};
@@ -37,6 +38,7 @@ pub(crate) fn build(
     };
     let operator = match join.strategy.clone() {
         JoinStrategy::Regular => Keyed::new(RegularJoin { matcher, ttls_ms }),
+        JoinStrategy::Threshold => return threshold::build(left, right, join, context),
         JoinStrategy::Interval(left, right, bounds) => {
             requiring_times(Keyed::new(IntervalJoin { matcher, left, right, bounds }), left, right)
         }
@@ -85,6 +87,7 @@ fn signature(join: &Join, context: &Context<'_>) -> String {
     }
     parts.extend(match &join.strategy {
         JoinStrategy::Regular => None,
+        JoinStrategy::Threshold => Some("sorted by the threshold".to_owned()),
         JoinStrategy::Interval(left, right, bounds) => {
             let difference = format!("{} - {}", context.describe_time(0, *left), context.describe_time(1, *right));
             Some(format!("{difference} from {} to {} ms", bounds.start(), bounds.end()))
@@ -97,8 +100,9 @@ fn signature(join: &Join, context: &Context<'_>) -> String {
         }
     });
     // The condition may change unless stored match counts or later retractions depend on it.
-    let depends_on_condition = matches!(join.strategy, JoinStrategy::Regular | JoinStrategy::Interval(..))
-        && (join.kind != JoinKind::Inner || context.is_updating(0) || context.is_updating(1));
+    let depends_on_condition =
+        matches!(join.strategy, JoinStrategy::Regular | JoinStrategy::Threshold | JoinStrategy::Interval(..))
+            && (join.kind != JoinKind::Inner || context.is_updating(0) || context.is_updating(1));
     if let Some(condition) = join.condition.as_ref().filter(|_| depends_on_condition) {
         let mut columns = [context.input_columns(0), context.input_columns(1)].concat();
         // Both sides may have a column of the same name.

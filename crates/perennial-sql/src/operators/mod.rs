@@ -1,6 +1,7 @@
 //! The operators that run the steps of a plan, and how they declare their state.
 
 pub(crate) mod aggregate;
+pub(crate) mod batch;
 pub(crate) mod calc;
 pub(crate) mod consumers;
 pub(crate) mod deduplicate;
@@ -45,6 +46,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: String,
     /// What the step computes, unless it is stateless.
     pub(crate) definition: Option<&'a Definition>,
+    /// See [`batch::Demands::may_skip_results`].
+    pub(crate) may_skip_results: bool,
 }
 
 impl Context<'_> {

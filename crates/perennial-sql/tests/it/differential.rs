@@ -90,6 +90,8 @@ impl Case {
         if rng.u32(..4) == 0 {
             script += "SET 'taskmanager.memory.managed.size' = '1';\n";
         }
+        // A `SELECT` otherwise gets every change.
+        script += &format!("SET 'table.exec.mini-batch.enabled' = '{}';\n", seed.is_multiple_of(2));
         let mut generator = Generator::new(rng.fork());
         let depth = rng.u32(1..=4);
         let query = if rng.u32(..5) == 0 {

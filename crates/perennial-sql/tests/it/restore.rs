@@ -8,6 +8,10 @@ use perennial::{Args, JobError, StreamExecutionEnvironment};
 
 /// The columns of `b` may precede the query, with a colon.
 fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
+    planned_job(directory, query, &[])
+}
+
+fn planned_job(directory: &Path, query: &str, arguments: &[&str]) -> StreamExecutionEnvironment {
     let (columns, query) = query.split_once(": ").unwrap_or(("x INT, y INT", query));
     let files =
         format!("'connector' = 'filesystem', 'path' = '{}', 'source.monitor-interval' = '1 s'", directory.display());
@@ -21,7 +25,8 @@ fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
     );
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
-    perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
+    let arguments = arguments.iter().map(ToString::to_string).chain([format!("--script={script}")]);
+    perennial_sql::job::build(&env, &Args::new(arguments.collect())).unwrap();
     env
 }
 
@@ -135,6 +140,22 @@ fn no_flag_accepts_retractions_of_rows_that_an_operator_never_had() {
         let error = perennial_types::error_chain(&restore(query, true).expect_err(query));
         assert!(error.contains(reason), "{query}: {error}");
     }
+}
+
+#[test]
+fn no_flag_gives_the_state_of_the_first_planner_to_another_plan() {
+    let directory = tempfile::tempdir().unwrap();
+    let query = "SELECT a.y FROM a, b, cdc WHERE a.x = cdc.x AND b.x = cdc.y";
+    let [first, second] = [&["--planner=1"][..], &[]].map(|flags| move |path| planned_job(path, query, flags));
+    let savepoint = TestJob::start(&first(directory.path())).unwrap().stop().unwrap();
+    let optimized = second(directory.path());
+    optimized.set_option("execution.state-recovery.ignore-unclaimed-state", "true");
+    let error = perennial_types::error_chain(
+        &TestJob::start_from(&savepoint, &optimized).unwrap().stop().map(drop).unwrap_err(),
+    );
+    assert!(error.contains("`--planner 1`"), "{error}");
+    TestJob::start_from(&savepoint, &first(directory.path())).unwrap().stop().unwrap();
+    restore(query, false).unwrap();
 }
 
 /// Fails if a change to the planner alters uids or signatures, which users' savepoints depend on.

@@ -18,6 +18,15 @@ use crate::queries::{CASES, VIEWS};
 /// The signature and the accumulators are the field names of structs with this name.
 const DYNAMIC_RECORD: &str = "DynamicRecord";
 
+/// One for each rule of the planner's second version.
+const OPTIMIZED: [&str; 5] = [
+    "SELECT a.v FROM t a, t b WHERE (a.k = b.k AND a.v = 1 AND b.v = 2) OR (a.k = b.k AND a.v = 2 AND b.v = 3)",
+    "SELECT b.v FROM t a JOIN t b ON a.k = b.k WHERE a.k > 5",
+    "SELECT a.v FROM t a, t b, t c WHERE a.k = c.k AND b.k = c.v",
+    "WITH s AS (SELECT k, SUM(v) AS n FROM t GROUP BY k) SELECT a.n - b.n FROM s a JOIN s b ON a.k = b.k + 1",
+    "SELECT k FROM t WHERE v > (SELECT AVG(v) FROM t)",
+];
+
 fn tests_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(name)
 }
@@ -46,6 +55,10 @@ fn jobs() -> Vec<(String, String)> {
         ("state-v1".to_owned(), read("state-v1/job.sql")),
         ("released".to_owned(), read("../../../tests/released/job.sql")),
     ];
+    for (query, number) in OPTIMIZED.into_iter().zip(1..) {
+        let table = "CREATE TABLE t (k INT, v INT) WITH ('connector' = 'datagen');";
+        jobs.push((format!("optimized/{number}"), insert_script(table, query)));
+    }
     let tables = read("cases/tables.sql");
     for file in ["rows", "aggregates", "windows", "joins", "ranks", "collections"] {
         for case in read(&format!("cases/{file}.slt")).split("\n\n") {
@@ -71,10 +84,11 @@ fn jobs() -> Vec<(String, String)> {
 }
 
 /// Plans a job as the client does before it submits one.
-fn plan(name: &str, script: &str) -> JobGraph {
+fn plan(name: &str, script: &str, planner: Option<&str>) -> JobGraph {
     let directory = tempfile::tempdir().unwrap();
     let (request, output) = (directory.path().join("request"), directory.path().join("plan"));
-    let args = vec![format!("--script={}", script.replace("${", "/{"))];
+    let args =
+        Vec::from_iter([format!("--script={}", script.replace("${", "/{"))].into_iter().chain(planner.map(Into::into)));
     fs::write(&request, serde_json::to_vec(&PlanRequest { args, ..PlanRequest::default() }).unwrap()).unwrap();
     let arguments = ["plan".into(), "--request".into(), request.into(), "--output".into(), output.clone().into()];
     let exit = JobRegistry::new().job("sql", perennial_sql::job::build).run_with(&arguments);
@@ -96,8 +110,13 @@ fn signature(state: &StateLayout) -> BTreeSet<&str> {
 
 fn current_lines() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    for (name, script) in jobs() {
-        for operator in plan(&name, &script).vertices.iter().flat_map(|vertex| &vertex.operators) {
+    let both_plans = |(name, script): (String, String)| {
+        let [first, second] = [Some("--planner=1"), None].map(|planner| plan(&name, &script, planner));
+        let second = (second != first).then(|| (format!("{name}, planner 2"), second));
+        [(name, first)].into_iter().chain(second)
+    };
+    for (name, graph) in jobs().into_iter().flat_map(both_plans) {
+        for operator in graph.vertices.iter().flat_map(|vertex| &vertex.operators) {
             for state in &operator.states {
                 let mut parts = vec![name.as_str(), &operator.uid, &state.name];
                 parts.extend(signature(state));

@@ -183,7 +183,7 @@ fn attributes(join: &Join, left: &Stream, right: &Stream) -> Vec<Attribute> {
         side.map_attributes(if is_padded { |_| Attribute::Plain } else { Attribute::after_window })
     };
     match join.strategy {
-        JoinStrategy::Regular => Vec::new(),
+        JoinStrategy::Regular | JoinStrategy::Threshold => Vec::new(),
         JoinStrategy::Interval(..) => [left, right].map(|side| side.map_attributes(|same| same)).concat(),
         JoinStrategy::Window(..) => [of_window(left, JoinKind::Right), of_window(right, JoinKind::Left)].concat(),
         JoinStrategy::Temporal(..) => left.attributes.clone(),

@@ -51,7 +51,15 @@ pub(crate) fn plan(script: &str) -> Plan {
 pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
     let Plan { steps, settings, .. } = plan;
     let rows = steps.iter().zip(&steps[1..]).fold(source.clone(), |rows, (input, step)| {
-        let context = Context { step, inputs: vec![input], steps, settings, name: step.uid.clone(), definition: None };
+        let context = Context {
+            step,
+            inputs: vec![input],
+            steps,
+            settings,
+            name: step.uid.clone(),
+            definition: None,
+            may_skip_results: false,
+        };
         match &step.operator {
             Operator::Collect => rows,
             Operator::Calc(spec) => calc::build(&rows, spec, &[], &context).remove(0),

@@ -87,6 +87,8 @@ struct Life<'a> {
     /// Whether the changelog with a primary key repeats changes, as after a crash of Debezium.
     has_repeats: bool,
     query: String,
+    /// An edit has given the query another plan in the current planner, so it keeps that of the first version.
+    keeps_first_plan: bool,
     log: Vec<String>,
 }
 
@@ -101,7 +103,7 @@ impl<'a> Life<'a> {
         });
         let (query, has_repeats) = (random_query(&mut rng), rng.u32(..3) == 0);
         let log = vec![format!("repeats: {has_repeats}; {query}")];
-        Self { rng, dir, server, session, changes: changes.into(), has_repeats, query, log }
+        Self { rng, dir, server, session, changes: changes.into(), has_repeats, query, keeps_first_plan: false, log }
     }
 
     fn play(&mut self, edits: &mut Edits) -> Checked {
@@ -162,7 +164,11 @@ impl<'a> Life<'a> {
         let env = StreamExecutionEnvironment::local();
         env.enable_checkpointing(Duration::from_secs(3600))
             .set_option("pipeline.sql.secrets", &json!(secrets).to_string());
-        perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")]))?;
+        let planner = self.keeps_first_plan.then(|| "--planner=1".to_owned());
+        perennial_sql::job::build(
+            &env,
+            &Args::new([format!("--script={script}")].into_iter().chain(planner).collect()),
+        )?;
         Ok(env)
     }
 
@@ -179,7 +185,13 @@ impl<'a> Life<'a> {
             let job = TestJob::start_from(&savepoint, &env)?;
             job.checkpoint().map(|()| job)
         };
-        match (start(env).map_err(describe), edits) {
+        let mut started = start(env).map_err(describe);
+        // As the client does.
+        if started.as_ref().is_err_and(|error| error.contains("`--planner 1`")) {
+            self.keeps_first_plan = true;
+            started = start(self.job(&query).map_err(|error| error.to_string())?).map_err(describe);
+        }
+        match (started, edits) {
             (Ok(job), edits) => {
                 edits.into_iter().for_each(|edits| edits.accepted += 1);
                 self.query = query;

@@ -50,6 +50,7 @@ impl Generator {
                 self.rng.u32(..2)
             ),
             6 | 7 => self.over(&x),
+            8..=11 if self.one_in(3) => self.three_joined(&x, depth),
             8..=11 => self.join(&x, depth),
             12 | 13 => self.subquery(&x, depth),
             _ => {
@@ -196,6 +197,20 @@ impl Generator {
         format!("SELECT {} FROM {x} {kind} {y} {rest}", self.items(both))
     }
 
+    /// Joins that the planner reorders, whose keys are hidden in an `OR`, or that read one view twice.
+    fn three_joined(&mut self, x: &str, depth: u32) -> String {
+        self.tables += 1;
+        let all = &["x", "y", "z"];
+        let (view, z) = (self.query(depth), if self.one_in(2) { "shared z".to_owned() } else { self.input(0, "z") });
+        let [first, second] = [self.equality(), format!("z.a = {}", self.column(&["y"]))];
+        let mut branch = || format!("({first} AND {} AND {})", self.condition(&["x"]), self.condition(&["y"]));
+        let hidden = format!("({} OR {})", branch(), branch());
+        let first = if self.one_in(2) { hidden } else { first };
+        let rest = self.maybe("AND", &["z"]) + &self.maybe("AND", all);
+        let query = format!("SELECT {} FROM {x}, {z}, shared y WHERE {second} AND {first}{rest}", self.items(all));
+        format!("SELECT a, b, s FROM (WITH shared AS ({view}) {query}) joined")
+    }
+
     fn subquery(&mut self, x: &str, depth: u32) -> String {
         let y = self.input(depth, "y");
         let not = self.pick(&["", "NOT "]);
@@ -210,6 +225,10 @@ impl Generator {
             0 | 1 => format!("{not}EXISTS (SELECT 1 FROM {y}{correlated})"),
             2 => format!("{value} <= (SELECT {} FROM {y}{by_key}{unless_empty})", self.call("y")),
             3 => format!("({value} {not}IN (SELECT {column} FROM {y}{by_key}) OR {})", self.condition(&["x"])),
+            5 if self.one_in(2) => {
+                let sign = self.pick(&["<", "<=", ">", ">="]);
+                format!("{value} {sign} (SELECT {}({column}) FROM {y})", self.pick(&["MIN", "MAX", "SUM"]))
+            }
             4 => format!("({not}EXISTS (SELECT 1 FROM {y}{by_key}) OR {})", self.condition(&["x"])),
             _ => format!("{value} {not}IN (SELECT {column} FROM {y}{any})"),
         };

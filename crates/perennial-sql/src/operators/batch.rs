@@ -1,0 +1,160 @@
+//! Where the changes of one batch may be merged. Nothing waits for a batch, and no merged change is in a checkpoint.
+
+pub(crate) mod consolidate;
+
+use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN};
+use perennial_sql_planner::table::Changes;
+
+use crate::connect::{is_upsert_table, shows_every_change};
+
+/// Smaller batches say little about their stream.
+const SAMPLE_ROWS_MIN: usize = 64;
+
+/// The batches that pass unchanged after one in which merging did not pay.
+const SKIPPED_BATCHES: u32 = 16;
+
+/// What the later steps need of a step's changes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Demands {
+    /// A sink shows every change that it gets.
+    is_shown: bool,
+    /// And no regular join is in between, whose intermediate results depend on timing anyway.
+    is_shown_directly: bool,
+    /// A temporal join needs every version.
+    is_versioned: bool,
+    /// A topic of upserts gets them, which another job may read as a versioned table.
+    is_logged: bool,
+}
+
+impl Demands {
+    /// For each step.
+    pub(crate) fn of(plan: &Plan) -> Vec<Self> {
+        let mut all = vec![Self::default(); plan.steps.len()];
+        for (index, step) in plan.steps.iter().enumerate().rev() {
+            let mut own = all.get(index).copied().unwrap_or_default();
+            let shows = match &step.operator {
+                Operator::Sink(table) => shows_every_change(table),
+                operator => *operator == Operator::Collect,
+            };
+            if shows && !plan.settings.skips_shown_changes {
+                own = Self { is_shown: true, is_shown_directly: true, ..own };
+            }
+            own.is_logged |= matches!(&step.operator, Operator::Sink(table) if is_upsert_table(table));
+            let strategy = if let Operator::Join(join) = &step.operator { Some(&join.strategy) } else { None };
+            for (side, input) in step.inputs.iter().enumerate() {
+                let Some(input) = all.get_mut(*input) else { continue };
+                input.is_shown |= own.is_shown;
+                input.is_logged |= own.is_logged;
+                input.is_shown_directly |=
+                    own.is_shown_directly && !matches!(strategy, Some(JoinStrategy::Regular | JoinStrategy::Threshold));
+                input.is_versioned |=
+                    own.is_versioned || (side == 1 && matches!(strategy, Some(JoinStrategy::Temporal(..))));
+            }
+        }
+        all
+    }
+
+    /// Whether the step may leave out results that it replaces within a batch.
+    pub(crate) fn may_skip_results(self, step: &Step) -> bool {
+        let emits_versions = matches!(step.operator, Operator::Deduplicate(_) | Operator::TopN(TopN { last: 1, .. }));
+        !(self.is_shown_directly || self.is_versioned || (self.is_logged && emits_versions))
+    }
+
+    /// Whether rows that are retracted within their batch need not reach the step.
+    pub(crate) fn may_skip_input(self, step: &Step, input: &Step, steps: &[Step]) -> bool {
+        let is_worthwhile = matches!(
+            step.operator,
+            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Join(Join { strategy: JoinStrategy::Regular, .. })
+        );
+        let below_calc =
+            |step: &&Step| step.inputs.first().filter(|_| matches!(step.operator, Operator::Calc(_))).copied();
+        let origin = std::iter::successors(Some(input), |step| steps.get(below_calc(step)?)).last().unwrap_or(input);
+        let has_changes = input.changes == Changes::Retract && identity(origin).is_none();
+        let is_join = matches!(step.operator, Operator::Join(_));
+        is_worthwhile && has_changes && !self.is_shown && self.may_skip_results(step) && !(self.is_logged && is_join)
+    }
+}
+
+/// What identifies a row in a stream of changes.
+#[derive(Clone, Debug)]
+pub(crate) enum Identity {
+    /// Each key has at most one row, and each `-U` is directly followed by its `+U`.
+    Key(Vec<usize>),
+    /// All its values.
+    Values,
+}
+
+/// That of a step's results, if it revises them.
+pub(crate) fn identity(step: &Step) -> Option<Identity> {
+    Some(match &step.operator {
+        _ if step.changes != Changes::Retract => return None,
+        Operator::Aggregate(aggregate) => Identity::Key((0..aggregate.keys.len()).collect()),
+        Operator::Deduplicate(Deduplicate { keys, .. }) => Identity::Key(keys.clone()),
+        Operator::TopN(TopN { partition, with_rank: true, .. }) => {
+            Identity::Key(partition.iter().copied().chain(step.columns.len().checked_sub(1)).collect())
+        }
+        Operator::TopN(top) if top.first == top.last => Identity::Key(top.partition.clone()),
+        Operator::TopN(_) => Identity::Values,
+        _ => return None,
+    })
+}
+
+/// Suspends merging while keys rarely repeat within a batch, where it would only cost time.
+#[derive(Clone, Default)]
+pub(super) struct Bypass {
+    rows: usize,
+    batches_to_skip: u32,
+}
+
+impl Bypass {
+    /// Counts a row, and returns whether it passes unchanged.
+    #[inline]
+    pub(super) fn skips_row(&mut self) -> bool {
+        self.rows += 1;
+        self.batches_to_skip > 0
+    }
+
+    /// Takes the number of rows that were left of the batch.
+    pub(super) fn end_batch(&mut self, emitted: usize) {
+        let rows = std::mem::take(&mut self.rows);
+        self.batches_to_skip = match self.batches_to_skip {
+            0 if rows >= SAMPLE_ROWS_MIN && emitted * 4 > rows * 3 => SKIPPED_BATCHES,
+            remaining => remaining.saturating_sub(1),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_sql_planner::Session;
+
+    use super::*;
+    use crate::job::only_insert;
+
+    const TABLES: &str = "
+        CREATE TABLE t (k INT, v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ('connector' = 'datagen');
+        CREATE VIEW latest AS SELECT k, v, ts FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) AS n FROM t) WHERE n = 1;
+        CREATE VIEW sums AS SELECT k, SUM(v) AS v FROM t GROUP BY k;
+        CREATE TABLE hole (k INT, v INT) WITH ('connector' = 'blackhole');
+        CREATE TABLE shown (k INT, v INT) WITH ('connector' = 'print');
+        CREATE TABLE topic (k INT PRIMARY KEY NOT ENFORCED, v INT) WITH ('connector' = 'upsert-kafka', 'topic' = 't',
+            'properties.bootstrap.servers' = 'localhost:9092', 'key.format' = 'json', 'value.format' = 'json');";
+
+    #[test]
+    fn results_are_skipped_only_where_nobody_needs_each_of_them() {
+        for (script, is_consolidated) in [
+            ("INSERT INTO hole SELECT k, v FROM latest", true),
+            ("INSERT INTO topic SELECT * FROM sums", true),
+            ("INSERT INTO topic SELECT k, v FROM latest", false),
+            ("INSERT INTO hole SELECT t.k, l.v FROM t JOIN latest FOR SYSTEM_TIME AS OF t.ts l ON t.k = l.k", false),
+            ("INSERT INTO shown SELECT * FROM sums", false),
+            ("SET 'table.exec.mini-batch.enabled' = 'true'; INSERT INTO shown SELECT * FROM sums", true),
+            ("INSERT INTO shown SELECT t.k, sums.v FROM t JOIN sums ON t.k = sums.k", true),
+        ] {
+            let plan = only_insert(&mut Session::new(), "test.sql", &format!("{TABLES}{script}")).unwrap().plan;
+            let (step, demands) =
+                plan.steps.iter().zip(Demands::of(&plan)).find(|(step, _)| identity(step).is_some()).unwrap();
+            assert_eq!(demands.may_skip_results(step), is_consolidated, "{script}");
+        }
+    }
+}
