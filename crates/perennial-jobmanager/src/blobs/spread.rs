@@ -92,7 +92,7 @@ impl BlobHandle {
                 let chunks = bytes_after(begin, Box::pin(ReceiverStream::new(chunks)));
                 let (handle, to) = (self.clone(), member.clone());
                 let task = puts.spawn(boxed(async move {
-                    let put = handle.put_at(&to, file, keep, chunks).await;
+                    let put = handle.put_at(&to, file, keep, chunks).await.map_err(|error| refusal(&to, error));
                     (to, put)
                 }));
                 offered.push(Taker { member, task, deadline: Instant::now() + replica_timeout(MEMBER_DEADLINE) });
@@ -148,52 +148,42 @@ impl BlobHandle {
         }
         // Dropping the feeds ends the streams.
         let mut writing = Vec::from_iter(ready.into_iter().map(|(taker, _)| taker.member.id));
+        let mut is_overdue = false;
         while holders.len() < needed {
+            // A member that has failed is replaced at once. If a disk may hang, another member gets a replica too, and the first to finish counts.
+            while (std::mem::take(&mut is_overdue) || holders.len() + writing.len() < needed)
+                && let Some(from) = holders.first().cloned()
+                && let Some(to) = takers.pop_front()
+            {
+                writing.push(to.id);
+                let handle = self.clone();
+                puts.spawn(boxed(async move {
+                    let copied = handle.copy(file, keep, &from, &to).await;
+                    (to, copied)
+                }));
+            }
             match timeout(replica_timeout(MEMBER_DEADLINE), next_output(&mut puts)).await {
                 Ok(Some((member, put))) => {
                     writing.retain(|id| *id != member.id);
                     note(member, put, &mut holders, &mut refused);
                 }
                 Ok(None) => break,
-                // A disk may hang. Another member gets a replica too, and the first to finish counts.
+                // They may all be slow for a good reason, such as a large file.
+                Err(_) if holders.is_empty() && writing.len() >= needed => {}
                 Err(_) => {
-                    let from = match holders.first() {
-                        Some(holder) => holder.clone(),
-                        None if writing.len() >= needed => continue,
-                        // Only the sender still has the bytes, and it tries again.
-                        None => {
-                            writing.iter().for_each(|id| self.slow_writers.mark(*id));
-                            break;
-                        }
-                    };
+                    writing.iter().for_each(|id| self.slow_writers.mark(*id));
+                    // Only the sender still has the bytes, and it tries again.
+                    if holders.is_empty() {
+                        break;
+                    }
                     if takers.is_empty() {
-                        // A member that has refused the file may be back by now.
+                        // A member that has failed may be back by now.
                         takers = roster.takers(file.digest);
                         takers
                             .retain(|it| !writing.contains(&it.id) && holders.iter().all(|holder| holder.id != it.id));
                     }
-                    let Some(to) = takers.pop_front() else { continue };
-                    writing.iter().for_each(|id| self.slow_writers.mark(*id));
-                    writing.push(to.id);
-                    let handle = self.clone();
-                    puts.spawn(boxed(async move {
-                        let copied = handle.copy(file, keep, &from, &to).await;
-                        (to, copied.map_err(|reason| PutBlobError::from(Unavailable::Store { reason })))
-                    }));
+                    is_overdue = true;
                 }
-            }
-        }
-        // Somebody has failed on the way. The bytes are with the others now.
-        while holders.len() < needed
-            && let Some(from) = holders.first().cloned()
-            && let Some(to) = takers.pop_front()
-        {
-            if holders.iter().any(|holder| holder.id == to.id) {
-                continue;
-            }
-            match self.copy(file, keep, &from, &to).await {
-                Ok(()) => holders.push(to),
-                Err(reason) => refused.push(reason),
             }
         }
         match holders.len() < needed {
@@ -204,15 +194,19 @@ impl BlobHandle {
 }
 
 /// Notes what became of the file at a member.
-fn note(member: Member, put: Result<(), PutBlobError>, holders: &mut Vec<Member>, refused: &mut Vec<String>) {
+fn note(member: Member, put: Result<(), String>, holders: &mut Vec<Member>, refused: &mut Vec<String>) {
     match put {
         Ok(()) if holders.iter().any(|holder| holder.id == member.id) => {}
         Ok(()) => holders.push(member),
-        Err(error @ PutBlobError::NoRoom { .. }) => refused.push(error.to_string()),
-        Err(PutBlobError::Unavailable(Unavailable::Unreachable { .. })) => {
-            refused.push(silent(&member));
-        }
-        Err(error) => refused.push(format!("{}: {error}", member.name)),
+        Err(reason) => refused.push(reason),
+    }
+}
+
+fn refusal(member: &Member, error: PutBlobError) -> String {
+    match error {
+        error @ PutBlobError::NoRoom { .. } => error.to_string(),
+        PutBlobError::Unavailable(Unavailable::Unreachable { .. }) => silent(member),
+        error => format!("{}: {error}", member.name),
     }
 }
 

@@ -299,24 +299,36 @@ async fn hang_disk(group: &Group, number: usize) -> std::sync::mpsc::Sender<()> 
     release
 }
 
-#[tokio::test]
-async fn a_member_that_is_back_replaces_one_with_a_hanging_disk() {
-    let mut group = Group::start(3, &[]).await;
+/// Stores a file while the leader's disk hangs. `jm-3` is started again once `jm-2` has its replica.
+async fn spread_beside_hanging_leader(mut group: Group, bytes: ArtifactBytes) {
     let _hanging = hang_disk(&group, 1).await;
-    group.stop(3);
-    drop(group.bind_again(3).await);
-    let (content, handle) = (&CONTENT[..200_000], group.handles[1].clone());
-    let file = blob(content);
+    let (file, handle) = (blob(&CONTENT[..200_000]), group.handles[1].clone());
     let restart = async {
-        // The replicas have been chosen by then.
         while group.holders(file).is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+        group.stop(3);
         group.restart(3).await;
     };
-    let both = async { tokio::join!(handle.spread(file, Duration::ZERO, stream(content)), restart).0 };
+    let both = async { tokio::join!(handle.spread(file, Duration::ZERO, bytes), restart).0 };
     tokio::time::timeout(Duration::from_secs(120), both).await.unwrap().unwrap();
     assert_eq!(group.holders(file), [2, 3]);
+}
+
+#[tokio::test]
+async fn a_member_that_was_down_replaces_one_with_a_hanging_disk() {
+    let group = Group::start(3, &[]).await;
+    group.stop(3);
+    drop(group.bind_again(3).await);
+    spread_beside_hanging_leader(group, stream(&CONTENT[..200_000])).await;
+}
+
+#[tokio::test]
+async fn a_member_whose_write_failed_replaces_one_with_a_hanging_disk() {
+    let group = Group::start(3, &[]).await;
+    let store = group.dirs[2].path().join("blobs");
+    let lose_store = async move { std::fs::remove_dir_all(store).unwrap() };
+    spread_beside_hanging_leader(group, bytes_after(lose_store, stream(&CONTENT[..200_000]))).await;
 }
 
 #[tokio::test]
