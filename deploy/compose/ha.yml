@@ -94,6 +94,14 @@ services:
           perennial run -d -c exactly_once -p 2 -D execution.checkpointing.interval=1s \
             /opt/perennial/bin/perennial -- --rate 1000 --out /shared/out
 
+  # The database of docs/change-capture-tutorial.md. It publishes no port.
+  postgres:
+    image: ${POSTGRES_IMAGE:-postgres:18}
+    profiles: [cdc]
+    command: postgres -c wal_level=logical -c max_slot_wal_keep_size=1GB
+    environment:
+      POSTGRES_PASSWORD: tutorial
+
 volumes:
   jm-1:
   jm-2:

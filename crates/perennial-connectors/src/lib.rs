@@ -25,6 +25,8 @@
 //! ```
 
 mod abbreviate;
+#[cfg(feature = "postgres-cdc")]
+mod cdc;
 mod delivery_guarantee;
 mod file;
 mod format;
@@ -45,6 +47,8 @@ mod start;
 mod tls;
 mod turn;
 
+#[cfg(feature = "postgres-cdc")]
+pub use cdc::{CapturedRow, ChangeKind, StartupMode};
 pub use delivery_guarantee::DeliveryGuarantee;
 pub use file::{
     BadRow, BucketAssigner, Compression, FileError, FileSink, FileSinks, FileSource, FileSources, RollingPolicy,
@@ -63,6 +67,8 @@ pub use perennial_formats::{CsvReader, CsvRow, CsvRowError as CsvError, CsvWrite
 #[cfg(feature = "s3")]
 pub use perennial_state::s3::S3Settings;
 pub use perennial_types::CsvField;
+#[cfg(feature = "postgres-cdc")]
+pub use postgres::cdc::{PostgresCdcSource, PostgresCdcSources};
 #[cfg(feature = "postgres")]
 pub use postgres::{
     PostgresError, PostgresLookup, PostgresSink, PostgresSinks, execute_in_postgres, is_postgres_table_name,
@@ -83,6 +89,8 @@ pub mod prelude {
     };
     #[cfg(feature = "http")]
     pub use crate::{HttpSink, HttpSinks};
+    #[cfg(feature = "postgres-cdc")]
+    pub use crate::{PostgresCdcSource, PostgresCdcSources};
     #[cfg(feature = "postgres")]
     pub use crate::{PostgresLookup, PostgresSink, PostgresSinks};
     #[cfg(feature = "json")]
@@ -99,6 +107,9 @@ mod manual {
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../../../docs/postgresql.md")]
     mod postgresql {}
+    #[cfg(feature = "postgres-cdc")]
+    #[doc = include_str!("../../../docs/change-capture.md")]
+    mod change_capture {}
     #[cfg(feature = "s3")]
     #[doc = include_str!("../../../docs/files.md")]
     mod files {}

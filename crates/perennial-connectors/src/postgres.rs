@@ -7,6 +7,8 @@ mod address;
 mod at_least_once;
 mod batch;
 mod cache;
+#[cfg(feature = "postgres-cdc")]
+pub(crate) mod cdc;
 mod culprit;
 mod error;
 mod exactly_once;

@@ -82,6 +82,11 @@ impl Table {
         self.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect()
     }
 
+    /// Whether its connector reads a database's snapshot and log.
+    pub fn is_captured(&self) -> bool {
+        self.option("connector").is_some_and(|option| option.value.ends_with("-cdc"))
+    }
+
     /// The option with this key.
     pub fn option(&self, key: &str) -> Option<&TableOption> {
         self.options.iter().find(|option| option.key == key)

@@ -45,7 +45,16 @@ pub fn splits_updates(steps: &[Step], sink: &Step) -> bool {
 
 /// Whether a replay may not delete a row that was written before a failure: it depends on the order of arrival which rows ever exist.
 pub fn needs_transactions(steps: &[Step], sink: &Step) -> bool {
-    splits_updates(steps, sink) && !revising_steps(steps, sink).is_empty()
+    (splits_updates(steps, sink) && !revising_steps(steps, sink).is_empty()) || reads_snapshot(steps, sink)
+}
+
+/// A resumed snapshot sees a later state of its table, and never retracts the rows that were deleted in between.
+fn reads_snapshot(steps: &[Step], step: &Step) -> bool {
+    let Operator::Source(source) = &step.operator else {
+        return updating_inputs(steps, step).any(|input| reads_snapshot(steps, input));
+    };
+    let mode = source.table.option("scan.startup.mode");
+    source.table.is_captured() && mode.is_none_or(|mode| mode.value.eq_ignore_ascii_case("initial"))
 }
 
 /// What a `Normalize` or `Materialize` does under a TTL, so that a keyed sink gets the deletions of old rows.

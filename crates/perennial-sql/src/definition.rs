@@ -19,8 +19,18 @@ use crate::operators::lineage::{Lineage, shorten};
 use crate::operators::{join, over, sorted, window};
 
 /// The options that say which data a table stands for. Addresses and credentials may change.
-const IDENTITY: [&str; 8] =
-    ["connector", "topic", "topic-pattern", "path", "table-name", "format", "key.format", "value.format"];
+const IDENTITY: [&str; 10] = [
+    "connector",
+    "topic",
+    "topic-pattern",
+    "path",
+    "database-name",
+    "schema-name",
+    "table-name",
+    "format",
+    "key.format",
+    "value.format",
+];
 
 /// The definition of each step; `None` for those without state.
 pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {

@@ -37,6 +37,7 @@ struct Builder {
     code: GraphCode,
     /// What was wrong, in order; the first is reported.
     errors: Vec<JobError>,
+    submission_checks: Vec<Box<dyn FnOnce() -> Result<(), JobError>>>,
 }
 
 /// Who runs what is built.
@@ -100,6 +101,7 @@ impl StreamExecutionEnvironment {
             graph: StreamGraph { job_name: "job".to_owned(), ..StreamGraph::default() },
             code: GraphCode::default(),
             errors: Vec::new(),
+            submission_checks: Vec::new(),
         };
         builder.read_graph_options();
         Self { builder: Rc::new(RefCell::new(builder)) }
@@ -289,6 +291,17 @@ impl StreamExecutionEnvironment {
             "name an absolute path that all TaskManagers have, such as a mounted one",
         ));
         path.to_owned()
+    }
+
+    /// Runs `check` where the job is planned for a cluster, and refuses the job if it fails. Executors and local runs skip it. For
+    /// connectors that ask a server about names and rights: they should answer within seconds, and pass if the server is unreachable.
+    pub fn check_at_submission(&self, check: impl FnOnce() -> Result<(), JobError> + 'static) {
+        self.builder().submission_checks.push(Box::new(check));
+    }
+
+    pub(crate) fn run_submission_checks(&self) -> Result<(), JobError> {
+        let checks = std::mem::take(&mut self.builder().submission_checks);
+        checks.into_iter().try_for_each(|check| check())
     }
 
     /// Remembers what is wrong with the job; planning it then fails with the first of these. For libraries of operators, whose calls

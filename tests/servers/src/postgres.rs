@@ -16,6 +16,8 @@ use crate::needs;
 /// Longest time that a server may take to start, on a machine with much else to do.
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
+const LOGICAL: &str = "wal_level = logical\nmax_replication_slots = 64\nmax_wal_senders = 64";
+
 /// A server that listens on a socket in its own directory, and ends with this process however that ends.
 pub struct Server {
     dir: TempDir,
@@ -29,20 +31,71 @@ pub struct Server {
 impl Server {
     /// Creates an empty database and starts its server.
     pub fn start() -> Self {
-        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-        let programs = versions.map(|version| version.unwrap().path().join("bin")).max();
-        let programs = programs.unwrap_or_else(|| needs::lacks("PostgreSQL"));
-        let mut server = Self { dir: TempDir::new().unwrap(), programs, port: 5432, keeper: None };
-        if let Some((user, group)) = other_than_root() {
-            chown(server.dir.path(), Some(user), Some(group)).unwrap();
+        Self::new(installed_programs()).initialize("")
+    }
+
+    /// The same with logical decoding.
+    pub fn start_logical() -> Self {
+        Self::new(installed_programs()).initialize(LOGICAL)
+    }
+
+    /// The same with PostgreSQL 18, which `tests/run` installs where it has micromamba. Elsewhere the test is left out.
+    pub fn start_logical_18() -> Option<Self> {
+        let prefix = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tools/postgres18");
+        if !prefix.join("bin/initdb").exists() {
+            needs::leave_out("PostgreSQL 18");
+            return None;
         }
-        let mut initdb = server.command("initdb");
-        let made =
-            initdb.args(["-A", "trust", "-U", "postgres", "--no-sync", "-D"]).arg(server.data()).output().unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        server.configure("listen_addresses = ''\nfsync = off");
-        server.restart();
-        server
+        let mut server = Self::new(prefix.join("bin"));
+        // The server's user cannot enter the home directory of root.
+        if server.command("initdb").arg("--version").output().is_err() {
+            assert!(Command::new("cp").arg("-a").arg(&prefix).arg(server.directory()).status().unwrap().success());
+            server.programs = server.directory().join("postgres18/bin");
+        }
+        Some(server.initialize(LOGICAL))
+    }
+
+    fn new(programs: PathBuf) -> Self {
+        let dir = TempDir::new().unwrap();
+        if let Some((user, group)) = other_than_root() {
+            chown(dir.path(), Some(user), Some(group)).unwrap();
+        }
+        Self { dir, programs, port: 5432, keeper: None }
+    }
+
+    fn initialize(mut self, settings: &str) -> Self {
+        self.run("initdb", &["-A", "trust", "-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync", "-D", "data"]);
+        self.configure(&format!("listen_addresses = ''\nfsync = off\n{settings}"));
+        self.restart();
+        self
+    }
+
+    /// Runs a program as the server's user, in its directory.
+    pub fn run(&self, program: &str, arguments: &[&str]) {
+        let output = self.command(program).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    /// Has the socket, and the database's files in `data`.
+    pub fn directory(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Shuts the server down cleanly, for which it waits for its replication clients.
+    pub fn stop(&mut self) {
+        self.run("pg_ctl", &["stop", "-D", "data", "-m", "fast"]);
+        self.kill();
+    }
+
+    /// Restarts the server, and starts a copy of it with its slots. The copy is a standby that receives no further log.
+    pub fn disconnected_standby(&mut self) -> Self {
+        let mut standby = Self::new(self.programs.clone());
+        self.stop();
+        standby.run("cp", &["-a", self.data().to_str().unwrap(), "data"]);
+        standby.run("touch", &["data/standby.signal"]);
+        standby.restart();
+        self.restart();
+        standby
     }
 
     /// Starts the server, again and again while processes of the one before are still there.
@@ -91,6 +144,8 @@ impl Server {
         openssl.args([
             "-addext",
             "subjectAltName=IP:127.0.0.1",
+            "-addext",
+            "basicConstraints=critical,CA:FALSE",
             "-keyout",
             "data/server.key",
             "-out",
@@ -154,6 +209,11 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn installed_programs() -> PathBuf {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+    versions.map(|version| version.unwrap().path().join("bin")).max().unwrap_or_else(|| needs::lacks("PostgreSQL"))
 }
 
 /// The user and group of the package, if this is root: the server refuses to run as root.

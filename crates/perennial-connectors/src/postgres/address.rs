@@ -100,7 +100,7 @@ pub(super) async fn connect(config: &Config, tls: &MakeRustlsConnect) -> Result<
 }
 
 /// One configuration for each host. Lists of unequal length stay together, and the client rejects them.
-fn by_host(config: &Config) -> Vec<Config> {
+pub(super) fn by_host(config: &Config) -> Vec<Config> {
     let hosts = config.get_hosts();
     let addresses = config.get_hostaddrs();
     let ports = config.get_ports();

@@ -102,7 +102,7 @@ impl PostgresError {
 }
 
 /// Whether the cause of a refusal goes away by itself: a server that starts, stops or is a replica, a lock, a full disk.
-fn passes(state: &SqlState) -> bool {
+pub(super) fn passes(state: &SqlState) -> bool {
     let class = state.code().get(..2).unwrap_or_default();
     // Connection exceptions, rollbacks, missing resources, interventions of the operator.
     matches!(class, "08" | "40" | "53" | "57")

@@ -193,7 +193,7 @@ async fn answer<R>(request: impl Future<Output = Result<R, tokio_postgres::Error
 
 /// Trusts whom the machine trusts. A machine without certificates trusts nobody, and still uses servers without TLS. Those behind a socket of the
 /// machine have none, and to read its certificates takes longer than to connect.
-fn tls(server: &Config) -> Result<MakeRustlsConnect, rustls::Error> {
+pub(super) fn tls(server: &Config) -> Result<MakeRustlsConnect, rustls::Error> {
     let config = || ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let is_near =
         server.get_hostaddrs().is_empty() && server.get_hosts().iter().all(|host| matches!(host, Host::Unix(_)));

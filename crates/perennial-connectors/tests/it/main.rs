@@ -16,6 +16,8 @@ mod kafka;
 #[cfg(feature = "json")]
 mod limits;
 mod people;
+#[cfg(feature = "postgres-cdc")]
+mod postgres_cdc;
 mod released;
 mod round_trip;
 #[cfg(feature = "s3")]

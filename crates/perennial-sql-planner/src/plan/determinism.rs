@@ -76,7 +76,10 @@ fn recomputed<'a>(tree: &'a Tree, stable: &Columns) -> Vec<&'a Expr> {
 /// Whether two messages about one row can differ in this column.
 fn varies(column: &Column) -> bool {
     let ColumnKind::Metadata { key, .. } = &column.kind else { return false };
-    !matches!(key.rsplit('.').next(), Some("topic" | "partition" | "database" | "table"))
+    !matches!(
+        key.rsplit('.').next(),
+        Some("topic" | "partition" | "database" | "table" | "database_name" | "schema_name" | "table_name")
+    )
 }
 
 fn refusal(tree: &Tree, mut culprit: &Expr) -> SqlError {

@@ -25,14 +25,14 @@ pub(super) fn set(values: &mut [Value], column: usize, value: Value) {
 /// The metadata that a connector offers: key, type, and the connector's own name for it.
 pub(super) type Offered<M> = (&'static str, DataType, M);
 
-fn metadata(table: &Table) -> impl Iterator<Item = (usize, &Column, &str)> {
+pub(super) fn metadata(table: &Table) -> impl Iterator<Item = (usize, &Column, &str)> {
     table.columns.iter().enumerate().filter_map(|(index, column)| match &column.kind {
         ColumnKind::Metadata { key, .. } => Some((index, column, key.as_str())),
         ColumnKind::Physical | ColumnKind::Computed(_) => None,
     })
 }
 
-fn cast(value: Expr, to: &DataType, column: &Column, zone: &Zone) -> Result<Evaluator, SqlError> {
+pub(super) fn cast(value: Expr, to: &DataType, column: &Column, zone: &Zone) -> Result<Evaluator, SqlError> {
     match functions::cast(value, to) {
         Ok(cast) => Ok(Evaluator::new(&cast, zone)),
         Err(error) => Err(SqlError::new(

@@ -53,6 +53,8 @@ pub(crate) fn repeatable(table: &Table, working_directory: &Path) -> Table {
             set(&mut source, "properties.commit.offsets.on.checkpoint", "false");
             set(&mut source, "properties.enable.auto.commit", "false");
         }
+        // Reading the log would advance the slot of the real job.
+        _ if table.is_captured() => set(&mut source, "scan.startup.mode", "snapshot"),
         // The test sets the rate.
         "datagen" => set(&mut source, "rows-per-second", "1000000000"),
         _ => {}

@@ -3,7 +3,7 @@
 mod copy;
 mod query;
 mod url;
-mod values;
+pub(super) mod values;
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@
 //!
 //! A connector first checks a table without I/O, and returns a function that adds its operators. The planner needs only the first half.
 
+mod cdc;
 mod columns;
 mod datagen;
 mod filesystem;
@@ -10,6 +11,7 @@ mod jdbc;
 mod kafka;
 mod nulled;
 mod partition;
+mod postgres_cdc;
 mod print;
 mod registry;
 mod warnings;
@@ -131,6 +133,7 @@ pub(crate) fn source(
     let is_by_key = context.step.changes == Changes::Upsert;
     let scan = Scan { usage: &source.usage, is_by_key, ..Scan::new(table, &context.settings.zone) };
     let TableSource { emit, is_serial, add, .. } = registry::source(&scan)?;
+    postgres_cdc::check_slot(context)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
     let scale = |stream: DataStream<Row>| match parallelism {
         _ if is_serial => stream.set_parallelism(1).set_max_parallelism(1),

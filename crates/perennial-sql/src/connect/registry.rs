@@ -8,7 +8,7 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
-use super::{datagen, filesystem, jdbc, kafka, parallelism, print};
+use super::{datagen, filesystem, jdbc, kafka, parallelism, postgres_cdc, print};
 use crate::options::{OptionSpec, Options};
 
 type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
@@ -33,8 +33,16 @@ pub struct ConnectorSpec {
 }
 
 /// All connectors.
-pub const CONNECTORS: &[ConnectorSpec] =
-    &[kafka::KAFKA, kafka::UPSERT_KAFKA, filesystem::FILESYSTEM, jdbc::JDBC, datagen::DATAGEN, print::PRINT, BLACKHOLE];
+pub const CONNECTORS: &[ConnectorSpec] = &[
+    kafka::KAFKA,
+    kafka::UPSERT_KAFKA,
+    filesystem::FILESYSTEM,
+    jdbc::JDBC,
+    postgres_cdc::POSTGRES_CDC,
+    datagen::DATAGEN,
+    print::PRINT,
+    BLACKHOLE,
+];
 
 const BLACKHOLE: ConnectorSpec = ConnectorSpec {
     name: "blackhole",
@@ -64,7 +72,7 @@ impl ConnectorSpec {
         let name = &option.value;
         let Some(connector) = CONNECTORS.iter().find(|connector| connector.name == name) else {
             let error = SqlError::new(option.value_span, format!("there is no connector `{name}`"));
-            return Err(if name.ends_with("-cdc") {
+            return Err(if name.ends_with("-cdc") && !name.starts_with("postgres") {
                 error.hint("capture the changes with Debezium, and read them with 'connector' = 'kafka', 'format' = 'debezium-json'")
             } else {
                 error.suggest(name, CONNECTORS.iter().map(|connector| connector.name))

@@ -5,6 +5,7 @@ mod files;
 mod kafka;
 mod options;
 mod postgres;
+mod postgres_cdc;
 
 use std::time::{Duration, Instant};
 

@@ -11,7 +11,9 @@ use crate::JobRegistry;
 pub(super) fn plan(registry: &JobRegistry, request: &Path, output: &Path) -> Result<(), RoleError> {
     let files = lay_files(request)?;
     let request: PlanRequest = read_json(request, "a plan request")?;
-    let graph = registry.build(&request, Some(files))?.job_graph().map_err(RoleError::Job)?;
+    let env = registry.build(&request, Some(files))?;
+    let graph = env.job_graph().map_err(RoleError::Job)?;
+    env.run_submission_checks().map_err(RoleError::Job)?;
     let json = serde_json::to_vec(&graph).map_err(|source| RoleError::Malformed {
         path: output.to_owned(),
         what: "JSON",

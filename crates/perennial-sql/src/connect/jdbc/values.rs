@@ -3,7 +3,7 @@
 use perennial_sql_expr::{DataType, Timestamp, Value, Zone, text};
 use serde_json::value::RawValue;
 
-pub(super) fn is_supported(ty: &DataType) -> bool {
+pub(crate) fn is_supported(ty: &DataType) -> bool {
     match ty {
         DataType::Array(element) => is_supported(element),
         DataType::Map(..)
@@ -59,12 +59,19 @@ pub(super) fn read(json: &str, ty: &DataType, zone: &Zone) -> Option<Value> {
             let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
             items.iter().map(|item| read(item.get(), element, zone)).collect::<Option<_>>().map(Value::List)
         }
+        _ => read_text(&text, ty, zone),
+    }
+}
+
+/// A value other than an array from its text, or none if it is not of this type.
+pub(crate) fn read_text(text: &str, ty: &DataType, zone: &Zone) -> Option<Value> {
+    match ty {
         DataType::Bytes => {
             let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
             text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect::<Option<_>>().map(Value::Bytes)
         }
         DataType::Timestamp(digits) | DataType::TimestampLtz(digits) => {
-            let (date, time) = text.split_once(['T', ' ']).unwrap_or((&text, "00:00:00"));
+            let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
             let (clock, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
             let Value::Timestamp(local) = text::parse(&format!("{date} {clock}"), &DataType::Timestamp(*digits), zone)?
             else {
@@ -85,7 +92,7 @@ pub(super) fn read(json: &str, ty: &DataType, zone: &Zone) -> Option<Value> {
             None
         }
         // A cast makes null of a decimal that does not fit.
-        _ => text::parse(&text, ty, zone).filter(|value| !value.is_null()),
+        _ => text::parse(text, ty, zone).filter(|value| !value.is_null()),
     }
 }
 

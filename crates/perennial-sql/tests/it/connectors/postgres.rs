@@ -2,7 +2,7 @@ use perennial_test_servers::postgres::Server;
 
 use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, table};
 
-fn with(server: &Server, table: &str) -> String {
+pub(super) fn with(server: &Server, table: &str) -> String {
     let address = server.address();
     let (_, location) = address.split_once('@').unwrap();
     format!(

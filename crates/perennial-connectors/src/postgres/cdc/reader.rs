@@ -1,0 +1,264 @@
+//! One connection attempt: checks, then the snapshot, then the stream, with a monitor beside both.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use perennial::Gauge;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+use tokio_postgres::Config;
+
+use super::catalog::Table;
+use super::connection::Connection;
+use super::login::{Purpose, connect};
+use super::slot::{self, ServerLog, Slot};
+use super::state::{LogIdentity, Lsn, Position, State};
+use super::{Settings, publication, snapshot, stream};
+use crate::cdc::{CdcError, Feed, Ranges, Reader, StartupMode};
+use crate::postgres::address;
+
+const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A slot that retains more gets a warning, and another at each doubling.
+const RETAINED_WARNING_BYTES: f64 = 1e9;
+
+pub(super) struct PostgresReader {
+    pub(super) config: Config,
+    pub(super) settings: Settings,
+}
+
+/// What the snapshot, the stream and the monitor share.
+pub(super) struct Capture<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) table: Table,
+    pub(super) state: RefCell<State>,
+}
+
+impl Capture<'_> {
+    pub(super) async fn send(&self, feed: &mut Feed<State>) {
+        let state = self.state.borrow().clone();
+        feed.send(&state).await;
+    }
+
+    /// Watches the catalog and the slot, also under back pressure. Returns only with an error.
+    async fn monitor(&self, control: &Mutex<Connection>, name: &str, retained: Gauge) -> Result<(), CdcError> {
+        let mut warning_bytes = RETAINED_WARNING_BYTES;
+        loop {
+            // Copied before the pause: the log can mention a new partition just before queries see it.
+            let State { table: known, log, .. } = self.state.borrow().clone();
+            sleep(MONITOR_INTERVAL).await;
+            let control = &mut *control.lock().await;
+            let table = Table::load(control, self.settings, Some(&known)).await?;
+            table.check_logged()?;
+            if let Some(log) = log {
+                publication::check_version(control, self.settings, known.oid, &log.publication).await?;
+            }
+            let bytes = Slot::require(control, name, Lsn(u64::MAX)).await?.retained_bytes.unwrap_or_default();
+            retained.set(bytes);
+            if bytes > warning_bytes {
+                tracing::warn!(
+                    "the slot `{name}` retains {:.1} GB on the database's disk; look for back pressure, failing checkpoints \
+                     and long transactions, and set max_slot_wal_keep_size",
+                    bytes / 1e9
+                );
+            }
+            if bytes > warning_bytes || bytes < RETAINED_WARNING_BYTES / 2.0 {
+                warning_bytes = RETAINED_WARNING_BYTES.max(bytes * 2.0);
+            }
+            // The next round checks the partitions that the stream has added meanwhile.
+            let (current, partitions) = (table.identity.partitions, &mut self.state.borrow_mut().table.partitions);
+            partitions.drain(..known.partitions.len());
+            partitions.retain(|added| current.iter().all(|it| it.oid != added.oid));
+            partitions.extend(current);
+        }
+    }
+}
+
+impl PostgresReader {
+    fn reads_log(&self) -> bool {
+        self.settings.mode != StartupMode::Snapshot
+    }
+
+    /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
+    async fn find_server(&self) -> Result<(Config, Connection), CdcError> {
+        let mut failure = CdcError::unavailable("the server is a standby, but changes are read from the primary");
+        for host in address::by_host(&self.config) {
+            match connect(&host, Purpose::Queries).await {
+                Ok(mut connection) => {
+                    if !self.reads_log() || !connection.is_true("pg_is_in_recovery()").await? {
+                        return Ok((host, connection));
+                    }
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn connect_for_log(host: &Config, control: &mut Connection) -> Result<Connection, CdcError> {
+        if !control.is_true("current_setting('wal_level') = 'logical'").await? {
+            let remedy = "run ALTER SYSTEM SET wal_level = logical, and restart the server";
+            return Err(CdcError::setup("logical decoding is disabled", remedy));
+        }
+        connect(host, Purpose::Replication).await
+    }
+
+    /// Checks a new source, before anything is created.
+    async fn validate(&self, control: &mut Connection) -> Result<Table, CdcError> {
+        let table = Table::load(control, &self.settings, None).await?;
+        if self.settings.mode != StartupMode::LatestOffset {
+            control.execute(&format!("{} LIMIT 0", table.select(&self.settings, None))).await?;
+        }
+        if self.reads_log() {
+            table.check_logged()?;
+            table.check_replica_identity()?;
+            if self.settings.is_failover_slot && table.server_version < 17 {
+                return Err(CdcError::setup("failover slots need PostgreSQL 17", "remove that option"));
+            }
+        }
+        Ok(table)
+    }
+
+    /// Creates the publication and the slot, in this order: decoding looks the publication up as of each change.
+    async fn start(
+        &self,
+        control: &mut Connection,
+        replication: &mut Connection,
+        name: &str,
+    ) -> Result<(Table, State), CdcError> {
+        let settings = &self.settings;
+        let table = self.validate(control).await?;
+        let existing = Slot::find(control, name).await?;
+        if let Some(create) = publication::check(control, settings, &table).await? {
+            if existing.is_some() && settings.mode == StartupMode::LatestOffset {
+                let problem = format!("the slot `{name}` would be older than its publication");
+                return Err(CdcError::setup(problem, format!("run {}", slot::drop_statement(name))));
+            }
+            control.execute(&create).await?;
+        }
+        let publication = publication::version(control, settings, table.identity.oid).await?;
+        let options = match settings.slot {
+            None => "TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT",
+            Some(_) if settings.is_failover_slot => "LOGICAL pgoutput (SNAPSHOT 'nothing', FAILOVER)",
+            Some(_) => "LOGICAL pgoutput NOEXPORT_SNAPSHOT",
+        };
+        let lsn = match existing {
+            Some(slot) => slot.check_free().and_then(|()| slot.confirmed())?,
+            None => slot::create(replication, name, options).await?,
+        };
+        let ServerLog { system, timeline, .. } = ServerLog::identify(replication).await?;
+        let state = State {
+            table: table.identity.clone(),
+            log: Some(LogIdentity { system, timeline, publication }),
+            position: Position { lsn, changes: 0 },
+            ranges: if settings.mode == StartupMode::Initial { Ranges::unread() } else { Ranges::skipped() },
+        };
+        Ok((table, state))
+    }
+
+    /// Checks that nothing after `state` is missing. Creates nothing.
+    async fn resume(
+        &self,
+        control: &mut Connection,
+        replication: &mut Connection,
+        mut state: State,
+    ) -> Result<(Table, State), CdcError> {
+        let horizon = state.horizon();
+        let (Some(log), Some(name)) = (&mut state.log, &self.settings.slot) else {
+            return Err(CdcError::setup(
+                "reading was interrupted, and no permanent slot has kept the log",
+                "start again without state",
+            ));
+        };
+        let server = ServerLog::identify(replication).await?;
+        server.check(replication, log, horizon).await?;
+        log.timeline = server.timeline;
+        Slot::require(control, name, state.position.lsn).await?.check_free()?;
+        let table = Table::load(control, &self.settings, Some(&state.table)).await?;
+        table.check_logged()?;
+        publication::check_version(control, &self.settings, state.table.oid, &log.publication).await?;
+        state.table = table.identity.clone();
+        Ok((table, state))
+    }
+
+    async fn read_only_snapshot(
+        &self,
+        mut connection: Connection,
+        state: Option<State>,
+        feed: &mut Feed<State>,
+    ) -> Result<(), CdcError> {
+        let table = Table::load(&mut connection, &self.settings, state.as_ref().map(|state| &state.table)).await?;
+        let ranges = state.map_or_else(Ranges::unread, |state| state.ranges);
+        let state = State { table: table.identity.clone(), log: None, position: Position::default(), ranges };
+        snapshot::read(&Capture { settings: &self.settings, table, state: state.into() }, &mut connection, feed).await
+    }
+}
+
+impl Reader for PostgresReader {
+    type State = State;
+
+    fn describe(&self) -> String {
+        format!(
+            "{}.{} from PostgreSQL at {}",
+            self.settings.schema,
+            self.settings.table,
+            address::describe(&self.config)
+        )
+    }
+
+    async fn check(&self) -> Result<(), CdcError> {
+        let (host, mut control) = self.find_server().await?;
+        let table = self.validate(&mut control).await?;
+        if self.reads_log() {
+            Self::connect_for_log(&host, &mut control).await?;
+            publication::check(&mut control, &self.settings, &table).await?;
+            if let Some(name) = &self.settings.slot {
+                Slot::find(&mut control, name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
+        let settings = &self.settings;
+        let (host, mut control) = self.find_server().await?;
+        if !self.reads_log() {
+            return self.read_only_snapshot(control, state, feed).await;
+        }
+        if settings.slot.is_some() && feed.context.task().checkpointing_interval().is_none() {
+            let problem = "without checkpoints the slot would retain the log until the database's disk is full";
+            return Err(CdcError::setup(problem, "set execution.checkpointing.interval"));
+        }
+        let mut replication = Self::connect_for_log(&host, &mut control).await?;
+        let name = settings.slot.clone().unwrap_or_else(slot::temporary_name);
+        let (table, state) = match state {
+            Some(state) => self.resume(&mut control, &mut replication, state).await?,
+            None => self.start(&mut control, &mut replication, &name).await?,
+        };
+        if settings.slot.is_some() {
+            let drop = slot::drop_statement(&name);
+            tracing::warn!(
+                "the slot `{name}` retains the database's log even after this job ends; to release it then, run {drop}"
+            );
+        }
+        table.use_key_operators(&mut control).await?;
+        let (capture, control) = (Capture { settings, table, state: state.into() }, Mutex::new(control));
+        let retained = feed.context.metrics().gauge("retainedWalBytes");
+        let read = async {
+            snapshot::read(&capture, &mut replication, feed).await?;
+            stream::read(&capture, replication, &control, &name, feed).await
+        };
+        tokio::select! {
+            result = read => result,
+            result = capture.monitor(&control, &name, retained) => result,
+        }
+    }
+
+    fn is_past_snapshot(state: &State) -> bool {
+        state.ranges.is_passed()
+    }
+
+    fn commit_delay(&self) -> usize {
+        self.settings.commit_delay
+    }
+}

@@ -1,0 +1,137 @@
+//! Replication slots, and the log that they retain.
+
+use std::hash::{BuildHasher, RandomState};
+
+use serde::Deserialize;
+
+use super::NAME_BYTES_MAX;
+use super::connection::{Connection, malformed};
+use super::state::{LogIdentity, Lsn, fork};
+use crate::cdc::CdcError;
+
+/// A valid name needs no escaping.
+pub(super) fn is_valid_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+}
+
+pub(super) fn temporary_name() -> String {
+    format!("perennial_temporary_{:016x}", RandomState::new().hash_one(()))
+}
+
+pub(super) fn drop_statement(name: &str) -> String {
+    format!("SELECT pg_drop_replication_slot('{name}')")
+}
+
+/// Creates a slot, and returns its first position.
+pub(super) async fn create(replication: &mut Connection, name: &str, options: &str) -> Result<Lsn, CdcError> {
+    match replication.execute(&format!("CREATE_REPLICATION_SLOT \"{name}\" {options}")).await {
+        Ok(row) => row.get(1).and_then(|text| Lsn::parse(text)).ok_or_else(malformed),
+        Err(CdcError::Unavailable(error)) => Err(CdcError::unavailable(format!(
+            "cannot create a slot, which waits for all open write transactions: {error}"
+        ))),
+        Err(error) => Err(error),
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Slot {
+    slot_name: String,
+    is_suitable: Option<bool>,
+    active_pid: Option<i32>,
+    confirmed_flush_lsn: Option<String>,
+    wal_status: Option<String>,
+    invalidation_reason: Option<String>,
+    pub(super) retained_bytes: Option<f64>,
+}
+
+impl Slot {
+    pub(super) async fn find(connection: &mut Connection, name: &str) -> Result<Option<Self>, CdcError> {
+        let sql = format!(
+            "SELECT *, plugin = 'pgoutput' AND database = current_database() AND NOT two_phase AS is_suitable, \
+             pg_current_wal_lsn() - restart_lsn AS retained_bytes FROM pg_replication_slots WHERE slot_name = '{name}'"
+        );
+        let Some(slot) = connection.query::<Self>(&sql).await? else { return Ok(None) };
+        if slot.is_suitable != Some(true) {
+            let problem = format!("the slot `{name}` is for another database, another plugin or two-phase decoding");
+            return Err(CdcError::setup(problem, "choose another slot name"));
+        }
+        if slot.wal_status.as_deref() == Some("lost") || slot.invalidation_reason.is_some() {
+            let drop = drop_statement(name);
+            return Err(CdcError::Gap(format!(
+                "the server has invalidated the slot `{name}` and purged its log; run {drop}"
+            )));
+        }
+        Ok(Some(slot))
+    }
+
+    /// The slot, if it still has the log from `position`. Otherwise the server would silently start later.
+    pub(super) async fn require(connection: &mut Connection, name: &str, position: Lsn) -> Result<Self, CdcError> {
+        let slot = Self::find(connection, name).await?;
+        let slot = slot.ok_or_else(|| CdcError::Gap(format!("the slot `{name}` no longer exists")))?;
+        match slot.confirmed()? {
+            confirmed if confirmed > position => Err(CdcError::Gap(format!(
+                "the slot `{name}` is at {confirmed}, ahead of the job's position {position}: another reader has used it, or \
+                 the job needs a newer checkpoint"
+            ))),
+            _ => Ok(slot),
+        }
+    }
+
+    pub(super) fn confirmed(&self) -> Result<Lsn, CdcError> {
+        let confirmed = self.confirmed_flush_lsn.as_deref().and_then(Lsn::parse);
+        confirmed.ok_or_else(|| CdcError::unavailable(format!("the slot `{}` is still being created", self.slot_name)))
+    }
+
+    /// The previous attempt holds the slot until the server notices its end.
+    pub(super) fn check_free(&self) -> Result<(), CdcError> {
+        let Some(pid) = self.active_pid else { return Ok(()) };
+        let name = &self.slot_name;
+        Err(CdcError::unavailable(format!(
+            "the slot `{name}` is in use by process {pid}; each source needs its own slot"
+        )))
+    }
+}
+
+/// The answer to `IDENTIFY_SYSTEM`.
+pub(super) struct ServerLog {
+    pub(super) system: String,
+    pub(super) timeline: u32,
+    end: Lsn,
+}
+
+impl ServerLog {
+    pub(super) async fn identify(replication: &mut Connection) -> Result<Self, CdcError> {
+        let row = replication.execute("IDENTIFY_SYSTEM").await?;
+        let [system, timeline, end, ..] = row.as_slice() else { return Err(malformed()) };
+        let (timeline, end) = timeline.parse().ok().zip(Lsn::parse(end)).ok_or_else(malformed)?;
+        Ok(Self { system: system.clone(), timeline, end })
+    }
+
+    /// Checks that this log equals the `known` one up to `horizon`.
+    pub(super) async fn check(
+        &self,
+        replication: &mut Connection,
+        known: &LogIdentity,
+        horizon: Lsn,
+    ) -> Result<(), CdcError> {
+        if self.system != known.system {
+            return Err(CdcError::Gap(
+                "the server belongs to another database cluster than the job's state".to_owned(),
+            ));
+        }
+        let shared = if self.timeline > known.timeline {
+            let row = replication.execute(&format!("TIMELINE_HISTORY {}", self.timeline)).await?;
+            fork(row.get(1).ok_or_else(malformed)?, known.timeline)
+        } else {
+            (self.timeline == known.timeline).then_some(self.end)
+        };
+        if shared.is_some_and(|shared| shared >= horizon) {
+            return Ok(());
+        }
+        Err(CdcError::Gap(format!(
+            "the job has read timeline {} up to {horizon}, but the server was promoted or restored from an earlier position",
+            known.timeline
+        )))
+    }
+}

@@ -1,0 +1,157 @@
+//! What checkpoints store, and whether a server can continue from it.
+
+use std::fmt;
+
+use perennial::Record;
+use serde::Deserialize;
+
+use crate::cdc::{CdcError, Ranges};
+
+/// A position in the write-ahead log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Record)]
+pub(super) struct Lsn(pub(super) u64);
+
+impl Lsn {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (high, low) = text.split_once('/')?;
+        let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+        Some(Self(half(high)? << 32 | half(low)?))
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:X}/{:X}", self.0 >> 32, self.0 as u32)
+    }
+}
+
+/// Rows share LSNs, so a position inside a transaction counts its changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Record)]
+pub(super) struct Position {
+    /// All transactions that committed before it have been read.
+    pub(super) lsn: Lsn,
+    /// So many changes to the table have been read of the transaction that commits at `lsn`.
+    pub(super) changes: u64,
+}
+
+#[derive(Clone, Record)]
+pub(super) struct State {
+    pub(super) table: TableIdentity,
+    /// `None` if the source reads only a snapshot.
+    pub(super) log: Option<LogIdentity>,
+    pub(super) position: Position,
+    pub(super) ranges: Ranges<Lsn>,
+}
+
+impl State {
+    /// The log before this position has contributed to the emitted rows.
+    pub(super) fn horizon(&self) -> Lsn {
+        let streamed = Lsn(self.position.lsn.0 + u64::from(self.position.changes > 0));
+        streamed.max(self.ranges.last_position().copied().unwrap_or_default())
+    }
+}
+
+#[derive(Clone, Record)]
+pub(super) struct LogIdentity {
+    pub(super) system: String,
+    pub(super) timeline: u32,
+    /// See [`super::publication::version`].
+    pub(super) publication: String,
+}
+
+/// The log is silent about most DDL, so the source compares these catalog entries instead.
+#[derive(Clone, Record, Deserialize)]
+pub(super) struct TableIdentity {
+    pub(super) oid: u32,
+    /// The columns that the job reads, followed by those of the primary key.
+    pub(super) columns: Vec<Column>,
+    pub(super) key: Vec<KeyColumn>,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Clone, Record, Deserialize)]
+pub(super) struct Column {
+    pub(super) name: String,
+    /// Differs after the column was dropped and added again.
+    number: i32,
+    pub(super) ty: ColumnType,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Record, Deserialize)]
+pub(super) struct ColumnType {
+    pub(super) oid: u32,
+    pub(super) modifier: i32,
+}
+
+impl ColumnType {
+    /// Whether values keep their text when a column changes from one type to the other.
+    pub(super) fn is_compatible(self, other: Self) -> bool {
+        const TEXT_AND_VARCHAR: [u32; 2] = [25, 1043];
+        self == other || [self, other].iter().all(|ty| TEXT_AND_VARCHAR.contains(&ty.oid))
+    }
+}
+
+#[derive(Clone, PartialEq, Record, Deserialize)]
+pub(super) struct KeyColumn {
+    pub(super) name: String,
+    collation: u32,
+}
+
+#[derive(Clone, Record, Deserialize)]
+pub(super) struct Partition {
+    pub(super) oid: u32,
+    /// Changes when it is truncated, rewritten or attached again. `None` while only the log has mentioned it.
+    pub(super) version: Option<String>,
+}
+
+pub(super) fn changed_column(name: &str) -> CdcError {
+    CdcError::Gap(format!("the column `{name}` was dropped, renamed, added later or given another type"))
+}
+
+impl TableIdentity {
+    /// Checks that the table is still the one whose rows were emitted.
+    pub(super) fn check(&self, now: &Self, skips_truncates: bool) -> Result<(), CdcError> {
+        if self.oid != now.oid {
+            return Err(CdcError::Gap("the table was dropped or replaced".to_owned()));
+        }
+        if self.key != now.key {
+            return Err(CdcError::Gap("the primary key has changed".to_owned()));
+        }
+        for column in &now.columns {
+            let before = self.columns.iter().find(|before| before.name == column.name);
+            if before.is_some_and(|before| before.number != column.number || !before.ty.is_compatible(column.ty)) {
+                return Err(changed_column(&column.name));
+            }
+        }
+        let remains = |known: &Partition| {
+            now.partitions
+                .iter()
+                .any(|it| it.oid == known.oid && (known.version.is_none() || known.version == it.version))
+        };
+        if !skips_truncates && !self.partitions.iter().all(remains) {
+            return Err(CdcError::Truncated("a partition was dropped, detached, truncated or rewritten".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// Where a server left `timeline`, according to its timeline history file.
+pub(super) fn fork(history: &str, timeline: u32) -> Option<Lsn> {
+    history.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        words.next().filter(|parent| parent.parse() == Ok(timeline))?;
+        Lsn::parse(words.next()?)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_names_the_forks_of_its_ancestors() {
+        let history = "1\t0/3000158\tno recovery target specified\n\n3\t1A/F0\tno recovery target specified\n";
+        assert_eq!([1, 2, 3].map(|it| fork(history, it)), [Some(Lsn(0x300_0158)), None, Some(Lsn(0x1A_0000_00F0))]);
+        assert_eq!(Lsn(0x1A_0000_00F0).to_string(), "1A/F0");
+    }
+}

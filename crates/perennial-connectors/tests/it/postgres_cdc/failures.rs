@@ -1,0 +1,125 @@
+//! A source that cannot be exact fails permanently, and says why.
+
+use super::*;
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn an_unsuitable_table_is_refused_before_anything_is_created() {
+    let server = &Server::start_logical();
+    server.sql("CREATE ROLE reader LOGIN REPLICATION; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reader");
+    let cases = [
+        (PLAIN, "DROP TABLE @", "no such table"),
+        (PLAIN, "ALTER TABLE @ RENAME v TO \"V\"", "no column `v`; the table has k, V"),
+        (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey", "no primary key"),
+        (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (k) DEFERRABLE", "NOT DEFERRABLE"),
+        (PLAIN, "ALTER TABLE @ REPLICA IDENTITY NOTHING", "run ALTER TABLE @ REPLICA IDENTITY FULL"),
+        (PARTITIONED, "ALTER TABLE @_1 REPLICA IDENTITY DEFAULT", "run ALTER TABLE @_1 REPLICA IDENTITY FULL"),
+        (PLAIN, "ALTER TABLE @ SET UNLOGGED", "SET LOGGED"),
+        (PLAIN, "ALTER TABLE @ DROP v, ADD v int GENERATED ALWAYS AS (k) STORED", "generated"),
+        (PLAIN, "ALTER TABLE @ ENABLE ROW LEVEL SECURITY", "row-level security"),
+        (PLAIN, "REVOKE SELECT ON @ FROM reader", "permission denied"),
+        (PLAIN, "", "have its owner run CREATE PUBLICATION"),
+        (PLAIN, "CREATE PUBLICATION @", "does not include the table"),
+        (PARTITIONED, "CREATE PUBLICATION @ FOR TABLE @", "publish_via_partition_root"),
+        (PLAIN, "CREATE PUBLICATION @ FOR TABLE @ WHERE (k > 0)", "filters rows"),
+        (PLAIN, "CREATE PUBLICATION @ FOR TABLE @ (k)", "omits columns"),
+        (PLAIN, "CREATE PUBLICATION @ FOR TABLE @ WITH (publish = 'insert, update, delete')", "omits operations"),
+    ];
+    let address = server.address().replace("postgres:", "reader:");
+    for (number, (definition, change, expected)) in cases.into_iter().enumerate() {
+        let table = &format!("t{number}");
+        sql(server, table, &format!("{definition} {change}"));
+        Replica::start(source_at(&address, table, || ()).with_publication(table))
+            .assert_fails(&expected.replace('@', table));
+    }
+
+    // Publishing a table without a replica identity would break its updates.
+    sql(server, "owned", &format!("{PLAIN} ALTER TABLE @ REPLICA IDENTITY NOTHING"));
+    Replica::start(source(server, "owned")).assert_fails("REPLICA IDENTITY FULL");
+    server.sql("UPDATE owned SET v = 'b'");
+    for (slot, expected) in [("owned", "set execution.checkpointing.interval"), ("it's", "no slot name")] {
+        let env = crate::env(1);
+        env.read_postgres_changes(source(server, "owned").with_slot(slot)).discard();
+        let error = crate::text_of(env.execute("refused").unwrap_err());
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(server.sql("SELECT count(*) FROM pg_replication_slots"), "0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
+    let server = &Server::start_logical();
+    let publication = |first, second| {
+        format!(
+            "ALTER PUBLICATION perennial_public_@ {first}; DELETE FROM @; ALTER PUBLICATION perennial_public_@ {second}"
+        )
+    };
+    let new_partition =
+        |then| format!("CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (2, 'b'); {then}");
+    let cases = [
+        (PLAIN, "TRUNCATE @", "the table was truncated"),
+        (PLAIN, "DROP TABLE @", "dropped"),
+        (PLAIN, &format!("DROP TABLE @; {PLAIN}"), "dropped"),
+        (PLAIN, "ALTER TABLE @ DROP v", "the column `v` was dropped"),
+        (PLAIN, "ALTER TABLE @ DROP v, ADD v text", "the column `v` was dropped"),
+        (
+            PLAIN,
+            "ALTER TABLE @ ALTER v TYPE int USING 1; DELETE FROM @; ALTER TABLE @ ALTER v TYPE text",
+            "another type",
+        ),
+        (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (v)", "the primary key has changed"),
+        (PLAIN, "ALTER TABLE @ REPLICA IDENTITY DEFAULT; UPDATE @ SET v = 'b'", "lacks its old row"),
+        (PLAIN, &publication("DROP TABLE @", "ADD TABLE @"), "was altered"),
+        (
+            PLAIN,
+            &publication("SET (publish = 'insert')", "SET (publish = 'insert, update, delete, truncate')"),
+            "was altered",
+        ),
+        (PLAIN, "DROP PUBLICATION perennial_public_@; DELETE FROM @", "was altered or dropped"),
+        (PARTITIONED, "DROP TABLE @_1", "a partition was"),
+        (PARTITIONED, "TRUNCATE @_1", "a partition was"),
+        (PARTITIONED, &new_partition("DROP TABLE @_2"), "a partition was"),
+        (PARTITIONED, &new_partition("DELETE FROM @_2"), "lacks its old row"),
+    ];
+    thread::scope(|scope| {
+        for (number, (definition, change, expected)) in cases.into_iter().enumerate() {
+            scope.spawn(move || {
+                let table = &format!("t{number}");
+                let saved = Replica::of_new(server, table, definition).stop();
+                let mut replica = Replica::restore(&saved, source(server, table).with_commit_delay(usize::MAX));
+                sql(server, table, "UPDATE @ SET v = 'running'");
+                replica.catch_up(server, table);
+                sql(server, table, &format!("BEGIN; {change}; COMMIT"));
+                replica.assert_fails(expected);
+                Replica::restore(&saved, source(server, table)).assert_fails(expected);
+            });
+        }
+    });
+
+    let saved = Replica::of_new(server, "skipped", PARTITIONED).stop();
+    sql(server, "skipped", &format!("TRUNCATE @; DROP TABLE @_1; {}", new_partition("")));
+    let mut replica = Replica::restore(&saved, source(server, "skipped").skip_truncates());
+    replica.checkpoint_until("the old and the new row", |rows| rows.keys().eq(["1", "2"]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_promoted_standby_continues_only_if_it_has_all_that_was_read() {
+    let mut primary = Server::start_logical();
+    let before_fork = Replica::of_new(&primary, "t", PLAIN).stop();
+    let standby = primary.disconnected_standby();
+    let mut replica = Replica::restore(&before_fork, source(&primary, "t"));
+    primary.sql("INSERT INTO t VALUES (2, 'lost')");
+    replica.catch_up(&primary, "t");
+    let after_fork = replica.stop();
+
+    // The new timeline grows beyond the job's position.
+    standby.sql("SELECT pg_promote(); INSERT INTO t SELECT generate_series(3, 400); SELECT pg_switch_wal()");
+    Replica::restore(&after_fork, source(&standby, "t")).assert_fails("promoted or restored from an earlier position");
+    primary.kill();
+    let both =
+        format!("{},{}", primary.address().trim_end_matches("/postgres"), standby.address().split_once('@').unwrap().1);
+    Replica::restore(&before_fork, source_at(&both, "t", || ())).catch_up(&standby, "t");
+    Replica::restore(&before_fork, source(&Server::start_logical(), "t")).assert_fails("another database cluster");
+}

@@ -1,0 +1,125 @@
+//! The connector `postgres-cdc`.
+
+mod values;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use perennial_connectors::{PostgresCdcSource, PostgresCdcSources, StartupMode};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::physical::{Operator, Source, Step};
+use perennial_sql_planner::table::{Changes, Table};
+
+use super::cdc::{self, CapturedTable, Decoder};
+use super::{ConnectorSpec, Scan, TableSource, watermark};
+use crate::operators::Context;
+use crate::options::{OptionSpec, Options};
+
+pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
+    name: "postgres-cdc",
+    description: "The rows of a PostgreSQL table and then their changes, exactly once: see [Change capture](change-capture.md).",
+    metadata: "`op_ts` (the commit time; 1970 for rows of the snapshot), `database_name`, `schema_name`, `table_name`",
+    options: &[cdc::OPTIONS, OPTIONS, watermark::OPTIONS],
+    unsupported: &[
+        ("debezium.snapshot.mode", "use 'scan.startup.mode'"),
+        ("debezium.slot.name", "use 'slot.name'"),
+        (
+            "debezium.database.sslrootcert",
+            "trust the certificate on each TaskManager, or name it there in SSL_CERT_FILE",
+        ),
+        ("debezium.", "remove it; this connector does not use Debezium"),
+    ],
+    table_keys: |_| Ok(Vec::new()),
+    source: Some(source),
+    sink: None,
+};
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new("port", "5432", "The server's port"),
+    OptionSpec::new("schema-name", "public", "The table's schema"),
+    OptionSpec::new(
+        "slot.name",
+        "",
+        "Required unless the mode is `snapshot`: the replication slot, which no other table or job may use",
+    ),
+    OptionSpec::new(
+        "scan.lsn-commit.checkpoints-num-delay",
+        "3",
+        "The slot retains the log for this many checkpoints before the latest",
+    ),
+    OptionSpec::new(
+        "debezium.publication.name",
+        "perennial_SCHEMA_TABLE",
+        "The publication, which is created if necessary",
+    ),
+    OptionSpec::new(
+        "debezium.slot.failover",
+        "false",
+        "Creates the slot so that standbys synchronize it. Needs PostgreSQL 17",
+    ),
+    OptionSpec::new(
+        "debezium.database.sslmode",
+        "prefer",
+        "Also `disable`, `require`, `verify-ca` or `verify-full`. TLS always verifies the server",
+    ),
+    OptionSpec::new("decoding.plugin.name", "pgoutput", "The only value"),
+    OptionSpec::new("changelog-mode", "all", "The only value"),
+    OptionSpec::new("heartbeat.interval.ms", "", "No effect: the slot of an idle table advances anyway"),
+];
+
+fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
+    let (table, options) = (CapturedTable::of(scan)?, Options::new(scan.table, ""));
+    options.choice("decoding.plugin.name", &[("pgoutput", ())])?;
+    options.choice("changelog-mode", &[("all", ())])?;
+    let schema = options.text("schema-name").unwrap_or("public");
+    let names = [("database_name", table.database), ("schema_name", schema), ("table_name", table.name)];
+    let decoder = Decoder::new(scan, values::DIALECT, &names)?;
+    let address = address(&table, &options)?;
+    let mut source =
+        PostgresCdcSource::new(&address, schema, table.name, decoder.columns(), move |row| decoder.decode(row))
+            .with_startup_mode(table.mode)
+            .with_expected_key(table.key.iter().copied());
+    if let Some(name) = options.text("debezium.publication.name") {
+        source = source.with_publication(name);
+    }
+    if let Some(checkpoints) = options.get::<u32>("scan.lsn-commit.checkpoints-num-delay")? {
+        source = source.with_commit_delay(checkpoints as usize);
+    }
+    if options.flag("debezium.slot.failover")? {
+        source = source.with_slot_failover();
+    }
+    if table.skips_truncates {
+        source = source.skip_truncates();
+    }
+    let slot = if table.mode == StartupMode::Snapshot { None } else { Some(options.require("slot.name")?.to_owned()) };
+    Ok(table.source(Box::new(move |env, context| match slot {
+        Some(slot) if !cdc::is_query(context) => env.read_postgres_changes(source.with_slot(&slot)),
+        _ => env.read_postgres_changes(source),
+    })))
+}
+
+fn address(table: &CapturedTable<'_>, options: &Options<'_>) -> Result<String, SqlError> {
+    let modes = ["disable", "prefer", "require", "verify-ca", "verify-full"].map(|mode| (mode, mode));
+    let mode = options.choice("debezium.database.sslmode", &modes)?.unwrap_or("prefer");
+    let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+    let port = table.port.unwrap_or(5432);
+    let hosts =
+        Vec::from_iter(table.hostname.split(',').map(|host| format!("{}:{port}", encode(host.trim())))).join(",");
+    let password = table.password.map(|password| format!(":{}", encode(password))).unwrap_or_default();
+    Ok(format!("postgresql://{}{password}@{hosts}/{}?sslmode={mode}", encode(table.username), encode(table.database)))
+}
+
+/// The table of a step that reads through a slot, with the slot's host, port and name.
+fn slot_of(step: &Step) -> Option<(&Table, [&str; 3])> {
+    let Operator::Source(Source { table, .. }) = &step.operator else { return None };
+    let options = Options::new(table, "");
+    let slot = [options.text("hostname")?, options.text("port").unwrap_or("5432"), options.text("slot.name")?];
+    (step.changes != Changes::InsertOnly).then_some((table, slot))
+}
+
+/// Refuses a source whose slot an earlier step uses: a slot has one position and one reader.
+pub(super) fn check_slot(context: &Context<'_>) -> Result<(), SqlError> {
+    let Some((table, slot)) = slot_of(context.step).filter(|_| !cdc::is_query(context)) else { return Ok(()) };
+    let earlier = context.steps.iter().take_while(|step| step.uid != context.step.uid);
+    let Some((other, _)) = earlier.filter_map(slot_of).find(|(_, other)| *other == slot) else { return Ok(()) };
+    let error = Options::new(table, "").error("slot.name", format!("names the slot that `{}` uses", other.name));
+    Err(error.hint("give each table its own slot"))
+}
