@@ -6,6 +6,8 @@ mod autoscaling;
 mod back_in_time;
 mod backup;
 mod bad_input;
+#[cfg(feature = "sql")]
+mod change_capture;
 mod chaos;
 mod checkpoint_files;
 mod checkpoint_store;

@@ -1,0 +1,103 @@
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use perennial_test_servers::postgres::{Server, Session};
+use perennial_tests::{ClusterBuilder, wait_for};
+
+use super::{Database, stays_exact_under_faults};
+use crate::{LIMIT, stripped_binary};
+
+const TABLES: &str = r#"CREATE TABLE items (k varchar COLLATE "und-x-icu" PRIMARY KEY, grp int, version bigint);
+    ALTER TABLE items REPLICA IDENTITY FULL; CREATE TABLE totals (grp int PRIMARY KEY, n bigint, total bigint);"#;
+
+const SOURCE: &str =
+    "'connector' = 'postgres-cdc', 'database-name' = 'postgres', 'table-name' = 'items', 'slot.name' = 'items'";
+
+struct Postgres {
+    session: Option<Session>,
+    server: Server,
+}
+
+impl Database for Postgres {
+    fn sql(&mut self, statements: &str) -> String {
+        self.session.get_or_insert_with(|| self.server.session()).sql(statements)
+    }
+
+    fn crash(&mut self) {
+        self.session = None;
+        self.server.kill();
+        self.server.restart();
+    }
+
+    fn source_options(&self) -> String {
+        format!("{SOURCE}, 'hostname' = '{}', 'username' = 'postgres'", self.server.directory().display())
+    }
+
+    fn sink_options(&self) -> String {
+        format!("'connector' = 'jdbc', 'url' = 'jdbc:{}', 'table-name' = 'totals'", self.server.address())
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn results_stay_exact_under_faults() -> Result<()> {
+    let server = Server::start_logical();
+    server.sql(TABLES);
+    stays_exact_under_faults(Postgres { session: None, server })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_a_failover() -> Result<()> {
+    let mut server = Server::start();
+    server.sql(&format!(
+        "{TABLES} CREATE PUBLICATION perennial_public_items FOR TABLE items; GRANT SELECT ON items TO PUBLIC;
+        CREATE ROLE etl LOGIN REPLICATION PASSWORD 'hunter2@/?';
+        SET password_encryption = md5; CREATE ROLE app LOGIN PASSWORD 'hunter2@/?'"
+    ));
+    // The method `md5` uses SCRAM where the stored password allows it.
+    fs::write(server.directory().join("data/pg_hba.conf"), "local all all trust\nhostssl all all 127.0.0.1/32 md5\n")?;
+    let address = server.listen_with_tls();
+    let port = address.rsplit([':', '/']).nth(1).context("no port")?;
+    let certificate = server.directory().join("data/server.crt");
+    let cluster = ClusterBuilder::new(stripped_binary()?).environment("SSL_CERT_FILE", &certificate);
+    let mut cluster = cluster.jobmanagers(3).taskmanagers(1, 1).start()?;
+    let submit = |option: &str, expected: &str| {
+        let script = format!(
+            "CREATE TABLE items (k STRING) WITH ({SOURCE}, 'hostname' = '127.0.0.1', 'port' = '{port}', 'username' = 'etl', 'password' = 'hunter2@/?');
+            CREATE TABLE sink (k STRING) WITH ('connector' = 'blackhole'); INSERT INTO sink SELECT * FROM items /*+ OPTIONS({option}) */"
+        );
+        let output = cluster.cli(&["sql", "--execute", &script]).env("SSL_CERT_FILE", &certificate).output()?;
+        let text = String::from_utf8([output.stderr, output.stdout].concat())?;
+        ensure!(text.contains(expected) && !text.contains("hunter2"), "{option}: {text}");
+        Ok(text)
+    };
+    let verified = "'debezium.database.sslmode' = 'verify-full'";
+    submit(verified, "ALTER SYSTEM SET wal_level = logical")?;
+    server.sql("ALTER SYSTEM SET wal_level = logical");
+    server.stop();
+    server.restart();
+    submit("'password' = 'hunter22'", "password authentication failed")?;
+    submit("'username' = 'app'", "SQLSTATE 42501")?;
+    submit("'table-name' = 'Items'", "no such table")?;
+    ensure!(cluster.rest("/jobs")?.pointer("/jobs/0").is_none(), "a refused job was submitted");
+
+    let submitted = submit(verified, "submitted with JobID")?;
+    let job = submitted.split_whitespace().last().context("no job id")?;
+    let reader = || {
+        server.sql("SELECT pid FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl AND state = 'streaming'")
+    };
+    let pid: u32 = wait_for("the stream", LIMIT, || Ok(reader().parse()?))?;
+    let details = cluster.rest(&format!("/jobs/{job}"))?;
+    let vertex = details.pointer("/vertices/0/id").and_then(|id| id.as_str()).context("no vertex")?;
+    wait_for("the metric", LIMIT, || {
+        let metrics = cluster.rest(&format!("/jobs/{job}/vertices/{vertex}/metrics"))?.to_string();
+        metrics.find("retainedWalBytes").context(metrics)
+    })?;
+    ensure!(!cluster.rest(&format!("/jobs/{job}/config"))?.to_string().contains("hunter2"));
+    let (leader, _) = cluster.leader(LIMIT)?;
+    cluster.jobmanager(leader)?.kill()?;
+    wait_for("a checkpoint of the next leader", LIMIT, || cluster.run_cli(&["checkpoint", job]))?;
+    ensure!(reader() == pid.to_string(), "the source has reconnected");
+    Ok(())
+}
