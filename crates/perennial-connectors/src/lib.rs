@@ -25,6 +25,10 @@
 //! ```
 
 mod abbreviate;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod batch_limits;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod cache;
 #[cfg(feature = "postgres-cdc")]
 mod cdc;
 mod delivery_guarantee;
@@ -35,15 +39,20 @@ mod http;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod lines;
-#[cfg(any(feature = "http", feature = "postgres"))]
+#[cfg(feature = "mysql")]
+#[doc(hidden)]
+pub mod mysql;
+#[cfg(any(feature = "http", feature = "mysql", feature = "postgres"))]
 mod pauses;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod resumable;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod retries;
 mod socket;
 mod sort;
 mod start;
-#[cfg(any(feature = "http", feature = "postgres"))]
+#[cfg(any(feature = "http", feature = "mysql", feature = "postgres"))]
 mod tls;
 mod turn;
 

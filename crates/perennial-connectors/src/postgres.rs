@@ -6,7 +6,6 @@
 mod address;
 mod at_least_once;
 mod batch;
-mod cache;
 #[cfg(feature = "postgres-cdc")]
 pub(crate) mod cdc;
 mod culprit;

@@ -66,7 +66,7 @@ impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
     }
 
     fn flush_interval(&self) -> Option<Duration> {
-        Some(self.settings.batch_interval)
+        Some(self.settings.limits.interval)
     }
 
     fn is_blocking(&self) -> bool {

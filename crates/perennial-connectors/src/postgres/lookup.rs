@@ -2,8 +2,8 @@
 
 use std::error::Error;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use perennial::{AsyncFunction, Blocking, UserError};
 use perennial_formats::read_json;
@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 
 use super::address::parse;
-use super::cache::Cache;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
+use crate::cache::SharedCache;
 
 /// Asks PostgreSQL for rows by a key, as a function for `ordered_wait` and `unordered_wait`. Flink's lookup join.
 ///
@@ -100,7 +100,7 @@ impl PostgresLookup {
         // Queries are copied with the semicolon at their end, and with a comment behind them.
         let query = query.trim_end_matches(|character: char| character == ';' || character.is_whitespace());
         let query = format!("SELECT row_to_json(found)::text FROM (\n{query}\n) AS found");
-        let cache = Arc::new(Mutex::new(Cache::<Arc<[R]>>::new(entries_max, cache_time)));
+        let cache = Arc::new(SharedCache::new(entries_max, cache_time));
         let functions = Arc::new((parameters, read, join));
         Blocking::new(connections, move |context| {
             let config = parse(&address)?;
@@ -110,18 +110,9 @@ impl PostgresLookup {
             Ok::<_, UserError>(move |record: T| {
                 let (parameters, read, join) = &*functions;
                 let parameters = parameters(&record);
-                let key = format!("{parameters:?}");
-                let cache = || cache.lock().unwrap_or_else(PoisonError::into_inner);
-                let known = cache().get(&key, Instant::now());
-                let rows = match known {
-                    Some(rows) => rows,
-                    None => {
-                        let rows = ask(&mut session, &query, &parameters)?;
-                        let rows: Arc<[R]> = rows.into_iter().map(|row| read(&row)).collect::<Result<_, _>>()?;
-                        cache().put(&key, Arc::clone(&rows), Instant::now());
-                        rows
-                    }
-                };
+                let rows = cache.get_or_load(&format!("{parameters:?}"), || {
+                    ask(&mut session, &query, &parameters)?.into_iter().map(|row| read(&row)).collect()
+                })?;
                 join(record, &rows)
             })
         })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial::{Counter, RuntimeContext};
+use perennial::RuntimeContext;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
 use tokio::runtime::{Builder, Runtime};
@@ -14,7 +14,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::address;
 use super::error::{Failure, PostgresError};
-use crate::pauses::{PAUSES, wait};
+use crate::retries::Retries;
 use crate::tls::provider;
 
 /// Longest wait for one host, after which the next is tried. `connect_timeout` in the address says otherwise.
@@ -43,10 +43,7 @@ pub(super) struct Session {
     runtime: Runtime,
     /// None before the first transaction, and after a failure: the server then rolls back.
     client: Option<Client>,
-    /// Counts attempts after the first.
-    retries: Option<Counter>,
-    /// The task with which attempts end.
-    task: Option<RuntimeContext>,
+    retries: Retries,
 }
 
 /// A transaction of the database, open.
@@ -68,17 +65,17 @@ impl Session {
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
             config.keepalives_idle(KEEPALIVES_IDLE);
         }
-        Ok(Self { config, tls, runtime, client: None, retries: None, task: None })
+        Ok(Self { config, tls, runtime, client: None, retries: Retries::default() })
     }
 
     /// Shows how often something had to be done again, as the metric `retries`.
     pub(super) fn count_retries(&mut self, context: &RuntimeContext) {
-        self.retries = Some(context.metrics().counter("retries"));
+        self.retries.count(context);
     }
 
     /// Tries nothing again once the task has ended.
     pub(super) fn end_with(&mut self, task: &RuntimeContext) {
-        self.task = Some(task.clone());
+        self.retries.end_with(task);
     }
 
     /// Does `work` in a transaction, from the start again when something fails that passes. After a connection that broke at the end nobody
@@ -103,7 +100,7 @@ impl Session {
     }
 
     fn run<R>(&mut self, end: Option<&str>, work: &impl Work<R>) -> Result<R, PostgresError> {
-        let mut pauses = PAUSES.into_iter();
+        let mut attempt = 0;
         loop {
             let failure = match self.attempt(end, work) {
                 Ok(done) => return Ok(done),
@@ -112,12 +109,11 @@ impl Session {
             if let Some(refusal) = failure.refusal() {
                 return Err(PostgresError::refused(self.server(), refusal));
             }
-            let pause = pauses.next().filter(|_| failure.passes());
             let server = format!("PostgreSQL at {}", self.server());
-            if !pause.is_some_and(|pause| wait(pause, &server, &failure, self.task.as_ref())) {
+            if !(failure.passes() && self.retries.back_off(attempt, &server, &failure)) {
                 return Err(PostgresError::Unavailable { server: self.server(), source: failure.into() });
             }
-            self.retries.iter().for_each(Counter::inc);
+            attempt += 1;
         }
     }
 

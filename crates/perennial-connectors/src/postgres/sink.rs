@@ -17,9 +17,7 @@ use super::row::ColumnTypes;
 use super::session::{Session, Transaction};
 use super::statement::Table;
 use crate::DeliveryGuarantee;
-
-/// Bytes of records after which a batch is written, however few they are.
-const BATCH_BYTES: usize = 4 << 20;
+use crate::batch_limits::BatchLimits;
 
 /// Name and type of each column of a table.
 const COLUMN_TYPES: &str = "SELECT ARRAY[attname::text, coalesce(nullif(typbasetype, 0), atttypid)::regtype::text] \
@@ -48,8 +46,7 @@ pub struct PostgresSink<T> {
     address: String,
     target: Target,
     deletes: Option<Deletes<T>>,
-    batch_size: usize,
-    batch_interval: Duration,
+    limits: BatchLimits,
     guarantee: DeliveryGuarantee,
     may_fall_back: bool,
     has_documents_as_text: bool,
@@ -90,8 +87,7 @@ impl<T> PostgresSink<T> {
             address: address.to_owned(),
             target,
             deletes: None,
-            batch_size: 1000,
-            batch_interval: Duration::from_secs(1),
+            limits: BatchLimits::default(),
             guarantee: DeliveryGuarantee::default(),
             may_fall_back: false,
             has_documents_as_text: false,
@@ -113,12 +109,12 @@ impl<T> PostgresSink<T> {
 
     /// Records that are written at once, if they come quickly: 1000, unless it is said here.
     pub fn with_batch_size(self, records: usize) -> Self {
-        Self { batch_size: records, ..self }
+        Self { limits: BatchLimits { records, ..self.limits }, ..self }
     }
 
     /// How long a record may wait for its batch to fill up: a second, unless it is said here.
     pub fn with_batch_interval(self, interval: Duration) -> Self {
-        Self { batch_interval: interval, ..self }
+        Self { limits: BatchLimits { interval, ..self.limits }, ..self }
     }
 
     /// What holds after failures: at least once, unless it is said here.
@@ -139,22 +135,13 @@ impl<T> PostgresSink<T> {
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self {
-            address,
-            target,
-            deletes,
-            batch_size,
-            batch_interval,
-            guarantee,
-            may_fall_back,
-            has_documents_as_text,
-        } = self;
+        let Self { address, target, deletes, limits, guarantee, may_fall_back, has_documents_as_text } = self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
-        if batch_size == 0 {
+        if limits.records == 0 {
             return Err("a batch must hold at least one record".to_owned());
         }
         let (name, declared) = match target {
@@ -180,8 +167,7 @@ impl<T> PostgresSink<T> {
             opened: OnceLock::new(),
             has_documents_as_text,
             deletes,
-            batch_size,
-            batch_interval,
+            limits,
             guarantee,
             may_fall_back,
         })
@@ -216,8 +202,7 @@ pub(super) struct Settings<T> {
     opened: OnceLock<(Statements, ColumnTypes)>,
     has_documents_as_text: bool,
     deletes: Option<Deletes<T>>,
-    batch_size: usize,
-    pub(super) batch_interval: Duration,
+    pub(super) limits: BatchLimits,
     pub(super) guarantee: DeliveryGuarantee,
     /// Whether at least once is accepted where exactly once is impossible.
     pub(super) may_fall_back: bool,
@@ -256,7 +241,7 @@ impl<T: Serialize> Settings<T> {
             json = batch.mapping.row(&json, columns, types, deleted).map_err(SuppressRestarts::new)?;
         }
         batch.push(&json);
-        Ok(batch.records >= self.batch_size || batch.bytes() >= BATCH_BYTES)
+        Ok(self.limits.are_reached(batch.records, batch.bytes()))
     }
 }
 

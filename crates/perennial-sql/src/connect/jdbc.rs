@@ -1,6 +1,7 @@
-//! The connector `jdbc`, for PostgreSQL: its options and its sink.
+//! The connector `jdbc`, for PostgreSQL and MySQL: its options and its sink.
 
 mod copy;
+pub(super) mod mysql;
 mod query;
 mod url;
 pub(super) mod values;
@@ -22,10 +23,11 @@ use crate::options::{OptionSpec, Options};
 
 pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
     name: "jdbc",
-    description: "A table of PostgreSQL: a sink that appends, or upserts by the primary key; the right side of a lookup join; or a \
-                  source that reads at most 1,000,000 rows into memory with one query. Column names are folded to lower case \
+    description: "A table of PostgreSQL, or of [MySQL or MariaDB](mysql.md): \
+                  a sink that appends, or upserts by the primary key; the right side of a lookup join; or a \
+                  source that reads at most 1,000,000 rows into memory with one query. In PostgreSQL, column names are folded to lower case \
                   unless they include double quotes. `ROW`, `MAP`, `MULTISET` and intervals are not supported. A lookup key \
-                  that the column cannot parse, such as a malformed `uuid`, fails the job.",
+                  that a column of PostgreSQL cannot parse, such as a malformed `uuid`, fails the job.",
     metadata: "",
     options: &[OPTIONS],
     unsupported: &[
@@ -44,15 +46,16 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "url",
         "",
-        "Required: `jdbc:postgresql://host:port/database`, with parameters such as `sslmode` and `currentSchema`",
+        "Required: `jdbc:postgresql://host:port/database`, with parameters such as `sslmode` and `currentSchema`; or \
+         [`jdbc:mysql://…` or `jdbc:mariadb://…`](mysql.md#connections)",
     ),
-    OptionSpec::new("table-name", "", "Required, as PostgreSQL names it: `visits`, `shop.\"Visits\"`"),
+    OptionSpec::new("table-name", "", "Required, as the database names it: `visits`, `shop.\"Visits\"`"),
     OptionSpec::new("username", "", "The user"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new(
         "sink.delivery-guarantee",
         "",
-        "With `exactly-once`, rows appear with checkpoints. The [default](sql-queries.md#delivery-guarantees) depends on the query. Not in Flink",
+        "With `exactly-once`, rows appear with checkpoints. The [default](sql-queries.md#delivery-guarantees) depends on the query. Only for PostgreSQL, and not in Flink",
     ),
     OptionSpec::new("sink.buffer-flush.max-rows", "1000", "Writes a batch of this size; 0 for no limit"),
     OptionSpec::new("sink.buffer-flush.interval", "1 s", "Writes a batch of this age; 0 for the default"),
@@ -82,14 +85,20 @@ const OPTIONS: &[OptionSpec] = &[
 /// A table in a database.
 #[derive(Clone)]
 pub(super) struct Database {
-    /// As libpq takes it, with the password.
-    address: String,
+    server: Server,
     table: String,
     columns: Vec<StoredColumn>,
     /// The number of declared columns, computed ones included.
     width: usize,
     cache: query::Cache,
     zone: Zone,
+}
+
+#[derive(Clone)]
+enum Server {
+    /// The address as libpq takes it, with the password.
+    Postgres(String),
+    MySql(perennial_connectors::mysql::Table),
 }
 
 #[derive(Clone)]
@@ -102,26 +111,36 @@ struct StoredColumn {
 
 impl Database {
     pub(super) fn of(table: &Table, zone: &Zone) -> Result<Self, SqlError> {
+        Self::with_columns(table, zone, &|_| true)
+    }
+
+    fn with_columns(table: &Table, zone: &Zone, is_used: &dyn Fn(usize) -> bool) -> Result<Self, SqlError> {
         let options = Options::new(table, "");
+        let mysql_location = mysql::location(&options);
+        let is_supported = if mysql_location.is_some() { mysql::is_supported } else { values::is_supported };
         let mut columns = Vec::new();
         for (index, column) in physical(table) {
-            if !values::is_supported(&column.ty) {
+            if !is_supported(&column.ty) {
                 let error = SqlError::unsupported(column.span, format!("the type {} in a jdbc table", column.ty));
                 return Err(error.hint("declare the column as STRING, which also reads and writes json and jsonb"));
             }
             // Flink does not quote names, so the server folds them.
             let quoted = column.name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
             let name = quoted.map_or_else(|| column.name.to_ascii_lowercase(), str::to_owned);
-            columns.push(StoredColumn { index, name, ty: column.ty.clone() });
+            columns.extend(is_used(index).then(|| StoredColumn { index, name, ty: column.ty.clone() }));
         }
         let name = options.require("table-name")?;
-        if !is_postgres_table_name(name) {
+        let server = if let Some(location) = mysql_location {
+            Server::MySql(mysql::table(&options, location, columns.iter().map(|column| column.name.clone()).collect())?)
+        } else if is_postgres_table_name(name) {
+            Server::Postgres(url::address(&options)?)
+        } else {
             let error =
                 options.error("table-name", "must be a name such as visits, shop.visits or shop.\"Page views\"");
             return Err(error.hint("to read a query, create a view of it in the database"));
-        }
+        };
         Ok(Self {
-            address: url::address(&options)?,
+            server,
             table: name.to_owned(),
             columns,
             width: table.columns.len(),
@@ -144,26 +163,51 @@ impl Serialize for Change {
     }
 }
 
+/// None stands for the connector's default.
+struct Batching {
+    rows: Option<usize>,
+    interval: Option<Duration>,
+}
+
+impl Batching {
+    fn of(options: &Options<'_>) -> Result<Self, SqlError> {
+        let rows = options.get::<u32>("sink.buffer-flush.max-rows")?;
+        Ok(Self {
+            rows: rows.map(|rows| if rows == 0 { usize::MAX } else { rows as usize }),
+            interval: options.get::<Duration>("sink.buffer-flush.interval")?.filter(|interval| !interval.is_zero()),
+        })
+    }
+}
+
 fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
-    let Database { address, table: name, columns, zone, .. } = Database::of(table, zone)?;
+    let database = Database::of(table, zone)?;
+    let (guarantee, batching) = (delivery_guarantee(&options)?, Batching::of(&options)?);
+    let changes = if table.primary_key.is_empty() { Changes::InsertOnly } else { Changes::Upsert };
+    let address = match database.server.clone() {
+        Server::Postgres(address) => address,
+        Server::MySql(_) if guarantee == Some(DeliveryGuarantee::ExactlyOnce) => {
+            let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for MySQL");
+            return Err(error.hint("remove it, and declare a PRIMARY KEY so that repeated rows replace each other"));
+        }
+        Server::MySql(target) => {
+            return Ok(TableSink::new(changes, database.mysql_sink(target, &table.primary_key, batching)));
+        }
+    };
+    let Database { table: name, columns, zone, .. } = database;
     let sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name)).with_documents_as_text();
-    let guarantee = delivery_guarantee(&options)?;
     let mut sink = match guarantee {
         Some(guarantee) => sink.with_delivery_guarantee(guarantee),
         None if needs_transactions => sink.with_exactly_once_if_possible(),
         None => sink,
     };
     let is_transactional = guarantee.map_or(needs_transactions, |it| it == DeliveryGuarantee::ExactlyOnce);
-    if let Some(rows) = options.get::<u32>("sink.buffer-flush.max-rows")? {
-        sink = sink.with_batch_size(if rows == 0 { usize::MAX } else { rows as usize });
+    if let Some(rows) = batching.rows {
+        sink = sink.with_batch_size(rows);
     }
-    if let Some(interval) =
-        options.get::<Duration>("sink.buffer-flush.interval")?.filter(|interval| !interval.is_zero())
-    {
+    if let Some(interval) = batching.interval {
         sink = sink.with_batch_interval(interval);
     }
-    let changes = if table.primary_key.is_empty() { Changes::InsertOnly } else { Changes::Upsert };
     if changes == Changes::Upsert {
         let key = columns.iter().filter(|column| table.primary_key.contains(&column.index));
         sink = sink.with_key(key.map(|column| &column.name)).with_deletes(|change: &Change| change.is_delete);

@@ -5,7 +5,7 @@ use perennial_sql_planner::table::ColumnKind;
 use perennial_sql_planner::updates::needs_transactions;
 
 use super::registry::delivery_guarantee;
-use super::{is_upsert_table, kafka};
+use super::{is_upsert_table, jdbc, kafka};
 use crate::options::Options;
 
 /// What every way of running or explaining a plan shows.
@@ -21,6 +21,16 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         {
             own.push(format!(
                 "a restart can leave stale rows in `{}`: set its 'sink.delivery-guarantee' to 'exactly-once'",
+                table.name
+            ));
+        }
+        if jdbc::mysql::location(&Options::new(table, "")).is_some()
+            && needs_transactions(&plan.steps, step)
+            && matches!(delivery_guarantee(&Options::new(table, "")), Ok(None))
+        {
+            own.push(format!(
+                "a restart can leave stale rows in `{}`, because MySQL is written at least once: to accept that, set its \
+                 'sink.delivery-guarantee' to 'at-least-once'",
                 table.name
             ));
         }

@@ -3,6 +3,7 @@
 mod datagen;
 mod files;
 mod kafka;
+mod mysql;
 mod options;
 mod postgres;
 mod postgres_cdc;

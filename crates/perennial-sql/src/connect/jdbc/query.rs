@@ -1,4 +1,4 @@
-//! Reads PostgreSQL: by key for a lookup join, or a whole table as one lookup without a key.
+//! Reads a database: by key for a lookup join, or a whole table as one lookup without a key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use perennial_sql_planner::physical::Lookup;
 use perennial_sql_planner::table::{Changes, Table};
 use serde_json::value::RawValue;
 
-use super::{Database, StoredColumn, values};
+use super::{Database, Server, StoredColumn, values};
 use crate::connect::columns::set;
 use crate::connect::watermark::Emit;
 use crate::connect::{Scan, TableSource};
@@ -20,7 +20,7 @@ use crate::operators::sorted::results;
 use crate::options::Options;
 
 /// The result of a query is in memory at once.
-const ROWS_MAX: usize = 1_000_000;
+pub(super) const ROWS_MAX: usize = 1_000_000;
 
 const CACHED_KEYS_DEFAULT: u32 = 1_000_000;
 
@@ -40,8 +40,8 @@ enum QueryError {
 /// By default nothing is cached.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Cache {
-    keys: u32,
-    ttl: Duration,
+    pub(super) keys: u32,
+    pub(super) ttl: Duration,
 }
 
 impl Cache {
@@ -70,8 +70,7 @@ impl Cache {
 
 /// A checkpoint has either the request or all of its rows, so each row is read once although the query has no order.
 pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
-    let mut database = Database::of(scan.table, scan.zone)?;
-    database.columns.retain(|column| scan.uses(column.index));
+    let mut database = Database::with_columns(scan.table, scan.zone, &|column| scan.uses(column))?;
     database.cache = Cache::default();
     // In the order of the server, rows would be late at random.
     if scan.table.watermark.is_some() {
@@ -81,10 +80,23 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let add = move |env: &StreamExecutionEnvironment, context: &Context<'_>| {
         let request = env.generate(|_| Row::insert(Vec::new())).count(1);
         let request = request.uid(&format!("{}-request", context.step.uid)).name("Request");
-        database.query(&request, "true", Vec::new(), Matcher::default())
+        database.query(&request, Vec::new(), Matcher::default())
     };
     let (is_serial, is_bounded) = (false, true);
     Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial, is_bounded, add: Box::new(add) })
+}
+
+pub(super) fn async_settings() -> AsyncSettings {
+    AsyncSettings::new(TIMEOUT).with_drain_on_stop()
+}
+
+/// A column that has to equal a column of the input.
+pub(super) struct Key {
+    pub(super) left: usize,
+    pub(super) column: StoredColumn,
+    /// Among the stored columns.
+    pub(super) position: usize,
+    pub(super) nulls_match: bool,
 }
 
 impl StoredColumn {
@@ -111,50 +123,53 @@ impl Database {
         lookup: &Lookup,
         is_updating: bool,
     ) -> Result<DataStream<Row>, SqlError> {
-        let mut terms = Vec::new();
-        let mut parameters = Vec::new();
-        for (number, key) in (1..).zip(&lookup.keys) {
-            let column = self.columns.iter().find(|column| column.index == key.right);
-            let column =
+        let mut keys = Vec::new();
+        for key in &lookup.keys {
+            let column = self.columns.iter().cloned().enumerate().find(|(_, column)| column.index == key.right);
+            let (position, column) =
                 column.ok_or_else(|| SqlError::unsupported(lookup.table.span, "a lookup by a computed column"))?;
-            terms.push(column.equals_parameter(number, key.nulls_match));
-            parameters.push((key.left, column.ty.clone()));
+            keys.push(Key { left: key.left, column, position, nulls_match: key.nulls_match });
         }
         let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));
         let padding = lookup.outer.then(|| vec![Value::Null; self.width]);
-        Ok(self.query(rows, &terms.join(" AND "), parameters, Matcher { condition, padding, is_updating }))
+        Ok(self.query(rows, keys, Matcher { rechecked: Vec::new(), condition, padding, is_updating }))
     }
 
-    /// Runs a query for each row. `parameters` are the columns of that row which `filter` refers to.
-    fn query(
-        self,
-        rows: &DataStream<Row>,
-        filter: &str,
-        parameters: Vec<(usize, DataType)>,
-        matcher: Matcher,
-    ) -> DataStream<Row> {
+    /// Runs a query for each row.
+    fn query(self, rows: &DataStream<Row>, keys: Vec<Key>, matcher: Matcher) -> DataStream<Row> {
+        let address = match self.server.clone() {
+            Server::Postgres(address) => address,
+            Server::MySql(table) => return self.query_mysql(table, rows, keys, matcher),
+        };
+        let terms = (1..).zip(&keys).map(|(number, key)| key.column.equals_parameter(number, key.nulls_match));
+        let filter = if keys.is_empty() { "true".to_owned() } else { Vec::from_iter(terms).join(" AND ") };
         let selected = self.columns.iter().map(|column| {
             let cast = if column.ty == DataType::String { "::text" } else { "" };
             format!("{}{cast} AS \"{}\"", column.quoted(), column.index)
         });
         let selected = selected.collect::<Vec<_>>().join(", ");
         let query = format!("SELECT {selected} FROM {} WHERE {filter} LIMIT {}", self.table, ROWS_MAX + 1);
-        let lookup = PostgresLookup::new(&self.address, &query).with_cache(self.cache.keys as usize, self.cache.ttl);
+        let lookup = PostgresLookup::new(&address, &query).with_cache(self.cache.keys as usize, self.cache.ttl);
         let zone = self.zone.clone();
         let function = lookup.try_join(
-            move |row: &Row| parameters.iter().map(|(column, ty)| values::write(row.get(*column), ty, &zone)).collect(),
+            move |row: &Row| keys.iter().map(|key| values::write(row.get(key.left), &key.column.ty, &zone)).collect(),
             move |json| self.read(json),
             move |row, found| Ok(matcher.join(&row, found)?),
         );
-        rows.ordered_wait(AsyncSettings::new(TIMEOUT).with_drain_on_stop(), function)
+        rows.ordered_wait(async_settings(), function)
     }
 
     /// Reads a JSON object whose keys are the indexes of columns.
     fn read(&self, json: &str) -> Result<Vec<Value>, UserError> {
         let fields: BTreeMap<usize, &RawValue> = serde_json::from_str(json)?;
+        self.row(&mut |column| values::read(fields.get(&column.index)?.get(), &column.ty, &self.zone))
+    }
+
+    /// `read` gives the value of each stored column in turn, or none if it does not fit the declared type.
+    pub(super) fn row(&self, read: &mut dyn FnMut(&StoredColumn) -> Option<Value>) -> Result<Vec<Value>, UserError> {
         let mut row = vec![Value::Null; self.width];
-        for StoredColumn { index, name, ty } in &self.columns {
-            let Some(value) = fields.get(index).and_then(|json| values::read(json.get(), ty, &self.zone)) else {
+        for column @ StoredColumn { index, name, ty } in &self.columns {
+            let Some(value) = read(column) else {
                 let error = QueryError::Value { table: self.table.clone(), column: name.clone(), ty: ty.clone() };
                 return Err(SuppressRestarts::new(error).into());
             };
@@ -166,7 +181,9 @@ impl Database {
 
 /// Joins a row with what the database has returned for it.
 #[derive(Default)]
-struct Matcher {
+pub(super) struct Matcher {
+    /// Left and right columns that the server compares more loosely than SQL does.
+    pub(super) rechecked: Vec<(usize, usize)>,
     condition: Option<Evaluator>,
     /// The nulls that a `LEFT JOIN` appends to a row without a match.
     padding: Option<Vec<Value>>,
@@ -174,12 +191,13 @@ struct Matcher {
 }
 
 impl Matcher {
-    fn join(&self, left: &Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
+    pub(super) fn join(&self, left: &Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
         if found.len() > ROWS_MAX {
             return Err(SuppressRestarts::new(QueryError::TooManyRows));
         }
         let mut matched = Vec::new();
-        for right in found {
+        let has_key = |right: &&Vec<Value>| self.rechecked.iter().all(|&(a, b)| left.get(a) == Value::at(right, b));
+        for right in found.iter().filter(has_key) {
             let matches =
                 self.condition.as_ref().map_or(Ok(true), |condition| condition.test_pair(&left.values, right));
             matched.extend(matches.map_err(SuppressRestarts::new)?.then_some(right));

@@ -37,14 +37,12 @@ const WITHOUT_EFFECT: [&str; 5] =
     ["stringtype", "reWriteBatchedInserts", "tcpKeepAlive", "prepareThreshold", "socketTimeout"];
 
 pub(super) fn check_database(options: &Options<'_>) -> Result<(), SqlError> {
-    let Some(url) = options.text("url").filter(|url| !url.starts_with(SCHEME)) else { return Ok(()) };
-    let problem = match url.split(':').nth(1) {
-        Some("mysql" | "mariadb") => "names MySQL, which is not supported",
-        _ => "does not name a PostgreSQL server",
-    };
+    if options.text("url").is_none_or(|url| url.starts_with(SCHEME)) || super::mysql::location(options).is_some() {
+        return Ok(());
+    }
     Err(options
-        .error("url", problem)
-        .hint(format!("the jdbc connector supports only PostgreSQL: {SCHEME}host:5432/database")))
+        .error("url", "does not name a PostgreSQL, MySQL or MariaDB server")
+        .hint(format!("write {SCHEME}host:5432/database or jdbc:mysql://host:3306/database")))
 }
 
 pub(super) fn address(options: &Options<'_>) -> Result<String, SqlError> {

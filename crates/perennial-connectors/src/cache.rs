@@ -1,11 +1,34 @@
 //! Answers that are remembered for a while.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use perennial::UserError;
+
+/// The rows of keys, for all connections of a lookup in one process.
+pub(crate) struct SharedCache<R>(Mutex<Cache<Arc<[R]>>>);
+
+impl<R> SharedCache<R> {
+    pub(crate) fn new(entries_max: usize, time: Duration) -> Self {
+        Self(Mutex::new(Cache::new(entries_max, time)))
+    }
+
+    /// Holds no lock during `load`.
+    pub(crate) fn get_or_load(
+        &self,
+        key: &str,
+        load: impl FnOnce() -> Result<Arc<[R]>, UserError>,
+    ) -> Result<Arc<[R]>, UserError> {
+        let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cache().get(key, Instant::now());
+        known.map_or_else(|| load().inspect(|rows| cache().put(key, Arc::clone(rows), Instant::now())), Ok)
+    }
+}
 
 /// The newest answers, by key.
 #[derive(Debug)]
-pub(super) struct Cache<V> {
+struct Cache<V> {
     entries_max: usize,
     time: Duration,
     answers: HashMap<String, V>,
@@ -14,11 +37,11 @@ pub(super) struct Cache<V> {
 }
 
 impl<V: Clone> Cache<V> {
-    pub(super) fn new(entries_max: usize, time: Duration) -> Self {
+    fn new(entries_max: usize, time: Duration) -> Self {
         Self { entries_max, time, answers: HashMap::new(), order: VecDeque::new() }
     }
 
-    pub(super) fn get(&mut self, key: &str, now: Instant) -> Option<V> {
+    fn get(&mut self, key: &str, now: Instant) -> Option<V> {
         while let Some((_, old)) = self.order.pop_front_if(|(since, _)| now.duration_since(*since) >= self.time) {
             self.answers.remove(&old);
         }
@@ -26,7 +49,7 @@ impl<V: Clone> Cache<V> {
     }
 
     /// Remembers an answer. One that is there stays: somebody else has asked at the same time.
-    pub(super) fn put(&mut self, key: &str, answer: V, now: Instant) {
+    fn put(&mut self, key: &str, answer: V, now: Instant) {
         if self.entries_max == 0 || self.answers.contains_key(key) {
             return;
         }

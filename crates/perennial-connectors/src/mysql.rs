@@ -1,0 +1,21 @@
+//! MySQL and MariaDB, for the tables of SQL jobs: not a stable API.
+//!
+//! Values are written as literals, so a statement has no limit of parameters and the server keeps no prepared statements. They are read
+//! as text in the forms of PostgreSQL, so that one parser serves both databases.
+
+mod address;
+mod batch;
+mod column;
+mod connection;
+mod error;
+mod lookup;
+mod session;
+mod sink;
+mod table;
+
+pub use address::{Address, AddressError};
+pub use column::Value;
+pub use error::MySqlError;
+pub use lookup::{Lookup, LookupKey};
+pub use sink::{Change, TableSink};
+pub use table::{Table, TableName};

@@ -1,0 +1,100 @@
+//! Failures, by what follows from them: a retry, a restart, or the end of the job.
+
+use std::io;
+
+use mysql_async::{DriverError, Error, IoError};
+use perennial::{SuppressRestarts, UserError};
+
+use super::Address;
+
+/// Why a request to MySQL failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{server}: {failure}")]
+pub struct MySqlError {
+    server: String,
+    failure: Failure,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the server is not available: {0}")]
+    Unavailable(String),
+    #[error("{message} (error {code})")]
+    Refused { code: u16, state: String, message: String },
+    #[error("TLS failed: {0}; trust the server's certificate on this machine or in SSL_CERT_FILE, or change `sslMode`")]
+    Tls(String),
+    #[error("{0}")]
+    Client(String),
+    /// The table, a value or a setting of the server does not suit the job.
+    #[error("{problem}; {remedy}")]
+    Unsuitable { problem: String, remedy: String },
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Server(error) => Self::Refused { code: error.code, state: error.state, message: error.message },
+            Error::Io(IoError::Tls(error)) => Self::Tls(error.to_string()),
+            Error::Io(IoError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
+                Self::Tls(error.to_string())
+            }
+            Error::Io(IoError::Io(error)) => Self::Unavailable(error.to_string()),
+            // A server that closes an idle connection sends a last packet out of order.
+            Error::Driver(error @ (DriverError::ConnectionClosed | DriverError::PacketOutOfOrder)) => {
+                Self::Unavailable(error.to_string())
+            }
+            Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+                Self::Client("the server does not offer TLS, which the address requires".to_owned())
+            }
+            other => Self::Client(other.to_string()),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Client(error.to_string())
+    }
+}
+
+impl Failure {
+    pub(super) fn unsuitable(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::Unsuitable { problem: problem.into(), remedy: remedy.into() }
+    }
+
+    pub(super) fn at(self, address: &Address) -> MySqlError {
+        MySqlError { server: address.to_string(), failure: self }
+    }
+
+    /// Whether the cause goes away by itself.
+    pub(super) fn is_transient(&self) -> bool {
+        match self {
+            Self::Unavailable(_) => true,
+            // A full disk, too many connections, or a lock.
+            Self::Refused { code: 1021 | 1114 | 1040 | 1203 | 1226 | 1205, .. } => true,
+            // A read-only or offline server, one that accepts nobody from this host, or an idle connection.
+            Self::Refused { code: 1290 | 1792 | 1836 | 3032 | 1130 | 4031, .. } => true,
+            // Connection errors, deadlocks and killed statements.
+            Self::Refused { state, .. } => matches!(state.get(..2), Some("08" | "40" | "70")),
+            _ => false,
+        }
+    }
+
+    /// Whether a restart would fail in the same way. Rights, tables and the parent rows of foreign keys may appear later.
+    pub(super) fn is_permanent(&self) -> bool {
+        match self {
+            Self::Unsuitable { .. } => true,
+            Self::Refused { code: 1451 | 1452, .. } => false,
+            // Unknown or generated columns, invalid values and failed checks, whose SQLSTATE says nothing.
+            Self::Refused { code: 1054 | 1265 | 1364 | 1366 | 1906 | 3105 | 3819 | 3988, .. } => true,
+            Self::Refused { state, .. } => matches!(state.get(..2), Some("22" | "23")),
+            _ => false,
+        }
+    }
+}
+
+impl MySqlError {
+    pub(super) fn for_task(self) -> UserError {
+        if self.failure.is_permanent() { SuppressRestarts::new(self).into() } else { self.into() }
+    }
+}

@@ -1,0 +1,221 @@
+//! Writes each batch in a transaction, at least once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, Sink, UserError};
+
+use super::batch::Batch;
+use super::column::{Column, Value, write_string};
+use super::connection::Connection;
+use super::error::{Failure, MySqlError};
+use super::session::Session;
+use super::table::{Table, list, quote};
+use crate::batch_limits::BatchLimits;
+
+const DUPLICATE_ENTRY: u16 = 1062;
+
+pub struct Change {
+    pub is_delete: bool,
+    /// For each column of the [`Table`].
+    pub values: Vec<Value>,
+}
+
+/// Appends rows, or upserts and deletes them by a key.
+#[derive(Clone)]
+pub struct TableSink {
+    pub table: Table,
+    /// Indexes into the columns of the table. Empty to append.
+    pub key: Vec<usize>,
+    pub batch_size: Option<usize>,
+    pub batch_interval: Option<Duration>,
+}
+
+impl TableSink {
+    pub fn add_to<T: Record>(
+        self,
+        records: &DataStream<T>,
+        encode: impl Fn(T) -> Change + Send + Sync + 'static,
+    ) -> DataStreamSink {
+        let BatchLimits { records: size, interval } = BatchLimits::default();
+        let limits =
+            BatchLimits { records: self.batch_size.unwrap_or(size), interval: self.batch_interval.unwrap_or(interval) };
+        let encode = Arc::new(encode);
+        records.sink_to(move |_| Writer {
+            session: Session::new(&self.table.address),
+            sink: self.clone(),
+            limits,
+            encode: Arc::clone(&encode),
+            batch: None,
+        })
+    }
+
+    /// Checks names, rights and indexes without writing.
+    pub fn check(&self) -> Result<(), MySqlError> {
+        Session::check(&self.table.address, async |connection| self.prepare(connection).await.map(drop))
+    }
+
+    /// An empty batch, and warnings.
+    async fn prepare(&self, connection: &mut Connection) -> Result<(Batch, Vec<String>), Failure> {
+        let columns = self.table.describe(connection, &self.table.columns).await?;
+        let warnings = if self.key.is_empty() { Vec::new() } else { self.check_key(connection, &columns).await? };
+        let values = vec![Value::Null; columns.len()];
+        let mut batch = Batch::new(&self.table.name, columns, self.key.clone());
+        // The server checks rights when it prepares a statement.
+        for is_delete in [false, true] {
+            batch.push(&Change { is_delete, values: values.clone() });
+            for statement in batch.statements(usize::MAX)? {
+                let mut prepare = "PREPARE checked FROM ".to_owned();
+                write_string(&statement, &mut prepare);
+                connection.execute(&prepare).await?;
+            }
+            batch.clear();
+        }
+        Ok((batch, warnings))
+    }
+
+    async fn check_key(&self, connection: &mut Connection, columns: &[Column]) -> Result<Vec<String>, Failure> {
+        let table = &self.table.name;
+        let key = Vec::from_iter(self.key.iter().filter_map(|index| columns.get(*index)));
+        let mut warnings = Vec::new();
+        let mut is_unique = false;
+        for (name, index) in self.table.unique_indexes(connection).await? {
+            let covers_key = key.iter().all(|column| index.columns.contains(&column.name));
+            is_unique |= covers_key && index.columns.len() == key.len();
+            // A primary key that the job does not write is generated, and so never collides.
+            let is_generated = name == "PRIMARY" && !columns.iter().any(|column| index.columns.contains(&column.name));
+            if (!covers_key || index.has_prefix) && !is_generated {
+                warnings.push(format!(
+                    "an upsert that collides in the unique index `{name}` of {table} overwrites the row of another key"
+                ));
+            }
+        }
+        if !is_unique {
+            let key = list(key.iter().map(|column| quote(&column.name)));
+            let problem = format!("{table} has no unique index on the declared primary key, so upserts would add rows");
+            return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
+        }
+        for Column { name, collation, .. } in key.into_iter().filter(|column| column.collation.ends_with("_ci")) {
+            warnings.push(format!(
+                "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share a row: \
+                 give it a binary collation"
+            ));
+        }
+        Ok(warnings)
+    }
+
+    async fn write(&self, connection: &mut Connection, batch: &Batch) -> Result<(), Failure> {
+        let statements = batch.statements(connection.statement_bytes_max)?;
+        connection.execute("BEGIN").await?;
+        let write_all = async {
+            for statement in &statements {
+                connection.execute(statement).await?;
+            }
+            Ok(())
+        };
+        match write_all.await {
+            // After a restart, the table may have some of the rows already. They are accepted if writing them changes nothing.
+            Err(duplicate @ Failure::Refused { code: DUPLICATE_ENTRY, .. }) if self.key.is_empty() => {
+                connection.execute("ROLLBACK AND CHAIN").await?;
+                for statement in batch.appends_as_upserts(connection.statement_bytes_max)? {
+                    connection.execute(&statement).await?;
+                    if has_changed_rows(connection) {
+                        return Err(duplicate);
+                    }
+                }
+            }
+            written => written?,
+        }
+        connection.execute("COMMIT").await
+    }
+}
+
+/// Whether the last upsert changed an existing row. For several rows, the server reports `Records: 3  Duplicates: 1  Warnings: 0` in its
+/// own language, where only changed rows count as duplicates. A single changed row counts as two affected rows.
+fn has_changed_rows(connection: &Connection) -> bool {
+    let info = connection.client.info();
+    let changed = info.split(|it: char| !it.is_ascii_digit()).filter(|digits| !digits.is_empty()).nth(1);
+    changed.map_or(connection.client.affected_rows() > 1, |count| count != "0")
+}
+
+struct Writer<F> {
+    sink: TableSink,
+    session: Session,
+    limits: BatchLimits,
+    encode: Arc<F>,
+    /// None until the sink is open.
+    batch: Option<Batch>,
+}
+
+impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.session.retries.count(context);
+        self.session.retries.end_with(context);
+        let (batch, warnings) =
+            self.session.run(async |connection| self.sink.prepare(connection).await).map_err(MySqlError::for_task)?;
+        warnings.iter().filter(|_| context.subtask() == 0).for_each(|warning| tracing::warn!("{warning}"));
+        self.batch = Some(batch);
+        Ok(())
+    }
+
+    fn write(&mut self, records: &mut Vec<T>) -> Result<(), UserError> {
+        for record in records.drain(..) {
+            let batch = self.batch.as_mut().ok_or("the sink is not open")?;
+            batch.push(&(self.encode)(record));
+            if self.limits.are_reached(batch.records, batch.bytes) {
+                self.flush()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), UserError> {
+        if let Some(batch) = self.batch.as_mut().filter(|batch| batch.records > 0) {
+            self.session
+                .run(async |connection| self.sink.write(connection, batch).await)
+                .map_err(MySqlError::for_task)?;
+            batch.clear();
+        }
+        Ok(())
+    }
+
+    fn flush_interval(&self) -> Option<Duration> {
+        Some(self.limits.interval)
+    }
+
+    fn is_blocking(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_test_servers::mysql::{PASSWORD, Server};
+
+    use super::*;
+    use crate::mysql::{Address, TableName};
+
+    #[test]
+    #[ignore = "needs MySQL and MariaDB; tests/run runs it"]
+    fn collations_and_indexes_that_merge_keys_get_a_warning() {
+        for server in [Server::mysql(), Server::mariadb()] {
+            let mut address = Address::parse(&format!("etl@{}/shop", server.address())).unwrap();
+            address.password = Some(PASSWORD.to_owned());
+            let mut session = Session::new(&address);
+            let table = Table { address, name: TableName::parse("t").unwrap(), columns: vec!["k".into(), "v".into()] };
+            let sink = TableSink { table, key: vec![0], batch_size: None, batch_interval: None };
+            for (columns, expected) in [
+                ("k varchar(9) COLLATE utf8mb4_bin PRIMARY KEY, v int, UNIQUE (v, k)", None),
+                ("id int AUTO_INCREMENT PRIMARY KEY, k int UNIQUE, v int", None),
+                ("k varchar(9) PRIMARY KEY, v int", Some("the key column `k`")),
+                ("k int PRIMARY KEY, v int, UNIQUE by_v (v)", Some("the unique index `by_v`")),
+                ("k blob, v int, PRIMARY KEY (k(5))", Some("the unique index `PRIMARY`")),
+            ] {
+                server.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})"));
+                let (_, warnings) = session.run(async |connection| sink.prepare(connection).await).unwrap();
+                assert_eq!(warnings.len(), usize::from(expected.is_some()), "{columns}");
+                assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
+            }
+        }
+    }
+}

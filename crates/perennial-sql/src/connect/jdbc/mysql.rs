@@ -1,0 +1,100 @@
+//! The dialect of MySQL and MariaDB.
+
+use perennial::{DataStream, JobError};
+use perennial_connectors::mysql::{self, Address, Change, Lookup, LookupKey, MySqlError, TableName};
+use perennial_sql_expr::{DataType, Row, Timestamp, Value, Zone, text};
+use perennial_sql_planner::SqlError;
+
+use super::query::{Key, Matcher, ROWS_MAX, async_settings};
+use super::{Batching, Database, values};
+use crate::connect::AddSink;
+use crate::options::Options;
+
+/// The URL without its scheme, if it names MySQL or MariaDB.
+pub(in crate::connect) fn location<'a>(options: &Options<'a>) -> Option<&'a str> {
+    ["jdbc:mysql://", "jdbc:mariadb://"].iter().find_map(|scheme| options.text("url")?.strip_prefix(scheme))
+}
+
+pub(in crate::connect) fn is_supported(ty: &DataType) -> bool {
+    values::is_supported(ty) && !matches!(ty, DataType::Array(_))
+}
+
+pub(super) fn table(options: &Options<'_>, location: &str, columns: Vec<String>) -> Result<mysql::Table, SqlError> {
+    let mut address = Address::parse(location).map_err(|error| options.error("url", error))?;
+    address.user = options.text("username").map(str::to_owned).or(address.user);
+    address.password = options.text("password").map(str::to_owned).or(address.password);
+    let name = TableName::parse(options.require("table-name")?).ok_or_else(|| {
+        let error = options.error("table-name", "must be a name such as visits or shop.visits");
+        error.hint("to read a query, create a view of it in the database")
+    })?;
+    Ok(mysql::Table { address, name, columns })
+}
+
+fn write(value: &Value, ty: &DataType, zone: &Zone) -> mysql::Value {
+    match value {
+        Value::Null => mysql::Value::Null,
+        Value::Bool(flag) => mysql::Value::Text(u8::from(*flag).to_string()),
+        Value::Bytes(bytes) => mysql::Value::Bytes(bytes.clone()),
+        Value::Timestamp(time) => {
+            let millis =
+                if matches!(ty, DataType::TimestampLtz(_)) { time.millis } else { zone.to_instant(time.millis) };
+            let mut utc = String::new();
+            text::write_timestamp(&mut utc, Timestamp { millis, ..*time }, 0);
+            mysql::Value::Timestamp { local: text::format(value, ty, zone), utc }
+        }
+        _ => mysql::Value::Text(text::format(value, ty, zone)),
+    }
+}
+
+fn refusal(error: MySqlError) -> JobError {
+    JobError::Builder(error.into())
+}
+
+impl Database {
+    /// `key` has indexes of declared columns.
+    pub(super) fn mysql_sink(self, table: mysql::Table, key: &[usize], batching: Batching) -> AddSink {
+        let Self { columns, zone, .. } = self;
+        let key = key.iter().filter_map(|index| columns.iter().position(|column| column.index == *index)).collect();
+        let sink = mysql::TableSink { table, key, batch_size: batching.rows, batch_interval: batching.interval };
+        let encode = move |row: Row| Change {
+            is_delete: row.kind.is_retraction(),
+            values: columns.iter().map(|column| write(row.get(column.index), &column.ty, &zone)).collect(),
+        };
+        Box::new(move |rows| {
+            let checked = sink.clone();
+            rows.environment().check_at_submission(move || checked.check().map_err(refusal));
+            sink.add_to(rows, encode)
+        })
+    }
+
+    pub(super) fn query_mysql(
+        self,
+        table: mysql::Table,
+        rows: &DataStream<Row>,
+        keys: Vec<Key>,
+        mut matcher: Matcher,
+    ) -> DataStream<Row> {
+        let checked = table.clone();
+        rows.environment().check_at_submission(move || checked.check_readable().map_err(refusal));
+        let lookup = Lookup {
+            table,
+            keys: keys.iter().map(|key| LookupKey { column: key.position, nulls_match: key.nulls_match }).collect(),
+            rows_max: ROWS_MAX + 1,
+            cached_keys: self.cache.keys as usize,
+            cache_time: self.cache.ttl,
+        };
+        matcher.rechecked = keys.iter().map(|key| (key.left, key.column.index)).collect();
+        let zone = self.zone.clone();
+        let function = lookup.join(
+            move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &zone)).collect(),
+            move |texts| {
+                let mut texts = texts.into_iter();
+                self.row(&mut |column| {
+                    texts.next()?.map_or(Some(Value::Null), |text| values::read_text(&text, &column.ty, &self.zone))
+                })
+            },
+            move |row, found| Ok(matcher.join(&row, found)?),
+        );
+        rows.ordered_wait(async_settings(), function)
+    }
+}

@@ -1,0 +1,262 @@
+//! `jdbc` tables of MySQL and MariaDB.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use perennial_test_servers::mysql::{PASSWORD, Server};
+use serde_json::json;
+
+use super::{COLUMNS, COUNTED, COUNTS, NUMBERS, ROWS, assert_fails, await_rows, start, table};
+
+/// Declares the server's table `name` as `t`.
+fn declare(server: &Server, name: &str, columns: &str) -> String {
+    format!(
+        "CREATE TABLE t ({columns}) WITH ('connector' = 'jdbc', 'username' = 'etl', 'password' = '{PASSWORD}', 'table-name' = '{name}',
+        'url' = 'jdbc:mysql://{}/shop?serverTimezone=UTC&characterEncoding=utf8&rewriteBatchedStatements=true');",
+        server.address()
+    )
+}
+
+#[track_caller]
+pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline);
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn mysql_is_written_read_and_looked_up() {
+    let mut server = Server::mysql();
+    all_cases(&mut server);
+    server.sql("ALTER USER etl REQUIRE SSL");
+    let query = declare(&server, "counts", "k INT") + "SELECT COUNT(*) FROM t";
+    assert_eq!(table(&query), ["2"]);
+    assert_fails(&query.replace("shop?", "shop?useSSL=false&"), "Access denied");
+    assert_fails(&query.replace("shop?", "shop?sslMode=VERIFY_IDENTITY&"), "TLS failed");
+}
+
+#[test]
+#[ignore = "needs MariaDB; tests/run runs it"]
+fn mariadb_is_written_read_and_looked_up() {
+    let mut server = Server::mariadb();
+    all_cases(&mut server);
+    let query = declare(&server, "counts", "k INT").replace("jdbc:mysql", "jdbc:mariadb") + "SELECT COUNT(*) FROM t";
+    assert_eq!(table(&query), ["2"]);
+    assert_fails(&query.replace("shop?", "shop?useSSL=true&"), "TLS");
+}
+
+/// They share a server, which takes seconds to start.
+fn all_cases(server: &mut Server) {
+    server.sql(
+        "SET GLOBAL sql_mode = 'NO_BACKSLASH_ESCAPES', GLOBAL time_zone = '-03:30', GLOBAL max_allowed_packet = 65536",
+    );
+    all_types_round_trip(server);
+    values_that_do_not_fit_fail(server);
+    upserts_keep_other_columns_and_child_rows(server);
+    rounded_keys_are_deleted(server);
+    lookups_ignore_the_collation(server);
+    large_batches_are_split(server);
+    repeated_appends_are_skipped(server);
+    wrong_names_and_rights_are_reported(server);
+    a_deadlock_is_retried(server);
+    a_read_only_server_is_retried(server);
+    random_changes_survive_failures(server);
+}
+
+fn all_types_round_trip(server: &Server) {
+    server.sql(
+        "CREATE TABLE everything (id int, ok bit(1), t tinyint, sm smallint zerofill, b bigint, f float, d double, p decimal(38, 10),
+            s text, bin blob, dt date, tm time, ts datetime(3), ltz timestamp(3) NULL)",
+    );
+    let zone = "SET 'table.local-time-zone' = 'Europe/Berlin';";
+    let ddl = declare(server, "shop.`everything`", &COLUMNS.replace(", a ARRAY<STRING>", ""));
+    let rows = ROWS.replace(", a FROM", " FROM").replace("0.1 AS", "0.12345679 AS").replace('ä', "ä😀''");
+    let mut expected = table(&format!("{zone} {rows}"));
+    expected.push(format!("3{}", "|NULL".repeat(13)));
+    assert_eq!(
+        table(&format!("{zone} {ddl} INSERT INTO t {rows}; INSERT INTO t (id) VALUES (3); SELECT * FROM t")),
+        expected
+    );
+    let stored = server.sql("SELECT HEX(bin), ts, UNIX_TIMESTAMP(ltz) FROM everything WHERE id = 1");
+    assert_eq!(stored, "00FF|2025-03-30 01:59:59.125|1761442200.001");
+    let keys = ["id", "ok", "b", "f", "d", "p", "s", "bin", "dt", "tm", "ts", "ltz"]
+        .map(|it| format!("l.{it} = r.{it}"))
+        .join(" AND ");
+    let join =
+        format!("SELECT r.id FROM (SELECT *, PROCTIME() AS pt FROM t) l JOIN t FOR SYSTEM_TIME AS OF l.pt r ON {keys}");
+    assert_eq!(table(&format!("{zone} {ddl} {join}")), ["1", "2"]);
+}
+
+fn values_that_do_not_fit_fail(server: &Server) {
+    server.sql(
+        "CREATE TABLE odd (u bigint unsigned, z date, flag tinyint(1), s varchar(2));
+        INSERT INTO odd VALUES (18446744073709551615, '0000-00-00', 2, '')",
+    );
+    let read = |columns| declare(server, "odd", columns) + "SELECT * FROM t";
+    assert_eq!(table(&read("u DECIMAL(20), z STRING, flag TINYINT")), ["18446744073709551615|0000-00-00|2"]);
+    for column in ["u BIGINT", "z DATE", "flag BOOLEAN"] {
+        assert_fails(&read(column), "is not a valid");
+    }
+    assert_eq!(table(&read("z DATE").replace("shop?", "shop?zeroDateTimeBehavior=CONVERT_TO_NULL&")), ["NULL"]);
+    assert_fails(&(declare(server, "odd", "s STRING") + "INSERT INTO t VALUES ('abc')"), "too long for column 's'");
+}
+
+fn upserts_keep_other_columns_and_child_rows(server: &Server) {
+    server.sql(
+        "CREATE TABLE counts (k int PRIMARY KEY, `Order` bigint NOT NULL, note text); INSERT INTO counts VALUES (0, 0, 'kept');
+        CREATE TABLE children (k int, FOREIGN KEY (k) REFERENCES counts (k) ON DELETE CASCADE); INSERT INTO children VALUES (0)",
+    );
+    let ddl = declare(server, "counts", "k INT PRIMARY KEY NOT ENFORCED, `order` BIGINT");
+    let hint = "/*+ OPTIONS('sink.buffer-flush.max-rows' = '7', 'sink.parallelism' = '2') */";
+    table(&format!("{NUMBERS} {ddl} INSERT INTO t {hint} {COUNTS}"));
+    assert_eq!(server.sql("SELECT k, `order` FROM counts ORDER BY 1"), COUNTED.join("\n"));
+    assert_eq!(server.sql("SELECT note FROM counts JOIN children USING (k)"), "kept");
+}
+
+fn rounded_keys_are_deleted(server: &Server) {
+    server.sql("CREATE TABLE rounded (p decimal(5, 1), ts datetime, b binary(3), c int, PRIMARY KEY (p, ts, b))");
+    let ddl = declare(
+        server,
+        "rounded",
+        "p DECIMAL(5, 2), ts TIMESTAMP(3), b BYTES, c BIGINT, PRIMARY KEY (p, ts, b) NOT ENFORCED",
+    );
+    let dir = tempfile::tempdir().unwrap();
+    let row = json!({ "p": 1.26, "ts": "2025-01-01 00:00:00.600", "b": "AQ==", "c": 1 });
+    for (change, expected) in [(json!({ "op": "c", "after": row }), "1"), (json!({ "op": "d", "before": row }), "0")] {
+        fs::write(dir.path().join("change"), change.to_string()).unwrap();
+        table(&format!(
+            "{ddl} CREATE TABLE changes WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json')
+            LIKE t (EXCLUDING OPTIONS); INSERT INTO t SELECT * FROM changes",
+            dir.path().display()
+        ));
+        assert_eq!(server.sql("SELECT COUNT(*) FROM rounded"), expected);
+    }
+}
+
+fn lookups_ignore_the_collation(server: &Server) {
+    server.sql("CREATE TABLE names (k varchar(9) CHARSET latin1, v int, n int DEFAULT 1);
+        INSERT INTO names (k, v) VALUES ('a', 1), ('A', 2), ('á', 3), (NULL, 4)");
+    let join = |equals| {
+        table(&format!(
+            "{} SELECT l.k, v FROM (SELECT NULLIF(k, '') AS k, 1 AS n, PROCTIME() AS pt FROM (VALUES ('a'), ('a'), ('Á'), ('😀'), ('')) AS v (k)) l
+            LEFT JOIN t /*+ OPTIONS('lookup.cache' = 'PARTIAL', 'lookup.partial-cache.max-rows' = '2') */
+            FOR SYSTEM_TIME AS OF l.pt r ON (l.k {equals} r.k) AND l.n = r.n",
+            declare(server, "names", "v INT, k STRING, n INT")
+        ))
+    };
+    assert_eq!(join("="), ["NULL|NULL", "a|1", "a|1", "Á|NULL", "😀|NULL"]);
+    assert_eq!(join("IS NOT DISTINCT FROM"), ["NULL|4", "a|1", "a|1", "Á|NULL", "😀|NULL"]);
+}
+
+fn large_batches_are_split(server: &Server) {
+    server.sql("CREATE TABLE wide (a int, b int, c int, d int, e int, f int, s longtext)");
+    let ddl = declare(server, "wide", "a INT, b INT, c INT, d INT, e INT, f INT, s STRING");
+    let hint = "/*+ OPTIONS('sink.buffer-flush.max-rows' = '0', 'sink.buffer-flush.interval' = '1 h', 'sink.parallelism' = '1') */";
+    table(&format!("{NUMBERS} {ddl} INSERT INTO t {hint} SELECT x.n, y.n, 3, 4, 5, 6, 's' FROM numbers x, numbers y"));
+    assert_eq!(server.sql("SELECT COUNT(*), COUNT(DISTINCT a, b) FROM wide"), "10000|10000");
+    assert_fails(&format!("{ddl} INSERT INTO t (s) VALUES (REPEAT('x', 65536))"), "`max_allowed_packet`");
+}
+
+fn repeated_appends_are_skipped(server: &Server) {
+    server.sql("CREATE TABLE appended (k int PRIMARY KEY, v int); INSERT INTO appended VALUES (1, 1)");
+    let insert = declare(server, "appended", "k INT, v INT") + "INSERT INTO t VALUES";
+    table(&format!("{insert} (2, 2), (1, 1); INSERT INTO t VALUES (1, 1)"));
+    assert_fails(&format!("{insert} (1, 1), (2, 3)"), "Duplicate entry");
+    assert_fails(&format!("{insert} (2, 3)"), "Duplicate entry");
+    assert_eq!(server.sql("SELECT * FROM appended ORDER BY k"), "1|1\n2|2");
+}
+
+fn wrong_names_and_rights_are_reported(server: &Server) {
+    server.sql(&format!("CREATE USER clerk IDENTIFIED BY '{PASSWORD}'; GRANT INSERT ON appended TO clerk"));
+    let append = declare(server, "appended", "k INT, v INT") + "INSERT INTO t VALUES (9, 9)";
+    table(&append.replace("'etl'", "'clerk'"));
+    let upsert = append.replace("k INT", "k INT PRIMARY KEY NOT ENFORCED");
+    for (right, wrong, expected) in [
+        ("'etl'", "'clerk'", "command denied"),
+        (PASSWORD, "hunter2", "Access denied"),
+        ("/shop", "/shoq", "Unknown database"),
+        ("'appended'", "'missing'", "doesn't exist"),
+        ("'appended'", "'names'", "ADD UNIQUE (`k`)"),
+        ("v INT", "w INT", "no column `w`; this user sees `k`, `v`"),
+        ("WITH (", "WITH ('sink.delivery-guarantee' = 'exactly-once',\n", "cannot be `exactly-once`"),
+    ] {
+        let error = assert_fails(&upsert.replace(right, wrong), expected);
+        assert!(!error.contains(PASSWORD) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+/// An upsert that fails unless the sink itself retries.
+fn upsert_without_restarts(server: &Server, rows: &str) {
+    let ddl = declare(server, "appended", "k INT PRIMARY KEY NOT ENFORCED, v INT");
+    table(&format!("SET 'restart-strategy.type' = 'none'; {ddl} INSERT INTO t VALUES {rows}"));
+}
+
+fn a_deadlock_is_retried(server: &Server) {
+    let mut other = server.session();
+    // The server rolls back the smaller transaction.
+    other.sql("BEGIN; DELETE FROM wide LIMIT 100; UPDATE appended SET v = 0 WHERE k = 2");
+    thread::scope(|scope| {
+        scope.spawn(|| upsert_without_restarts(server, "(2, 7), (1, 7)"));
+        wait_until(|| other.sql("SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'").ends_with("|1"));
+        other.sql("UPDATE appended SET v = 0 WHERE k = 1; COMMIT");
+    });
+    assert_eq!(server.sql("SELECT v FROM appended WHERE k < 3"), "7\n7");
+}
+
+fn a_read_only_server_is_retried(server: &Server) {
+    let mut admin = server.session();
+    admin.sql("REVOKE ALL ON *.* FROM etl; GRANT ALL ON shop.* TO etl; SET GLOBAL read_only = ON");
+    // Each connection runs one `SET`, so the second one is a retry.
+    let mut connections =
+        || admin.sql("SHOW GLOBAL STATUS LIKE 'Com_set_option'").rsplit('|').next().unwrap().parse::<u32>().unwrap();
+    let before = connections();
+    thread::scope(|scope| {
+        scope.spawn(|| upsert_without_restarts(server, "(1, 8)"));
+        wait_until(|| connections() > before + 1);
+        server.sql("SET GLOBAL read_only = OFF");
+    });
+    assert_eq!(server.sql("SELECT v FROM appended WHERE k = 1"), "8");
+}
+
+/// The first parts of the keys are equal as floats, and the second parts as numbers.
+fn random_changes_survive_failures(server: &mut Server) {
+    server.sql("CREATE TABLE mirror (a bigint, b varchar(9), v int, PRIMARY KEY (a, b))");
+    let (dir, mut rng, mut rows) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(1), BTreeMap::new());
+    let ddl = declare(server, "mirror", "a BIGINT, b STRING, v INT, PRIMARY KEY (a, b) NOT ENFORCED");
+    // The script of a job cannot have a password.
+    server.sql("CREATE USER trusted; GRANT ALL ON mirror TO trusted");
+    let ddl = ddl.replace(&format!("'etl', 'password' = '{PASSWORD}'"), "'trusted'");
+    let job = start(format!(
+        "{ddl} CREATE TABLE changes WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json',
+            'source.monitor-interval' = '20 ms') LIKE t (EXCLUDING OPTIONS);
+        INSERT INTO t /*+ OPTIONS('sink.buffer-flush.max-rows' = '9') */ SELECT * FROM changes",
+        dir.path().display()
+    ));
+    for round in 0..6 {
+        let mut lines = String::new();
+        for _ in 0..200 {
+            let (a, b) = (i64::MAX - rng.i64(0..9), "0".repeat(rng.usize(1..5)));
+            let before = rows.remove(&(a, b.clone()));
+            let after = (before.is_none() || rng.bool()).then(|| rng.i32(..));
+            let op = before.map_or("c", |_| after.map_or("d", |_| "u"));
+            let [old, new] = [before, after].map(|v| v.map(|v| json!({ "a": a, "b": b, "v": v })));
+            lines += &format!("{}\n", json!({ "op": op, "before": old, "after": new }));
+            rows.extend(after.map(|v| ((a, b), v)));
+        }
+        fs::write(dir.path().join(".new"), lines).unwrap();
+        fs::rename(dir.path().join(".new"), dir.path().join(round.to_string())).unwrap();
+        match round {
+            1 | 4 => job.fail_all().unwrap(),
+            2 => server.restart(),
+            _ => {}
+        }
+        let mut expected = Vec::from_iter(rows.iter().map(|((a, b), v)| format!("{a}|{b}|{v}")));
+        expected.sort();
+        await_rows(&job, &format!("{ddl} SELECT * FROM t"), &Vec::from_iter(expected.iter().map(String::as_str)));
+    }
+    job.cancel().unwrap();
+}
