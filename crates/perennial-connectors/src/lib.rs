@@ -29,7 +29,7 @@ mod abbreviate;
 mod batch_limits;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod cache;
-#[cfg(feature = "postgres-cdc")]
+#[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
 mod cdc;
 mod delivery_guarantee;
 mod file;
@@ -56,7 +56,7 @@ mod start;
 mod tls;
 mod turn;
 
-#[cfg(feature = "postgres-cdc")]
+#[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
 pub use cdc::{CapturedRow, ChangeKind, StartupMode};
 pub use delivery_guarantee::DeliveryGuarantee;
 pub use file::{

@@ -5,6 +5,8 @@
 
 mod address;
 mod batch;
+#[cfg(feature = "mysql-cdc")]
+mod cdc;
 mod column;
 mod connection;
 mod error;
@@ -14,6 +16,8 @@ mod sink;
 mod table;
 
 pub use address::{Address, AddressError};
+#[cfg(feature = "mysql-cdc")]
+pub use cdc::CdcSource;
 pub use column::Value;
 pub use error::MySqlError;
 pub use lookup::{Lookup, LookupKey};

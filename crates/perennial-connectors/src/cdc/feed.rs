@@ -18,6 +18,7 @@ pub(super) enum Message<S> {
 pub(crate) struct Feed<S> {
     pub(crate) context: RuntimeContext,
     /// The state of a completed checkpoint: the log before it may be released.
+    #[cfg_attr(not(feature = "postgres-cdc"), expect(dead_code, reason = "MySQL retains no log for a reader"))]
     pub(crate) committed: watch::Receiver<Option<S>>,
     pub(super) queue: mpsc::Sender<Message<S>>,
     pub(super) rows: Rows,

@@ -47,6 +47,10 @@ pub struct Address {
 }
 
 impl Address {
+    pub fn new(host: &str, port: Option<u16>) -> Self {
+        Self { hosts: vec![(host.to_owned(), port.unwrap_or(DEFAULT_PORT))], ..Self::default() }
+    }
+
     /// Parses `[USER[:PASSWORD]@]HOST[:PORT][,…][/DATABASE][?NAME=VALUE&…]`.
     pub fn parse(url: &str) -> Result<Self, AddressError> {
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();

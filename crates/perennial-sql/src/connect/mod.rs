@@ -9,6 +9,7 @@ mod filesystem;
 pub(crate) mod isolation;
 mod jdbc;
 mod kafka;
+mod mysql_cdc;
 mod nulled;
 mod partition;
 mod postgres_cdc;

@@ -8,7 +8,7 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
-use super::{datagen, filesystem, jdbc, kafka, parallelism, postgres_cdc, print};
+use super::{datagen, filesystem, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print};
 use crate::options::{OptionSpec, Options};
 
 type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
@@ -39,6 +39,7 @@ pub const CONNECTORS: &[ConnectorSpec] = &[
     filesystem::FILESYSTEM,
     jdbc::JDBC,
     postgres_cdc::POSTGRES_CDC,
+    mysql_cdc::MYSQL_CDC,
     datagen::DATAGEN,
     print::PRINT,
     BLACKHOLE,

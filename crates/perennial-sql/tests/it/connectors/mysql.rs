@@ -19,7 +19,7 @@ fn declare(server: &Server, name: &str, columns: &str) -> String {
 }
 
 #[track_caller]
-pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
+fn wait_until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !condition() {
         assert!(Instant::now() < deadline);
@@ -32,6 +32,7 @@ pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
 fn mysql_is_written_read_and_looked_up() {
     let mut server = Server::mysql();
     all_cases(&mut server);
+    a_table_is_captured(&server);
     server.sql("ALTER USER etl REQUIRE SSL");
     let query = declare(&server, "counts", "k INT") + "SELECT COUNT(*) FROM t";
     assert_eq!(table(&query), ["2"]);
@@ -47,6 +48,38 @@ fn mariadb_is_written_read_and_looked_up() {
     let query = declare(&server, "counts", "k INT").replace("jdbc:mysql", "jdbc:mariadb") + "SELECT COUNT(*) FROM t";
     assert_eq!(table(&query), ["2"]);
     assert_fails(&query.replace("shop?", "shop?useSSL=true&"), "TLS");
+}
+
+fn a_table_is_captured(server: &Server) {
+    server.sql(
+        "GRANT ALL ON *.* TO trusted; CREATE TABLE events (k int PRIMARY KEY, ts timestamp); CREATE TABLE copy (k int PRIMARY KEY, v text);
+        INSERT INTO events VALUES (1, '2025-01-01 00:00:00+00:00')",
+    );
+    let source = format!(
+        "CREATE TABLE events (k INT PRIMARY KEY NOT ENFORCED, ts TIMESTAMP(0), op_ts TIMESTAMP_LTZ(3) METADATA VIRTUAL,
+            table_name STRING METADATA VIRTUAL)
+        WITH ('connector' = 'mysql-cdc', 'hostname' = '{}', 'port' = '{}', 'username' = 'trusted', 'database-name' = 'shop',
+            'table-name' = 'events', 'server-id' = '5400-5404', 'server-time-zone' = 'Asia/Shanghai', 'jdbc.properties.useSSL' = 'false');",
+        server.address().ip(), server.address().port()
+    );
+    let snapshot = "FROM events /*+ OPTIONS('scan.startup.mode' = 'snapshot') */";
+    assert_eq!(table(&format!("{source} SELECT ts, table_name {snapshot}")), ["2025-01-01 08:00:00|events"]);
+    assert_eq!(table(&format!("{source} SELECT COUNT(*) {snapshot}")), ["1"]);
+    let sink = declare(server, "copy", "k INT PRIMARY KEY NOT ENFORCED, v STRING");
+    let sink = sink.replace(&format!("'etl', 'password' = '{PASSWORD}'"), "'trusted'");
+    let job = start(format!(
+        "{source} {sink} INSERT INTO t SELECT k, CAST(ts AS STRING) FROM events /*+ OPTIONS('scan.startup.mode' = 'latest-offset') */
+        WHERE op_ts > TO_TIMESTAMP_LTZ(1700000000000, 3) OR k = 1"
+    ));
+    // The source starts at an unknown moment.
+    wait_until(|| {
+        !server
+            .sql("DELETE FROM events WHERE k = 2; INSERT INTO events SELECT 2, ts FROM events; SELECT * FROM copy")
+            .is_empty()
+    });
+    server.sql("UPDATE events SET k = 3 WHERE k = 2");
+    await_rows(&job, &format!("{sink} SELECT * FROM t"), &["3|2025-01-01 08:00:00"]);
+    job.cancel().unwrap();
 }
 
 /// They share a server, which takes seconds to start.
@@ -138,8 +171,10 @@ fn rounded_keys_are_deleted(server: &Server) {
 }
 
 fn lookups_ignore_the_collation(server: &Server) {
-    server.sql("CREATE TABLE names (k varchar(9) CHARSET latin1, v int, n int DEFAULT 1);
-        INSERT INTO names (k, v) VALUES ('a', 1), ('A', 2), ('á', 3), (NULL, 4)");
+    server.sql(
+        "CREATE TABLE names (k varchar(9) CHARSET latin1, v int, n int DEFAULT 1);
+        INSERT INTO names (k, v) VALUES ('a', 1), ('A', 2), ('á', 3), (NULL, 4)",
+    );
     let join = |equals| {
         table(&format!(
             "{} SELECT l.k, v FROM (SELECT NULLIF(k, '') AS k, 1 AS n, PROCTIME() AS pt FROM (VALUES ('a'), ('a'), ('Á'), ('😀'), ('')) AS v (k)) l

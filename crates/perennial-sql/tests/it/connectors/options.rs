@@ -19,7 +19,7 @@ fn a_wrong_option_is_reported_at_its_line() {
     for (valid, wrong, statement, expected) in [
         ("'topic' = 't'", "'connector' = 'kafak'", READ, "did you mean `kafka`?"),
         ("'connector.topic' = 't'", "'connector.type' = 'kafka'", READ, "before 1.11"),
-        ("'hostname' = 'h'", "'connector' = 'mysql-cdc'", READ, "debezium-json"),
+        ("'hostname' = 'h'", "'connector' = 'oracle-cdc'", READ, "debezium-json"),
         ("'print-identifier' = 'p'", "'connector' = 'print'", READ, "cannot be read"),
         ("'number-of-rows' = '1'", DATAGEN, WRITE, "cannot be written"),
         (KAFKA, "'scan.startup.mod' = 'x'", READ, "`scan.startup.mode`"),

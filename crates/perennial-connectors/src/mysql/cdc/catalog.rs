@@ -1,0 +1,151 @@
+//! What the server says about its settings and the table, and whether they allow change capture.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::statement::{self, Watched};
+use super::value::Charset;
+use super::{CdcSource, gtid, stream};
+use crate::cdc::{CdcError, StartupMode};
+use crate::mysql::TableName;
+use crate::mysql::column::{Column, Kind};
+use crate::mysql::connection::Connection;
+use crate::mysql::error::Failure;
+use crate::mysql::table::is_same_name;
+
+const REQUIRED_SETTINGS: [(&str, &str); 8] = [
+    ("log_bin", "ON"),
+    ("binlog_format", "ROW"),
+    ("binlog_row_image", "FULL"),
+    ("binlog_row_metadata", "FULL"),
+    ("binlog_row_value_options", ""),
+    ("enforce_gtid_consistency", "ON"),
+    ("gtid_mode", "ON"),
+    ("log_replica_updates", "ON"),
+];
+
+pub(super) struct Catalog {
+    /// The emitted columns, followed by the other columns of the primary key.
+    pub(super) columns: Vec<Column>,
+    /// Indexes into `columns`, in the order of the primary key.
+    pub(super) key: Vec<usize>,
+    /// The supported character sets, by the ids of their collations.
+    pub(super) charsets: HashMap<u16, Charset>,
+    pub(super) watched: Watched,
+    /// Of the server. Behind one host name, a second connection may reach another.
+    pub(super) uuid: String,
+}
+
+impl Catalog {
+    pub(super) async fn read(source: &CdcSource, connection: &mut Connection) -> Result<Self, CdcError> {
+        let table = &source.table;
+        let [_, definition] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
+            Err(Failure::Refused { code: 1049 | 1146, .. }) => {
+                let remedy = "name one table, not a pattern; if it was dropped, empty the job's sinks and start it without state";
+                return Err(CdcError::setup("the table does not exist", remedy));
+            }
+            row => row?,
+        };
+        let key_names = primary_key(source, connection).await?;
+        let mut names = table.columns.clone();
+        let mut key = Vec::new();
+        for name in key_names {
+            key.push(names.iter().position(|other| is_same_name(other, &name)).unwrap_or(names.len()));
+            names.extend((key.last() == Some(&names.len())).then_some(name));
+        }
+        let columns = table.describe(connection, &names).await?;
+        let [uuid, folding] = connection.first("SELECT @@server_uuid, @@lower_case_table_names").await?;
+        let (database, table) = (table.name.database.clone().unwrap_or_default(), table.name.table.clone());
+        let watched = Watched { database, table, columns: names, ignores_case: folding != "0" };
+        if source.reads_log() {
+            check_settings(connection, &watched).await?;
+            check_definition(&definition, &columns)?;
+        }
+        let collations = connection.texts("SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS").await?;
+        let charsets = collations.iter().filter_map(|[id, name]| id.parse().ok().zip(Charset::of(name))).collect();
+        Ok(Self { columns, key, charsets, watched, uuid })
+    }
+
+    pub(super) fn key_columns(&self) -> impl Iterator<Item = &Column> {
+        self.key.iter().filter_map(|index| self.columns.get(*index))
+    }
+}
+
+async fn primary_key(source: &CdcSource, connection: &mut Connection) -> Result<Vec<String>, CdcError> {
+    let key = source.table.unique_indexes(connection).await?.remove("PRIMARY");
+    let key = key.ok_or_else(|| CdcError::setup("the table has no primary key", "add one"))?.columns;
+    let expected = &source.expected_key;
+    if expected.is_empty()
+        || key.iter().all(|name| expected.iter().any(|other| is_same_name(name, other))) && key.len() == expected.len()
+    {
+        return Ok(key);
+    }
+    Err(CdcError::setup(format!("the table's primary key is ({})", key.join(", ")), "declare the same PRIMARY KEY"))
+}
+
+async fn check_settings(connection: &mut Connection, watched: &Watched) -> Result<(), CdcError> {
+    // `SHOW VARIABLES` has the former name of `log_replica_updates` before 8.0.26.
+    let rows = connection.texts("SHOW GLOBAL VARIABLES").await?.into_iter();
+    let settings = BTreeMap::from_iter(rows.map(|[name, value]| (name.replace("slave", "replica"), value)));
+    let wrong = REQUIRED_SETTINGS.iter().filter(|(name, value)| settings.get(*name).is_none_or(|it| it != value));
+    let wrong = Vec::from_iter(wrong.map(|(name, value)| format!("{name}={value}"))).join(", ");
+    if !wrong.is_empty() {
+        return Err(CdcError::setup(
+            "the binary log lacks what change capture needs",
+            format!("configure the server with {wrong}"),
+        ));
+    }
+    let status =
+        if connection.client.server_version() < (8, 2, 0) { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
+    let [_, _, included, excluded] = connection.first(status).await?;
+    let is_in = |list: &str| list.split(',').any(|database| watched.is_database(database));
+    if if included.is_empty() { is_in(&excluded) } else { !is_in(&included) } {
+        return Err(CdcError::setup(
+            "the binary log omits this database",
+            "change `binlog-do-db` or `binlog-ignore-db`",
+        ));
+    }
+    Ok(())
+}
+
+/// `definition` is the result of `SHOW CREATE TABLE`, which unlike `information_schema` shows foreign keys to a user who can only read.
+fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError> {
+    if !definition.lines().any(|line| line.starts_with(')') && line.contains(" ENGINE=InnoDB")) {
+        return Err(CdcError::setup("the table's engine has no consistent snapshots", "convert it to InnoDB"));
+    }
+    if let Some(constraint) = definition.lines().find(|line| statement::has_cascade(line)) {
+        let problem = format!("MySQL does not log the changes made by {}", constraint.trim_matches([' ', ',']));
+        return Err(CdcError::setup(problem, "change the foreign key to RESTRICT"));
+    }
+    match columns.iter().find(|it| matches!(it.kind, Kind::Text | Kind::Enum) && Charset::of(&it.collation).is_none()) {
+        Some(Column { name, collation, .. }) => {
+            let problem = format!("the character set of the column `{name}` ({collation}) is not supported");
+            Err(CdcError::setup(problem, "convert the column to utf8mb4"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Tries each right, because grants can come from roles and patterns.
+pub(super) async fn check_rights(source: &CdcSource, mut connection: Connection) -> Result<(), CdcError> {
+    let missing = |right| CdcError::setup("the user lacks a right", format!("GRANT {right}"));
+    if source.mode != StartupMode::LatestOffset {
+        connection.execute(&format!("SELECT * FROM {} LIMIT 0", source.table.name)).await?;
+    }
+    if source.mode == StartupMode::Initial {
+        // The server checks the right on the database before it looks for the table, so this locks nothing.
+        let absent = TableName { table: "perennial: no such table".to_owned(), ..source.table.name.clone() };
+        if let Err(Failure::Refused { code: 1044, .. }) =
+            connection.execute(&format!("LOCK TABLES {absent} READ")).await
+        {
+            return Err(missing("LOCK TABLES on the database"));
+        }
+    }
+    if source.reads_log() {
+        let executed = gtid::executed(&mut connection).await?;
+        match stream::open(connection, &executed).await {
+            Err(Failure::Refused { code: 1045 | 1227, .. }) => return Err(missing("REPLICATION SLAVE ON *.*")),
+            opened => drop(opened?),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Finds the captured columns in the row images of the log.
+//!
+//! The library's own iterator parses the table's metadata again for each row, so only its parser of single values is used.
+
+use std::io;
+use std::ops::Range;
+
+use mysql_async::binlog::events::{OptionalMetaExtractor, OptionalMetadataField, RowsEventData, TableMapEvent};
+use mysql_async::consts::ColumnType;
+use mysql_common::io::ParseBuf;
+
+use super::catalog::Catalog;
+use super::state::changed_type;
+use super::value::{Encoding, has_bit};
+use super::{CdcSource, unreadable};
+use crate::cdc::CdcError;
+use crate::mysql::table::is_same_name;
+
+/// Rows as text, with the columns of the [`Catalog`].
+pub(super) struct Images<'a> {
+    source: &'a CdcSource,
+    catalog: &'a Catalog,
+    text: String,
+    cells: Vec<Option<Range<usize>>>,
+}
+
+impl<'a> Images<'a> {
+    pub(super) fn new(source: &'a CdcSource, catalog: &'a Catalog) -> Self {
+        Self { source, catalog, text: String::new(), cells: Vec::new() }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.text.clear();
+        self.cells.clear();
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.cells.len() / self.catalog.columns.len()
+    }
+
+    /// Adds a row of nulls.
+    pub(super) fn add_row(&mut self) {
+        self.cells.resize(self.cells.len() + self.catalog.columns.len(), None);
+    }
+
+    /// Sets a column of the last row to what `write` appends.
+    pub(super) fn set<R>(&mut self, column: usize, write: impl FnOnce(&mut String) -> R) -> R {
+        let (start, index) = (self.text.len(), self.cells.len() - self.catalog.columns.len() + column);
+        let result = write(&mut self.text);
+        if let Some(cell) = self.cells.get_mut(index) {
+            *cell = Some(start..self.text.len());
+        }
+        result
+    }
+
+    fn get(&self, row: usize, column: usize) -> Option<&str> {
+        self.text.get(self.cells.get(row * self.catalog.columns.len() + column)?.clone()?)
+    }
+
+    pub(super) fn key(&self, row: usize) -> impl Iterator<Item = &str> {
+        self.catalog.key.iter().map(move |column| self.get(row, *column).unwrap_or_default())
+    }
+
+    pub(super) fn emitted(&self, row: usize) -> impl Iterator<Item = Option<&str>> {
+        let table = &self.source.table;
+        self.catalog.columns.iter().take(table.columns.len()).enumerate().map(move |(index, column)| {
+            self.get(row, index).filter(|text| !(table.address.nulls_zero_dates && column.is_zero_date(text)))
+        })
+    }
+}
+
+/// The columns that the table had at a position of the log, each with its index in the [`Catalog`] if it is captured.
+#[derive(Default)]
+pub(super) struct Layout(Vec<(Encoding, Option<usize>)>);
+
+impl Layout {
+    pub(super) fn new(map: &TableMapEvent<'_>, catalog: &Catalog) -> Result<Self, CdcError> {
+        let (names, encodings): (Vec<_>, Vec<_>) = columns(map, catalog).map_err(unreadable)?.into_iter().unzip();
+        if names.len() as u64 != map.columns_count() {
+            return Err(CdcError::Gap("a change was logged without binlog_row_metadata=FULL".to_owned()));
+        }
+        let mut layout = Vec::from_iter(encodings.into_iter().map(|encoding| (encoding, None)));
+        for (index, column) in catalog.columns.iter().enumerate() {
+            let found = names
+                .iter()
+                .zip(&mut layout)
+                .find(|(name, (_, target))| target.is_none() && is_same_name(name, &column.name));
+            let Some((_, (encoding, target))) = found else {
+                return Err(CdcError::Gap(format!("a change was logged without the column `{}`", column.name)));
+            };
+            if encoding.column_type() != Some((column.kind, column.scale)) {
+                return Err(changed_type(&column.name));
+            }
+            *target = Some(index);
+        }
+        Ok(Self(layout))
+    }
+
+    /// Replaces `images` with those of an event. Old and new rows of updates alternate.
+    pub(super) fn decode(&self, event: &RowsEventData<'_>, images: &mut Images<'_>) -> Result<(), CdcError> {
+        let mut present = [event.columns_before_image(), event.columns_after_image()].into_iter().flatten();
+        if self.0.is_empty() || present.any(|columns| columns.count_ones() != self.0.len()) {
+            return Err(CdcError::Gap("a change was logged without binlog_row_image=FULL".to_owned()));
+        }
+        images.clear();
+        let mut input = ParseBuf(event.rows_data());
+        while !input.is_empty() {
+            images.add_row();
+            let nulls: &[u8] = input.parse(self.0.len().div_ceil(8)).map_err(unreadable)?;
+            for (_, (encoding, target)) in self.0.iter().enumerate().filter(|(index, _)| !has_bit(nulls, *index)) {
+                let value = encoding.read(&mut input).map_err(unreadable)?;
+                if let Some(column) = *target {
+                    images.set(column, |out| encoding.write(value, out)).map_err(unreadable)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Each list of the metadata has entries only for the columns of certain types.
+fn columns(map: &TableMapEvent<'_>, catalog: &Catalog) -> io::Result<Vec<(String, Encoding)>> {
+    let (mut enums, mut sets) = (Vec::new(), Vec::new());
+    for field in map.iter_optional_meta() {
+        match field? {
+            OptionalMetadataField::EnumStrValue(lists) => {
+                for list in lists.iter_values() {
+                    enums.push(Vec::from_iter(list?.values().iter().map(|label| label.value_raw().to_vec())));
+                }
+            }
+            OptionalMetadataField::SetStrValue(lists) => {
+                for list in lists.iter_values() {
+                    sets.push(Vec::from_iter(list?.values().iter().map(|label| label.value_raw().to_vec())));
+                }
+            }
+            _ => {}
+        }
+    }
+    let (mut enums, mut sets) = (enums.into_iter(), sets.into_iter());
+    let lists = OptionalMetaExtractor::new(map.iter_optional_meta())?;
+    let (mut signs, mut collations, mut label_collations) =
+        (lists.iter_signedness(), lists.iter_charset(), lists.iter_enum_and_set_charset());
+    let mut columns = Vec::new();
+    for (index, name) in lists.iter_column_name().enumerate() {
+        let ty = map.get_column_type(index).map_err(io::Error::other)?.ok_or(io::ErrorKind::InvalidData)?;
+        let (collation, labels) = match ty {
+            ColumnType::MYSQL_TYPE_ENUM => (label_collations.next(), enums.next()),
+            ColumnType::MYSQL_TYPE_SET => (label_collations.next(), sets.next()),
+            _ if ty.is_character_type() || ty == ColumnType::MYSQL_TYPE_VECTOR => (collations.next(), None),
+            _ => (None, None),
+        };
+        let metadata = map.get_column_metadata(index).unwrap_or_default();
+        let encoding = Encoding {
+            ty,
+            metadata: [0, 1].map(|byte| metadata.get(byte).copied().unwrap_or(0)),
+            is_unsigned: ty.is_numeric_type() && signs.next() == Some(true),
+            charset: collation.transpose()?.and_then(|id| catalog.charsets.get(&id).copied()),
+            labels: labels.unwrap_or_default(),
+        };
+        columns.push((name?.name().into_owned(), encoding));
+    }
+    Ok(columns)
+}

@@ -1,0 +1,87 @@
+//! Reads the rows of the table in key order, at a known position of the log.
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+
+use super::catalog::Catalog;
+use super::gtid::{self, GtidSet};
+use super::layout::Images;
+use super::state::State;
+use super::{CdcSource, json, key};
+use crate::cdc::{CdcError, ChangeKind, Feed};
+use crate::mysql::column::Kind;
+use crate::mysql::connection::{Connection, cell, wait};
+use crate::mysql::error::Failure;
+
+/// The server sorts the whole table first if the index has another order. TCP keepalives notice a lost server sooner.
+const ROW_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Writers wait while the lock is requested or held. The server ends both waits, even if this process freezes.
+const LOCK_SETUP: &str = "SET lock_wait_timeout = 1, wait_timeout = 2";
+
+pub(super) async fn read(
+    source: &CdcSource,
+    catalog: &Catalog,
+    connection: &mut Connection,
+    state: &mut State,
+    feed: &mut Feed<State>,
+) -> Result<(), CdcError> {
+    let position = if source.reads_log() {
+        if state.ranges.last_position().is_some() {
+            state.check_history(connection).await?;
+        }
+        let position = begin(source, catalog, connection).await?;
+        state.passed.get_or_insert_with(|| position.clone());
+        position
+    } else {
+        state.passed = None;
+        GtidSet::default()
+    };
+    let query =
+        format!("{} {}", source.table.select(&catalog.columns), key::rows_after(catalog, state.ranges.last_key()));
+    let mut rows = wait(ROW_TIMEOUT, connection.client.query_iter(query)).await?;
+    let mut images = Images::new(source, catalog);
+    while let Some(row) = wait(ROW_TIMEOUT, rows.next()).await? {
+        images.clear();
+        images.add_row();
+        for (index, column) in catalog.columns.iter().enumerate() {
+            let Some(value) = cell(&row, index) else { continue };
+            images.set(index, |out| match column.kind {
+                Kind::Json => json::write_printed(&String::from_utf8_lossy(value), out),
+                _ => column.write_text(value, out),
+            });
+        }
+        feed.push(ChangeKind::Insert, None, images.emitted(0));
+        if feed.is_full() {
+            state.ranges.advance(&position, Some(images.key(0).map(str::to_owned).collect()));
+            feed.send(state).await;
+        }
+    }
+    // This also reports an error that ended the result early.
+    connection.execute("COMMIT").await?;
+    state.ranges.advance(&position, None);
+    state.forget_passed_ranges();
+    Ok(())
+}
+
+/// Starts a transaction, and returns the position that it sees. MySQL cannot do both atomically, so a second connection keeps writers
+/// away from the table in the meantime.
+async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connection) -> Result<GtidSet, CdcError> {
+    let mut lock = source.connect().await?;
+    if lock.first("SELECT @@server_uuid").await? != [catalog.uuid.as_str()] {
+        return Err(CdcError::unavailable("two connections have reached different servers"));
+    }
+    lock.execute(LOCK_SETUP).await?;
+    match lock.execute(&format!("LOCK TABLES {} READ", source.table.name)).await {
+        Err(Failure::Refused { code: 1205, .. }) => {
+            return Err(CdcError::unavailable("an open transaction that has written the table delays the snapshot"));
+        }
+        locked => locked?,
+    }
+    connection.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
+    let position = gtid::executed(connection).await?;
+    // Success proves that the lock was held until now.
+    lock.execute("UNLOCK TABLES").await?;
+    Ok(position)
+}

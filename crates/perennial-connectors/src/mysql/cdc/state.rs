@@ -1,0 +1,102 @@
+//! What checkpoints store, and whether a server can continue from it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use perennial::Record;
+
+use super::catalog::Catalog;
+use super::gtid::{Gtid, GtidSet};
+use crate::cdc::{CdcError, Ranges};
+use crate::mysql::connection::Connection;
+
+/// The server sends a transaction just before it commits it, so it may lack one for a moment.
+const COMMIT_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, PartialEq, Record)]
+pub(super) struct Transaction {
+    pub(super) gtid: Gtid,
+    /// On the server that first committed it. It tells two transactions apart that were given the same GTID.
+    pub(super) commit_us: u64,
+}
+
+#[derive(Clone, Record)]
+pub(crate) struct State {
+    pub(super) ranges: Ranges<GtidSet>,
+    /// The transactions that are behind the source. None before the snapshot, and in a snapshot without the log.
+    pub(super) passed: Option<GtidSet>,
+    /// The latest of `passed` that was read from the log.
+    pub(super) last: Option<Transaction>,
+    /// A transaction that was read in part, with the number of its row images of this table that are behind the source.
+    pub(super) partial: Option<(Transaction, u64)>,
+    /// Kind and scale of each column, by its name in lower case.
+    columns: BTreeMap<String, (u8, u8)>,
+    /// Name and collation of each column of the primary key.
+    key: Vec<(String, String)>,
+}
+
+fn key_of(catalog: &Catalog) -> Vec<(String, String)> {
+    catalog.key_columns().map(|column| (column.name.to_lowercase(), column.collation.clone())).collect()
+}
+
+impl State {
+    pub(super) fn new(catalog: &Catalog, ranges: Ranges<GtidSet>, passed: Option<GtidSet>) -> Self {
+        Self { ranges, passed, last: None, partial: None, columns: BTreeMap::new(), key: key_of(catalog) }
+    }
+
+    pub(super) fn pass(&mut self, transaction: Transaction) {
+        self.passed.get_or_insert_default().insert(&transaction.gtid);
+        self.partial.take_if(|(partial, _)| *partial == transaction);
+        self.last = Some(transaction);
+        self.forget_passed_ranges();
+    }
+
+    pub(super) fn forget_passed_ranges(&mut self) {
+        self.ranges.forget_if(|position| self.passed.as_ref().is_some_and(|passed| passed.contains_all(position)));
+    }
+
+    /// Fails if rows that were emitted would now have other values, or if the ranges would have another order.
+    pub(super) fn adopt(&mut self, catalog: &Catalog) -> Result<(), CdcError> {
+        if !self.ranges.is_passed() && self.key != key_of(catalog) {
+            return Err(CdcError::Gap("the primary key or its collation has changed during the snapshot".to_owned()));
+        }
+        let known = std::mem::take(&mut self.columns);
+        for column in &catalog.columns {
+            let (name, ty) = (column.name.to_lowercase(), (column.kind as u8, column.scale));
+            if known.get(&name).is_some_and(|known| *known != ty) {
+                return Err(changed_type(&column.name));
+            }
+            self.columns.insert(name, ty);
+        }
+        Ok(())
+    }
+
+    /// Checks that the server has all transactions that were read, and a log of all others. Returns those that it need not send. `last`
+    /// is sent again if possible, so that its commit time can be compared.
+    pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<GtidSet, CdcError> {
+        let Some(passed) = &self.passed else {
+            return Err(CdcError::Gap("the state is that of a snapshot without a position in the log".to_owned()));
+        };
+        let last = GtidSet::from_iter(self.last.iter().map(|last| &last.gtid));
+        let partial = GtidSet::from_iter(self.partial.iter().map(|(partial, _)| &partial.gtid));
+        let seen = format!("{passed},{partial},{}", self.ranges.last_position().unwrap_or(passed));
+        connection.execute(&format!("DO WAIT_FOR_EXECUTED_GTID_SET('{seen}', {})", COMMIT_WAIT.as_secs())).await?;
+        let query = format!(
+            "SELECT GTID_SUBTRACT('{seen}', @@GLOBAL.gtid_executed), GTID_SUBTRACT(@@GLOBAL.gtid_purged, '{passed}'), \
+             GTID_SUBTRACT('{passed}', GTID_SUBTRACT('{last}', @@GLOBAL.gtid_purged))"
+        );
+        match connection.first(&query).await? {
+            [lacking, _, _] if !lacking.is_empty() => Err(CdcError::Gap(format!(
+                "the server lacks the transactions {lacking}, which were already read: it is another server, or a replica that is behind"
+            ))),
+            [_, purged, _] if !purged.is_empty() => Err(CdcError::Gap(format!(
+                "the unread transactions {purged} were purged from the binary log, so raise `binlog_expire_logs_seconds`"
+            ))),
+            [_, _, omitted] => GtidSet::parse(&omitted),
+        }
+    }
+}
+
+pub(super) fn changed_type(column: &str) -> CdcError {
+    CdcError::Gap(format!("the column `{column}` has changed its type"))
+}

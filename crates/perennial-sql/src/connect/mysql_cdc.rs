@@ -1,0 +1,75 @@
+//! The connector `mysql-cdc`.
+
+use perennial_connectors::mysql::{Address, CdcSource, Table, TableName};
+use perennial_sql_expr::Zone;
+use perennial_sql_planner::SqlError;
+
+use super::cdc::{self, CapturedTable, Decoder, Dialect};
+use super::jdbc::{mysql, values};
+use super::{ConnectorSpec, Scan, TableSource, watermark};
+use crate::options::{OptionSpec, Options};
+
+pub(super) const MYSQL_CDC: ConnectorSpec = ConnectorSpec {
+    name: "mysql-cdc",
+    description: "The rows of a MySQL table and then their changes, exactly once: see [MySQL](mysql.md#change-capture).",
+    metadata: "`op_ts` (the commit time; 1970 for rows of the snapshot), `database_name`, `table_name`",
+    options: &[cdc::OPTIONS, OPTIONS, watermark::OPTIONS],
+    unsupported: &[
+        ("debezium.snapshot.mode", "use 'scan.startup.mode'"),
+        ("debezium.database.ssl", "use 'jdbc.properties.sslMode'"),
+        ("debezium.", "remove it; this connector does not use Debezium"),
+        ("scan.startup.specific-offset", "start from a savepoint, or with a snapshot"),
+        ("scan.startup.timestamp", "start from a savepoint, or with a snapshot"),
+    ],
+    table_keys: |_| Ok(Vec::new()),
+    source: Some(source),
+    sink: None,
+};
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new("port", "3306", "The server's port"),
+    OptionSpec::new(
+        "server-time-zone",
+        "",
+        "Converts between clock times and instants in this table, instead of `table.local-time-zone`",
+    ),
+    OptionSpec::new(
+        "jdbc.properties.*",
+        "",
+        "A [parameter of the connection](mysql.md#connections), such as `sslMode`",
+    ),
+    OptionSpec::new("server-id", "", "No effect: readers never displace each other or a replica"),
+    OptionSpec::new("heartbeat.interval", "", "No effect: the position of an idle table advances anyway"),
+    OptionSpec::new("connect.*", "", "No effect: the connector has its own timeouts and retries"),
+    OptionSpec::new("connection.pool.size", "", "No effect"),
+];
+
+const DIALECT: Dialect = Dialect {
+    is_supported: mysql::is_supported,
+    parse: |bytes, ty, zone| values::read_text(str::from_utf8(bytes).ok()?, ty, zone),
+};
+
+fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
+    let (table, options) = (CapturedTable::of(scan)?, Options::new(scan.table, ""));
+    let mut address = Address::new(table.hostname, table.port);
+    for option in &scan.table.options {
+        if let Some(name) = option.key.strip_prefix("jdbc.properties.") {
+            address
+                .set(name, &option.value)
+                .map_err(|_| options.error(&option.key, "is not supported, or not with this value"))?;
+        }
+    }
+    address.user = Some(table.username.to_owned());
+    address.password = table.password.map(str::to_owned).or(address.password);
+    let zone = options.parse("server-time-zone", "a time zone such as UTC or Asia/Shanghai", Zone::parse)?;
+    let scan = Scan { usage: scan.usage, ..Scan::new(scan.table, zone.as_ref().unwrap_or(scan.zone)) };
+    let decoder = Decoder::new(&scan, DIALECT, &[("database_name", table.database), ("table_name", table.name)])?;
+    let name = TableName { database: Some(table.database.to_owned()), table: table.name.to_owned() };
+    let source = CdcSource {
+        table: Table { address, name, columns: decoder.columns() },
+        expected_key: table.key.iter().map(|&name| name.to_owned()).collect(),
+        mode: table.mode,
+        skips_truncates: table.skips_truncates,
+    };
+    Ok(table.source(Box::new(move |env, _| source.add_to(env, move |row| decoder.decode(row)))))
+}
