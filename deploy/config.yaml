@@ -306,7 +306,7 @@
 # Takes a string.
 # jobmanager.rpc.address: localhost
 
-# Port that this JobManager listens on, if others connect to a different one. By default, `jobmanager.rpc.port`.
+# Port that this JobManager listens on, if NAT maps it to another port. By default, `jobmanager.rpc.port`.
 # Takes a port, 0 to 65535.
 # jobmanager.rpc.bind-port: ~
 
@@ -592,7 +592,7 @@
 # Takes a string.
 # taskmanager.bind-host: 0.0.0.0
 
-# First data port that executors listen on, if others connect to different ones. By default, `taskmanager.data.port`.
+# First data port that executors listen on, if NAT maps it to another port. By default, `taskmanager.data.port`.
 # Takes a port, 0 to 65535.
 # taskmanager.data.bind-port: ~
 
@@ -649,7 +649,7 @@
 # Takes a string.
 # taskmanager.resource-id: ~
 
-# Port that a TaskManager listens on for probes, if they connect to a different one. By default, `taskmanager.rpc.port`.
+# Port that a TaskManager listens on for probes, if NAT maps it to another port. By default, `taskmanager.rpc.port`.
 # Takes a port or ports to choose from, such as `9249`, `9250-9260` or `9249,9300-9310`.
 # taskmanager.rpc.bind-port: ~
 

@@ -9,5 +9,5 @@ cluster:
 steps:
   - do sleep 60
   - sh for name in jm-1 jm-2 jm-3 tm-1 tm-2; do cat $name.log >$name.read & done
-  - until grep -aq 'nobody has read them' *.read
+  - until grep -aq 'standard error was not read fast enough' *.read
 expect: {restarts: 0, elections: 0, output-pause: 3s, tries: 1}

@@ -103,7 +103,9 @@ fn shrink(runner: &Runner<'_>, case: Case, failed: &Report, options: &ChaosExplo
         let accepted = shrinker.update(&fails);
         for (index, report) in reports.into_iter().enumerate() {
             let obsolete = if accepted == Some(index) { smallest.replace(report) } else { Some(report) };
-            obsolete.map_or(Ok(()), |it| fs::remove_dir_all(it.directory)).context("cannot remove a run")?;
+            obsolete
+                .map_or(Ok(()), |it| fs::remove_dir_all(it.directory))
+                .context("cannot remove the directory of a run")?;
         }
     }
     Ok(smallest.unwrap_or_else(|| failed.clone()))

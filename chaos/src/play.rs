@@ -135,7 +135,7 @@ pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
 fn play_in_scratch(plan: Plan<'_>, journal: &Journal) -> Result<(), Stop> {
     doctor::admit(plan.scenario, plan.options).map_err(|why| Stop::Skipped(format!("{why:#}")))?;
     let scratch =
-        tempfile::Builder::new().prefix("perennial-chaos-").tempdir().context("cannot make a temporary directory")?;
+        tempfile::Builder::new().prefix("perennial-chaos-").tempdir().context("cannot create a temporary directory")?;
     if plan.job.sql().is_some() && plan.options.workload.check.is_none() {
         return script::play(plan, scratch.path(), journal);
     }
@@ -436,7 +436,7 @@ impl<'a> Play<'a> {
     fn stop_clients(&mut self) -> Result<(), Stop> {
         let Some((clients, mut writer)) = self.clients.take() else { return Ok(()) };
         clients.stop();
-        self.wait("the clients' last request", |_, _| writer.try_join_next().map(drop).context("it is not answered"))
+        self.wait("the clients' last request", |_, _| writer.try_join_next().map(drop).context("no response yet"))
     }
 }
 

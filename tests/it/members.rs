@@ -279,7 +279,7 @@ fn a_snapshot_is_saved_inspected_and_restored_as_another_cluster() -> Result<()>
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     let file = cluster.dir().join("saved.snapshot").display().to_string();
     let saved = cluster.run_cli(&["snapshot", "save", &file])?;
-    assert!(saved.contains("artifacts are not in it"), "{saved}");
+    assert!(saved.contains("has no checkpoint files, savepoints or artifacts"), "{saved}");
     let seen: Value = serde_json::from_str(&cluster.run_cli(&["snapshot", "inspect", &file, "-o", "json"])?)?;
     assert_eq!(seen.pointer("/jobs/FINISHED"), Some(&Value::from(1)), "{seen}");
     assert!(saved.contains(seen.get("sha256").and_then(Value::as_str).context("a checksum")?), "{saved}");

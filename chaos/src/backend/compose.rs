@@ -240,13 +240,13 @@ impl Compose {
         let pairs = links.iter().map(|(from, to)| Ok((self.index(from)?, self.index(to)?)));
         let pairs = pairs.collect::<Result<Vec<_>>>()?;
         self.links.extend(links.iter().cloned().zip(pairs.iter().copied()));
-        self.network.as_mut().context("there are no relays")?.break_links(&pairs, fault)
+        self.network.as_mut().context("the sidecars for network faults are not running")?.break_links(&pairs, fault)
     }
 
     /// Returns whether the fault has affected a packet.
     pub(crate) fn restore_link(&mut self, from: &str, to: &str) -> Result<bool> {
         let Some(link) = self.links.remove(&(from.to_owned(), to.to_owned())) else { return Ok(false) };
-        self.network.as_mut().context("there are no relays")?.restore(link)
+        self.network.as_mut().context("the sidecars for network faults are not running")?.restore(link)
     }
 
     fn temporary(&self) -> Result<&Project> {

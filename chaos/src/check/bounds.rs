@@ -126,7 +126,8 @@ fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
             count += 1;
             let has_grown = *kib > before + GROWTH_KIB.max(before / 10);
             witness = witness
-                .or(has_grown.then(|| format!("{process} has grown from {} MB to {} MB", before >> 10, kib >> 10)));
+                .or(has_grown
+                    .then(|| format!("the memory of {process} grew from {} MB to {} MB", before >> 10, kib >> 10)));
         }
     }
     Finding::new("TaskManagers and executors grow by at most 10 % or 8 MB", count, "sample", witness)

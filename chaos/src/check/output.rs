@@ -139,8 +139,9 @@ fn length_of_parts(evidence: &Evidence) -> Option<Finding> {
         .events
         .iter()
         .find_map(|event| if let What::FilesInput(records) = event.what { Some(records) } else { None })?;
-    let witness = (lines as u64 != records).then(|| format!("the files have {lines} lines for {records} records"));
-    Some(Finding::new("the files have a line for each record", lines, "line", witness))
+    let witness =
+        (lines as u64 != records).then(|| format!("the output files have {lines} lines for {records} input records"));
+    Some(Finding::new("the output files have one line per input record", lines, "line", witness))
 }
 
 /// The job with the file sink is stopped somewhere. So each subtask of its source is expected up to the highest number that a line shows.

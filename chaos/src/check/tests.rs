@@ -212,7 +212,7 @@ fn lines_of_files_are_expected_up_to_the_highest_number_of_their_subtask() {
 #[test]
 fn files_that_lack_their_end_fail() {
     let lines = format!("0,1,{}\n1,1,{}\n", number_of(0), number_of(1));
-    for (records, reason) in [(2, ""), (3, "the files have 2 lines for 3 records")] {
+    for (records, reason) in [(2, ""), (3, "the output files have 2 lines for 3 input records")] {
         let mut evidence =
             Evidence { parts: Some(vec![Part { name: "part-0".into(), lines: lines.clone() }]), ..passing() };
         add(&mut evidence, 1800, What::FilesInput(records));

@@ -55,7 +55,7 @@ impl Play<'_> {
 
     fn reasons<'n>(&self, now: &'n Now) -> Result<&'n [Reason]> {
         let health = now.health.as_ref().filter(|(asked, _)| *asked > self.changed);
-        Ok(&health.context("the leader gives no health verdict")?.1)
+        Ok(&health.context("the leader does not report the cluster's health")?.1)
     }
 }
 

@@ -43,7 +43,7 @@ impl FromStr for Span {
         let (least_ms, most_ms) = ms(least)
             .and_then(|least| Ok((least, ms(most)?)))
             .with_context(|| format!("`{text}` is not a valid duration"))?;
-        ensure!(least_ms <= most_ms, "`{text}` ends before it begins");
+        ensure!(least_ms <= most_ms, "the range `{text}` ends before it begins");
         let lacks_unit = [least, most].iter().any(|end| end.trim().parse::<f64>().is_ok_and(|number| number > 0.0));
         Ok(Self { least_ms, most_ms, lacks_unit })
     }
@@ -86,7 +86,7 @@ impl TryFrom<String> for Count {
         let number =
             |part: &str| part.parse().with_context(|| format!("`{text}` is not a count such as `1`, `1..3` or `1..`"));
         let count = Self { least: number(least)?, most: if most.is_empty() { u64::MAX } else { number(most)? } };
-        ensure!(count.least <= count.most, "`{text}` ends before it begins");
+        ensure!(count.least <= count.most, "the range `{text}` ends before it begins");
         Ok(count)
     }
 }

@@ -136,7 +136,7 @@ mod tests {
             to.lock().unwrap().extend_from_slice(line);
             Ok(())
         };
-        let queue = LineQueue::start("test", "nobody has read them", write).unwrap();
+        let queue = LineQueue::start("test", "standard error was not read fast enough", write).unwrap();
         let mut writer = queue.writer(Kind::Log);
         // The thread holds one, the queue has room for so many more, and five are left out.
         while queue.missing.load(Ordering::Relaxed) < 5 {
@@ -150,6 +150,6 @@ mod tests {
         queue.to.send(Message::Flush(done)).unwrap();
         flushed.recv().unwrap();
         let text = String::from_utf8(written.lock().unwrap().clone()).unwrap();
-        assert!(text.contains("5 lines are missing here, nobody has read them\n"), "{text}");
+        assert!(text.contains("5 lines are missing here, standard error was not read fast enough\n"), "{text}");
     }
 }

@@ -63,7 +63,7 @@ pub enum InitError {
     #[error("logging is already initialized")]
     Repeated,
     /// Nothing can be written to standard error.
-    #[error("the log cannot go to standard error")]
+    #[error("cannot log to standard error")]
     Stderr(#[source] io::Error),
 }
 
@@ -121,7 +121,9 @@ fn to_stderr(how: Stderr) -> io::Result<BoxMakeWriter> {
     }
     // Behind a descriptor of its own: a write that waits for a reader would keep the lock of `io::stderr` from everybody else.
     let mut stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
-    let lines = LineQueue::start("log-stderr", "nobody has read them", move |_, line| stderr.write_all(line))?;
+    let lines = LineQueue::start("log-stderr", "standard error was not read fast enough", move |_, line| {
+        stderr.write_all(line)
+    })?;
     let writer = lines.writer(Kind::Log);
     _ = STDERR.set(lines);
     Ok(BoxMakeWriter::new(writer))

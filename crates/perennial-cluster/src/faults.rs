@@ -135,7 +135,7 @@ pub fn placed_in(job: &Value) -> Result<Vec<Placed>> {
     let list = |value: &Value, field: &str| value.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
     let mut all = Vec::new();
     for vertex in list(job, "vertices") {
-        let name = vertex.get("name").and_then(Value::as_str).context("a vertex has a name")?;
+        let name = vertex.get("name").and_then(Value::as_str).context("a vertex in the response has no name")?;
         for subtask in list(&vertex, "subtasks") {
             let number =
                 |field: &str| subtask.get(field).and_then(Value::as_i64).with_context(|| format!("no {field}"));

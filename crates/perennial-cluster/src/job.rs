@@ -69,7 +69,7 @@ impl Cluster {
     /// How a job stands and how often it was restarted, both at one moment: a state asked for before may be from before the newest restart.
     pub fn state_and_restarts(&self, submission: &Submission) -> Result<(String, u64)> {
         let job = self.job(submission)?;
-        let state = job.get("state").and_then(Value::as_str).context("a job has a state")?;
+        let state = job.get("state").and_then(Value::as_str).context("the response has no job state")?;
         Ok((state.to_owned(), restarts_in(&job)?))
     }
 

@@ -91,9 +91,8 @@ impl<T, S: ResumableSink<T>> TwoPhaseSink<T> for Resumable<S> {
             match decode(note) {
                 Ok(state) => states.push(state),
                 Err(newer @ StateError::Newer(_)) => return Err(SuppressRestarts::new(newer).into()),
-                Err(error) => {
-                    context.on_inexact_output(&format!("{error}. Without it, records may be duplicated or lost"))?
-                }
+                Err(error) => context
+                    .on_inexact_output(&format!("{error}. Without that state, records may be duplicated or lost"))?,
             }
         }
         let start = Start::new(context, states.first().map(SinkState::history));

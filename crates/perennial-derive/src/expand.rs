@@ -294,7 +294,7 @@ pub(crate) fn members(fields: &Fields) -> impl Iterator<Item = (TokenStream, &sy
 
 fn indexed(data: &DataEnum) -> Result<impl Iterator<Item = (u32, &syn::Variant)>> {
     let count = data.variants.len();
-    u32::try_from(count).map_err(|_| Error::new(Span::call_site(), "more variants than a `u32` counts"))?;
+    u32::try_from(count).map_err(|_| Error::new(Span::call_site(), "the number of variants exceeds `u32::MAX`"))?;
     Ok((0u32..).zip(&data.variants))
 }
 

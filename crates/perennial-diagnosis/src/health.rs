@@ -119,7 +119,7 @@ pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]
         let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its change");
         reason
             .detail(format!("it waits for {obstacle}"))
-            .next_step("If the old cluster is lost: `perennial backup take-over`.")
+            .next_step("If the cluster that wrote the backup is lost, run `perennial backup take-over`.")
     }));
     ClusterHealth::new(leader, epoch, members, reasons)
 }
@@ -140,8 +140,7 @@ const AWAIT_REPLICATION: &str = "Do not stop another JobManager. The leader repl
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {
-        let next =
-            "The leader counts them every few seconds. If this persists, read its log: `perennial log tail NAME`.";
+        let next = "The leader checks the replicas every few seconds. If this persists, read its log: `perennial log tail NAME`.";
         Reason::new(ReasonKind::FilesNotCounted, "", "checkpoint files are not counted yet")
             .detail(detail)
             .next_step(next)
@@ -166,7 +165,10 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let is_counted = |id| stored.members.iter().any(|counted| counted.id == id);
     let answers = |id| !matches!(facts.replies.get(&id), None | Some(Reply::Failed(_)));
     let missed = facts.cluster.members.iter().find(|member| answers(member.id) && !is_counted(member.id));
-    missed.map(|member| not_counted(format!("the last count did not include {}", member.name))).into_iter().collect()
+    missed
+        .map(|member| not_counted(format!("the last replica check did not include {}", member.name)))
+        .into_iter()
+        .collect()
 }
 
 fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {

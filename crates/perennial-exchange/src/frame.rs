@@ -123,7 +123,7 @@ impl Header {
             return Err("a frame does not begin with a valid header".to_owned());
         }
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            return Err(format!("a frame of {payload_bytes} bytes, at most {PAYLOAD_BYTES_MAX}"));
+            return Err(format!("a frame has {payload_bytes} bytes; the limit is {PAYLOAD_BYTES_MAX}"));
         }
         let kind = match kind {
             1 => Kind::Open,
@@ -170,7 +170,7 @@ impl ChannelKey {
                 let (producer, consumer) = ((number(ps), number(pa)), (number(cs), number(ca)));
                 Ok(Self { edge: number(edge), producer, consumer })
             }
-            _ => Err(format!("a channel is named by 20 bytes, not {}", bytes.len())),
+            _ => Err(format!("a channel ID must have 20 bytes, not {}", bytes.len())),
         }
     }
 }

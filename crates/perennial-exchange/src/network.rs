@@ -103,7 +103,7 @@ impl Endpoint {
         if greeting.job != self.job {
             Some(format!("this executor runs job {}, not {}", self.job, greeting.job))
         } else if greeting.to != self.name {
-            Some(format!("this executor is `{}`, not `{}`", self.name, greeting.to))
+            Some(format!("the connection reached the executor `{}`, not `{}`", self.name, greeting.to))
         } else {
             None
         }

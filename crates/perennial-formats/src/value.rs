@@ -498,12 +498,14 @@ impl<'de> MapAccess<'de> for Entries<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Misfit> {
-        let (name, value) = self.named.take().ok_or_else(|| Misfit::custom("a value is asked for before its name"))?;
+        let (name, value) =
+            self.named.take().ok_or_else(|| Misfit::custom("`Deserialize` requested a map value before its key"))?;
         seed.deserialize(value).map_err(|misfit| misfit.within(&name))
     }
 
     fn next_value<V: Deserialize<'de>>(&mut self) -> Result<V, Misfit> {
-        let (name, value) = self.named.take().ok_or_else(|| Misfit::custom("a value is asked for before its name"))?;
+        let (name, value) =
+            self.named.take().ok_or_else(|| Misfit::custom("`Deserialize` requested a map value before its key"))?;
         value.read_or_retry().map_err(|misfit| misfit.within(&name))
     }
 

@@ -179,7 +179,7 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
         let severity = if verdict == Verdict::Healthy { "warning" } else { verdict.as_str() };
         let labels = none.with_exact("kind", name).with("severity", severity);
-        let help = "Reasons and warnings of this kind in the verdict.";
+        let help = "Number of health problems and warnings of this kind.";
         all.add_own("health_reasons", help, Kind::Gauge, &labels, MetricValue::count(count as u64));
     }
     for setpoint in &health.setpoints {

@@ -165,7 +165,7 @@ impl Settings {
             }
         }
         if !ignored.is_empty() {
-            tracing::info!(options = ignored.join(", "), "options of Kafka's Java client have no meaning here");
+            tracing::info!(options = ignored.join(", "), "options of Kafka's Java client are ignored");
         }
         let Draft { bootstrap, mut dial, mut consumer, producer, security, commits_by_time, commit_interval } = draft;
         if bootstrap.is_empty() {
@@ -197,7 +197,7 @@ impl Value<'_> {
 
     fn number<N: FromStr + PartialOrd + Default>(&self) -> Result<N, SettingsError> {
         let number = self.text.parse::<N>().ok().filter(|number| *number >= N::default());
-        number.ok_or_else(|| self.invalid("a number in its range"))
+        number.ok_or_else(|| self.invalid("a number in the allowed range"))
     }
 
     fn millis(&self) -> Result<Duration, SettingsError> {

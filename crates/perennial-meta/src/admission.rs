@@ -178,7 +178,9 @@ pub(crate) async fn greet_all(
         let members = identity.members();
         answers.retain(|id, _| members.nodes.contains_key(&id.0));
         for (id, node) in members.others(identity.this()) {
-            answers.entry(id).or_insert_with(|| Greeted::Unreached(format!("{} was not asked yet", node.name)));
+            answers
+                .entry(id)
+                .or_insert_with(|| Greeted::Unreached(format!("{} has not been contacted yet", node.name)));
         }
         let unheard = answers.iter_mut().filter(|(_, answer)| !matches!(answer, Greeted::Welcome { .. }));
         let asked = unheard.map(|(peer, answer)| {

@@ -190,7 +190,7 @@ impl Follow {
             let reason = match (failed, &metrics.borrow_watched().running_state) {
                 (Some(reason), _) => reason,
                 (None, Err(fatal)) => fatal.to_string(),
-                (None, Ok(())) => "the Raft engine ended by itself; the log says why".to_owned(),
+                (None, Ok(())) => "the Raft engine stopped unexpectedly; see the JobManager's log".to_owned(),
             };
             self.fatal.send_replace(Some(format!("the metadata store has failed: {reason}")));
         }

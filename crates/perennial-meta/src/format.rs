@@ -20,13 +20,13 @@ pub(crate) use message::{
 /// Bytes that can be decoded, but hold no valid Raft value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidValue {
-    #[error("a vote names no member")]
+    #[error("a Raft vote has no candidate")]
     VoteWithoutMember,
     #[error("voter {0} of a membership has no address")]
     VoterWithoutAddress(u64),
-    #[error("an append has entry {found} where {expected} is expected")]
+    #[error("a Raft append request has entry {found} where {expected} is expected")]
     EntryOutOfOrder { found: u64, expected: u64 },
-    #[error("an append without a previous entry has a conflict")]
+    #[error("a Raft append response reports a conflict, but no previous entry was sent")]
     ConflictWithoutEntry,
 }
 

@@ -133,7 +133,10 @@ impl Machine {
     fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
         let mut reader = self.snapshots.adopt(&snapshot.path, &snapshot.meta)?.reader()?;
         if reader.meta != *meta {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a snapshot is not the one that was announced"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the received Raft snapshot does not match its header",
+            ));
         }
         self.state.install(meta.last_log_id.as_ref(), || reader.next_pair())?;
         (self.applied, self.membership) = (self.state.applied()?, self.state.membership()?);
@@ -224,7 +227,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let written = self.written.take().ok_or_else(|| io::Error::other("this snapshot was built before"))??;
+        let written = self.written.take().ok_or_else(|| io::Error::other("this Raft snapshot was already built"))??;
         let snapshots = self.snapshots.clone();
         let finished = ground::spawn_blocking(move || snapshots.finish(&written)).await;
         let file = finished.map_err(io::Error::other)??;

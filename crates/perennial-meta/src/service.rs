@@ -228,13 +228,14 @@ impl Service {
     async fn receive_snapshot(&self, from: RaftIdentity, mut payloads: PayloadStream) -> Result<Bytes, RaftRpcError> {
         self.admit(&from)?;
         let Ok(_alone) = self.receiving.try_lock() else {
-            return Err(RaftRpcError::NotReady("a snapshot is being received".to_owned()));
+            return Err(RaftRpcError::NotReady("another Raft snapshot is being received".to_owned()));
         };
         let first = payloads.next().await;
-        let first = first.ok_or_else(|| RaftRpcError::Malformed("a snapshot without a header".to_owned()))??;
+        let first =
+            first.ok_or_else(|| RaftRpcError::Malformed("the received Raft snapshot has no header".to_owned()))??;
         let header: SnapshotHeader = wire::decode(&first)?;
         let (vote, meta) = (header.vote.try_into()?, SnapshotMeta::try_from(header.meta)?);
-        let io = |error: std::io::Error| RaftRpcError::NotReady(format!("could not store a snapshot: {error}"));
+        let io = |error: std::io::Error| RaftRpcError::NotReady(format!("could not store a Raft snapshot: {error}"));
         let (path, file) = self.snapshots.temporary().map_err(io)?;
         let incoming = Incoming(path);
         let mut file = Some(file);
@@ -247,7 +248,10 @@ impl Service {
             file = Some(written.map_err(|error| io(std::io::Error::other(error)))?.map_err(io)?);
         }
         if received != header.bytes {
-            return Err(RaftRpcError::Malformed(format!("a snapshot of {} bytes has {received}", header.bytes)));
+            return Err(RaftRpcError::Malformed(format!(
+                "expected a Raft snapshot of {} bytes, received {received}",
+                header.bytes
+            )));
         }
         let path = incoming.0.clone();
         let checked = ground::spawn_blocking(move || {
@@ -255,9 +259,10 @@ impl Service {
             SnapshotFile::open(path)
         });
         let checked = checked.await.map_err(|error| io(std::io::Error::other(error)))?;
-        let snapshot = checked.map_err(|error| RaftRpcError::Malformed(format!("a snapshot is damaged: {error}")))?;
+        let snapshot = checked
+            .map_err(|error| RaftRpcError::Malformed(format!("the received Raft snapshot is damaged: {error}")))?;
         if snapshot.meta != meta {
-            return Err(RaftRpcError::Malformed("a snapshot is not the one its header announces".to_owned()));
+            return Err(RaftRpcError::Malformed("the received Raft snapshot does not match its header".to_owned()));
         }
         let snapshot = openraft::Snapshot { meta, snapshot };
         let raft = self.raft.clone();
@@ -279,7 +284,7 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         match std::fs::remove_file(&self.0) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(%error, path = %self.0.display(), "could not remove a received snapshot");
+                tracing::warn!(%error, path = %self.0.display(), "could not remove a received Raft snapshot");
             }
             _ => {}
         }
@@ -301,7 +306,7 @@ fn decoded(peer: String, requests: PayloadStream) -> impl Stream<Item = AppendRe
         let request = match request {
             Ok(request) => Some(request),
             Err(error @ RaftRpcError::Malformed(_)) => {
-                tracing::error!(%peer, %error, "an append was refused");
+                tracing::error!(%peer, %error, "a Raft append request was refused");
                 None
             }
             // The connection broke, which openraft notices by itself.

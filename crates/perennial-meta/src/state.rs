@@ -91,14 +91,14 @@ impl StateDb {
     /// Opens the state; deletes what is not usable and starts empty.
     pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
         if rebuild_mark(dir).exists() {
-            tracing::warn!(dir = %dir.display(), "the state could not be read before; it is rebuilt from snapshot and log");
+            tracing::warn!(dir = %dir.display(), "the metadata state had a read error; it is rebuilt from snapshot and log");
             remove(dir)?;
         }
         let reason = match open_checked(dir) {
             Ok(state) => return Ok(state),
             Err(reason) => reason,
         };
-        tracing::warn!(dir = %dir.display(), reason, "the state is not usable; it is rebuilt from snapshot and log");
+        tracing::warn!(dir = %dir.display(), reason, "the metadata state is not usable; it is rebuilt from snapshot and log");
         remove(dir)?;
         open_checked(dir).map_err(|what| OpenError::Damaged { path: dir.to_owned(), what })
     }
@@ -183,7 +183,7 @@ impl StateDb {
     /// Sees to it that the next start rebuilds the state.
     pub(crate) fn mark_for_rebuild(&self) {
         if let Err(error) = std::fs::write(rebuild_mark(&self.inner.dir), []) {
-            tracing::error!(%error, dir = %self.inner.dir.display(), "could not mark the state for a rebuild; remove it by hand");
+            tracing::error!(%error, dir = %self.inner.dir.display(), "could not mark the metadata state for a rebuild; remove it by hand");
         }
     }
 
@@ -379,7 +379,7 @@ fn open_checked(dir: &Path) -> Result<StateDb, String> {
     let applied = state.applied().map_err(|error| error.to_string())?;
     state.membership().map_err(|error| error.to_string())?;
     match applied {
-        None if pairs > 0 => Err("a snapshot was being installed when the process ended".to_owned()),
+        None if pairs > 0 => Err("a Raft snapshot was being installed when the process ended".to_owned()),
         _ => Ok(state),
     }
 }

@@ -212,7 +212,7 @@ fn open_snapshots(dir: &Path, log: &LogStore) -> Result<(SnapshotDir, Option<Ope
     if log.is_purged() {
         return Ok((snapshots, Some(OpenError::Damaged { path, what: error.to_string() })));
     }
-    tracing::warn!(path = %path.display(), %error, "a damaged snapshot is dropped; the log holds all of it");
+    tracing::warn!(path = %path.display(), %error, "dropping a damaged Raft snapshot; the Raft log still has all its entries");
     std::fs::remove_file(&path).map_err(|source| OpenError::io("remove", &path, source))?;
     Ok((snapshots, None))
 }

@@ -472,7 +472,7 @@ impl MetaStore {
                 state.flush()
             });
             if let Ok(Err(error)) = closed.await {
-                tracing::warn!(%error, "the state was not flushed; the next start takes longer");
+                tracing::warn!(%error, "the metadata state was not flushed; the next start takes longer");
             }
             if let Some(runtime) = inner.runtime.lock().unwrap_or_else(PoisonError::into_inner).take() {
                 runtime.shutdown_background();

@@ -22,7 +22,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RaftRpcErro
             Ok((_, rest)) => Err(malformed(format!("has {} bytes after its end", rest.len()))),
             Err(error) => Err(malformed(format!("is not readable: {error}"))),
         },
-        [version, ..] => Err(malformed(format!("has version {version}, this build speaks {VERSION}"))),
+        [version, ..] => Err(malformed(format!("has version {version}, this build supports {VERSION}"))),
         [] => Err(malformed("has no bytes".to_owned())),
     }
 }

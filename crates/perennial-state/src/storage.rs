@@ -156,7 +156,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Writes a file, and returns it with its last bytes not synced yet.
 fn write_paced(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<File> {
-    let file = File::create(path).map_err(failed("make", path))?;
+    let file = File::create(path).map_err(failed("create", path))?;
     let is_here = !is_remote(&file);
     let mut file = BufWriter::with_capacity(GATHER_BYTES, file);
     let (mut written, mut unsynced, mut took) = (0, 0, Duration::ZERO);
@@ -193,7 +193,7 @@ impl Storage for LocalDirectory {
     fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
         let path = self.place(path)?;
         let directory = path.parent().unwrap_or(&self.root);
-        fs::create_dir_all(directory).map_err(failed("make", directory))?;
+        fs::create_dir_all(directory).map_err(failed("create", directory))?;
         let mut unfinished = path.clone().into_os_string();
         unfinished.push(".tmp");
         let unfinished = PathBuf::from(unfinished);
@@ -235,7 +235,7 @@ impl Storage for LocalDirectory {
         let path = self.place(path)?;
         let Ok(there) = local_path(address) else { return Ok(false) };
         let directory = path.parent().unwrap_or(&self.root);
-        fs::create_dir_all(directory).map_err(failed("make", directory))?;
+        fs::create_dir_all(directory).map_err(failed("create", directory))?;
         Ok(fs::hard_link(there, path).is_ok())
     }
 

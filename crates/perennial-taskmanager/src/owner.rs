@@ -396,7 +396,7 @@ impl Owner {
                 let (ours, jobmanager) = (self.registrar.cluster(), self.address(stream));
                 warn!(
                     jobmanager, cluster = %theirs, ?ours,
-                    "JobManager belongs to another cluster; this TaskManager joins that one if all JobManagers do and no job runs here"
+                    "JobManager belongs to another cluster; this TaskManager switches only if all JobManagers are in it and no job runs here"
                 );
             }
         }

@@ -50,7 +50,7 @@ fn fill(home: &Path) -> Result<File> {
 }
 
 fn trace(pids: &[u32], effect: &str) -> Result<Program> {
-    let first = pids.first().context("there is no process")?;
+    let first = pids.first().context("the disk fault has no target process")?;
     let mut command = Command::new("strace");
     command.args(["-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e"]);
     command.arg(format!("inject=fsync,fdatasync:{effect}")).args(pids.iter().map(|pid| format!("-p{pid}")));
@@ -58,7 +58,10 @@ fn trace(pids: &[u32], effect: &str) -> Result<Program> {
     wait_for("strace to attach", ATTACH_LIMIT, || {
         // A failed sync may have ended the process already.
         let status = fs::read_to_string(format!("/proc/{first}/status"))?;
-        ensure!(!status.contains("TracerPid:\t0\n") || status.contains("State:\tZ"), "process {first} is not traced");
+        ensure!(
+            !status.contains("TracerPid:\t0\n") || status.contains("State:\tZ"),
+            "strace has not attached to process {first}"
+        );
         Ok(())
     })?;
     Ok(strace)

@@ -17,7 +17,7 @@ use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
 const NOT_INSIDE: &str =
-    "checkpoint files, savepoints and artifacts are not in it: perennial backup create copies them too";
+    "the snapshot has no checkpoint files, savepoints or artifacts: perennial backup create copies them too";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     match command {

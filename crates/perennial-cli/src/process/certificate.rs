@@ -24,7 +24,7 @@ pub(super) async fn watch() {
 /// Adds the end to what Prometheus is shown.
 pub(super) fn show(all: &mut Exposition) {
     if let Some(end) = transport::certificate_end() {
-        let help = "When the first certificate ends that this process shows, in seconds since 1970.";
+        let help = "Unix time at which the first of this process's certificates expires.";
         let at = MetricValue::count(end.at_ms / 1000);
         all.add_own("certificate_end_timestamp_seconds", help, Kind::Gauge, &Labels::default(), at);
     }

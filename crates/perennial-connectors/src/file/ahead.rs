@@ -137,9 +137,7 @@ impl<S: Sort<Bad = BadRow>> Source<S::Output> for ReadAhead<S> {
                 Ok(SourceStatus::More)
             }
             Err(TryRecvError::Empty) => Ok(SourceStatus::Wait(IDLE_WAIT)),
-            Err(TryRecvError::Disconnected) => {
-                Err("the thread that reads files has ended: its panic is in the log".into())
-            }
+            Err(TryRecvError::Disconnected) => Err("the file reader thread panicked; see the log".into()),
         }
     }
 

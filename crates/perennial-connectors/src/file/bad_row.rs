@@ -38,7 +38,7 @@ pub(crate) fn explain(
         Some(csv) if csv.format.is_blank(row) => return None,
         Some(csv) => format!("is not a row: {}", csv.format.explain(problem, row, is_first)),
         // It is always the first line that a parser has seen.
-        None => format!("is not such a record: {}", problem.to_string().replacen(" at line 1", " at", 1)),
+        None => format!("is not a valid record: {}", problem.to_string().replacen(" at line 1", " at", 1)),
     }))
 }
 

@@ -76,9 +76,7 @@ impl FileEnumerator {
         };
         match looking.try_recv() {
             Err(TryRecvError::Empty) => Ok(None),
-            Err(TryRecvError::Disconnected) => {
-                Err("the thread that looks for files has ended: its panic is in the log".into())
-            }
+            Err(TryRecvError::Disconnected) => Err("the file discovery thread panicked; see the log".into()),
             Ok(found) => {
                 self.looking = None;
                 Ok(Some(found?))
@@ -146,7 +144,7 @@ impl FileEnumerator {
         self.found.clear();
         for ((shared, rest), seen) in chunks.into_iter().flat_map(|(_, chunk)| chunk) {
             if shared as usize > name.len() {
-                return Err("the names of files that were read are damaged".into());
+                return Err("the stored list of processed files is damaged".into());
             }
             name.truncate(shared as usize);
             name.extend(rest);

@@ -47,7 +47,7 @@ impl Store {
         env.set_option(options::PIPELINE_OBJECT_STORE.key, &path.to_string_lossy().replacen("s3a:", "s3:", 1));
         if let Some(problem) = problem {
             let problem = format!("`{}`: {problem}", path.display());
-            let (operator, remedy) = (operator.to_owned(), "see `S3` in the page about files".to_owned());
+            let (operator, remedy) = (operator.to_owned(), "see `S3` in docs/files.md".to_owned());
             env.fail(JobError::Operator { operator, problem, remedy });
         }
         (store, path.to_owned())

@@ -198,7 +198,7 @@ impl Parts {
         let number = self.begun;
         self.begun += 1;
         let path = self.in_progress(number);
-        let file = File::create(&path).map_err(FileError::io("make", &path))?;
+        let file = File::create(&path).map_err(FileError::io("create", &path))?;
         let file = (self.open.len() < DESCRIPTORS_MAX).then(|| Arc::new(file));
         Ok(OpenPart::new(number, bucket, path, file, now_ms))
     }
@@ -329,7 +329,7 @@ impl Parts {
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, FileTransaction>>) -> Result<(), UserError> {
-        fs::create_dir_all(self.directory()).map_err(FileError::io("make", self.directory()))?;
+        fs::create_dir_all(self.directory()).map_err(FileError::io("create", self.directory()))?;
         self.mark = home::mark(self.directory())?;
         let is_start = restored.is_none() || self.attempt == 0 || self.start.is_of_job();
         let written = if is_start { home::written(self.directory(), self.names())? } else { Vec::new() };
@@ -380,7 +380,7 @@ fn is_there(path: &Path) -> Result<bool, FileError> {
 /// Gives a part its last name, below the directory it belongs to.
 fn finish(directory: &Path, from: &Path, to: &Path, bucket: &str) -> Result<(), FileError> {
     let directory = bucket_directory(directory, bucket);
-    fs::create_dir_all(&directory).map_err(FileError::io("make", &directory))?;
+    fs::create_dir_all(&directory).map_err(FileError::io("create", &directory))?;
     rename(from, to)
 }
 

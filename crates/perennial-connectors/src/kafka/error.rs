@@ -73,7 +73,7 @@ pub enum KafkaError {
         source: FlushError,
     },
     /// A transaction has ended before any checkpoint relied on it. Its records are written again, from the last checkpoint.
-    #[error("a transaction for the topic {topic} was ended by somebody else")]
+    #[error("a transaction for the topic {topic} was ended by the broker or another producer")]
     Gone {
         /// The topic.
         topic: String,

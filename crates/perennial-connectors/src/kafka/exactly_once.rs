@@ -369,7 +369,7 @@ impl<S> ExactlyOnceSink<S> {
             // The checkpoint is of a released version, which does not say whether the job was stopped with it.
             None if self.origin == Origin::Own && matches!(answer, EndError::Forgotten { .. }) => {
                 let problem = self.output().maybe_lost(None, &answer);
-                tracing::warn!("{problem}. They are there if the job was stopped with this savepoint");
+                tracing::warn!("{problem}. No records are missing if the job was stopped with this savepoint");
                 return Ok(());
             }
             None => (Fate::Unknown, None),
@@ -395,7 +395,7 @@ impl<S> ExactlyOnceSink<S> {
     }
 }
 
-/// Whether a transaction was ended by somebody else, before any checkpoint relies on it.
+/// Whether a transaction was ended by the broker or another producer, before any checkpoint relies on it.
 fn is_gone(error: &perennial_kafka::Error) -> bool {
     let code = error.code();
     matches!(
@@ -447,7 +447,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         kept.iter().filter_map(|name| self.names.slot(name)).for_each(|slot| self.slots.restored(slot));
         let names = self.names.clone();
         self.abort_open(|name| names.is_left_here(name) && !kept.iter().any(|kept| kept == name))?;
-        let schema = self.schema.take().ok_or("the sink is open")?;
+        let schema = self.schema.take().ok_or("the sink is already open")?;
         self.writer = Some(Writer::open(&self.plan, schema)?);
         Ok(())
     }

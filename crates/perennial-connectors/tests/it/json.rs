@@ -22,7 +22,7 @@ fn a_line_that_is_no_such_record_is_a_bad_row() {
     assert_eq!(sorted(read.execute_and_collect().unwrap()), [1, 3]);
     let error = text_of(env(1).read_files(lines()).execute_and_collect().err().unwrap());
     assert!(error.contains("line 3 of "), "{error}");
-    assert!(error.contains("is not such a record: field `n`: invalid type: string \"two\""), "{error}");
+    assert!(error.contains("is not a valid record: field `n`: invalid type: string \"two\""), "{error}");
 }
 
 #[test]

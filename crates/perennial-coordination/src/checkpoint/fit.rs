@@ -80,7 +80,7 @@ pub enum CannotRestore {
     },
     /// Operators of one vertex were taken with different numbers of key groups.
     #[error(
-        "operators of `{vertex}` were taken with different max parallelism, {first} and {second}; do not chain them: \
+        "operators of `{vertex}` have state with different max parallelism, {first} and {second}; do not chain them: \
          start_new_chain"
     )]
     MixedMaxParallelism {

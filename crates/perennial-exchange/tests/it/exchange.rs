@@ -442,7 +442,7 @@ fn malformed_frames_end_the_connection_and_name_the_peer() {
     let cases: [(&str, Vec<u8>); 6] = [
         ("does not begin", b"0123456789abcdefghij".to_vec()),
         ("unknown kind", frame(0, 0, 0, 77)),
-        ("at most", frame(u32::MAX, 0, 0, 2)),
+        ("the limit is", frame(u32::MAX, 0, 0, 2)),
         ("not open", frame(0, 9, 1, 2)),
         ("more data", uncredited),
         ("20 bytes", frame(0, 1, 0, 1)),

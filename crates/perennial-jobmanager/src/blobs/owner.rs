@@ -101,7 +101,7 @@ pub(crate) fn acquire(dir: &Path, this: &Owner) -> Result<File, OwnerError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(OwnerError::Locked { dir: dir.to_owned() }),
         Err(TryLockError::Error(error)) => {
-            warn!(dir = %dir.display(), %error, "the directory cannot be locked; only its marker protects it");
+            warn!(dir = %dir.display(), %error, "cannot lock the directory, so concurrent use may go undetected");
         }
     }
     check(dir, &describe(&this.name, this.cluster), |marker| this.inherits(marker))?;

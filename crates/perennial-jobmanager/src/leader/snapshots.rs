@@ -302,7 +302,7 @@ async fn is_same_snapshot(first: &str, second: &str) -> Result<bool, Unavailable
     if first == second || !first.starts_with('/') || !second.starts_with('/') {
         return Ok(first == second);
     }
-    let reason = format!("the storage did not answer whether {first} and {second} are the same snapshot");
+    let reason = format!("cannot determine whether {first} and {second} are the same snapshot");
     let identity = |path: String| std::fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
     let comparing =
         perennial_base::spawn_blocking(move || identity(first).is_some_and(|it| identity(second) == Some(it)));

@@ -86,7 +86,7 @@ fn checked(bytes: [u8; 4]) -> io::Result<usize> {
         [0x15, 0x03, ..] => "the broker speaks TLS there: set security.protocol to SSL or SASL_SSL",
         _ => match usize::try_from(i32::from_be_bytes(bytes)) {
             Ok(length @ 1..=ANSWER_BYTES_MAX) => return Ok(length),
-            _ => "the answer has an impossible length",
+            _ => "the response has an invalid length",
         },
     };
     Err(io::Error::new(io::ErrorKind::InvalidData, hint))

@@ -135,7 +135,7 @@ impl<'a> Batch<'a> {
         let next_offset = base_offset
             .checked_add(i64::from(last_delta) + 1)
             .filter(|&next| base_offset >= 0 && next > base_offset)
-            .ok_or("its offsets are impossible")?;
+            .ok_or("its offsets are out of range")?;
         Ok(Self {
             base_offset,
             next_offset,

@@ -83,7 +83,7 @@ fn forgotten(found: io::Error) -> io::Error {
 
 impl Wal {
     fn writer(&self) -> io::Result<&WriterHandle> {
-        self.writer.as_ref().ok_or_else(|| io::Error::other("the log is closed"))
+        self.writer.as_ref().ok_or_else(|| io::Error::other("the metadata log is closed"))
     }
 
     /// Adds a record that can follow.

@@ -96,7 +96,7 @@ impl WriterHandle {
     pub(super) fn finish(self) {
         drop(self.jobs);
         if self.thread.join().is_err() {
-            tracing::error!("the log's writer has panicked");
+            tracing::error!("the metadata log writer has panicked");
         }
     }
 }

@@ -93,7 +93,7 @@ impl Checker {
             }
         }
         match self.entries.get(index as usize) {
-            None => self.violated(format!("member {node} is at entry {index}, which nobody has applied before it")),
+            None => self.violated(format!("member {node} is at entry {index}, which no other member has applied")),
             Some(committed) if committed.digest != digest => {
                 self.violated(format!("member {node} has another state than others after entry {index}"));
             }
@@ -115,7 +115,7 @@ impl Checker {
         }
         if index as usize != self.entries.len() {
             let next = self.entries.len();
-            self.violated(format!("member {node} applied entry {index} where {next} is the next"));
+            self.violated(format!("member {node} applied entry {index}, expected entry {next}"));
             return Ok(());
         }
         let newest = self.entries.last().map_or(0, |last| last.term);

@@ -92,7 +92,9 @@ fn put_answer(result: Result<(), PutBlobError>) -> pb::PutBlobResponse {
 fn read_put_answer(response: pb::PutBlobResponse) -> Result<Result<(), PutBlobError>, WireError> {
     use pb::put_blob_response::Result as Answer;
     Ok(Err(match response.result.ok_or(WireError::missing("put_blob.result"))? {
-        Answer::Send(_) => return Err(WireError::invalid("put_blob.result", "the bytes are asked for twice")),
+        Answer::Send(_) => {
+            return Err(WireError::invalid("put_blob.result", "the file's contents were requested twice"));
+        }
         Answer::Done(_) => return Ok(Ok(())),
         Answer::DigestMismatch(actual) => {
             PutBlobError::DigestMismatch { actual: id(&actual, "put_blob.result.digest_mismatch")? }

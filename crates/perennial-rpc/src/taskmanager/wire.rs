@@ -136,7 +136,7 @@ impl TryFrom<pb::Registration> for Registration {
 
     fn try_from(registration: pb::Registration) -> Result<Self, WireError> {
         if registration.slots == 0 {
-            return Err(WireError::invalid("register.slots", "a TaskManager has at least one slot"));
+            return Err(WireError::invalid("register.slots", "a TaskManager must have at least one slot"));
         }
         Ok(Self {
             cluster: registration.cluster.map(|cluster| id(&cluster, "register.cluster")).transpose()?,

@@ -123,7 +123,9 @@ fn open_error(of: &StateContext, error: UserError) -> TaskError {
 impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
     fn deliver(&mut self, input: usize, payload: &mut Payload) -> Result<Delivered, TaskError> {
         let Some(splits) = &mut self.input else {
-            return Err(TaskError::WrongJob { reason: format!("source `{}` has an input {input}", self.of.name) });
+            return Err(TaskError::WrongJob {
+                reason: format!("source `{}` received unexpected data on input {input}", self.of.name),
+            });
         };
         splits.has_more = true;
         (splits.add)(&mut self.source, input, payload)

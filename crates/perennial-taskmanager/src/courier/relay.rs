@@ -111,7 +111,10 @@ async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Re
     let hashed = path.clone();
     let (blob, found_crc) = spawn_blocking(move || hash_file(&hashed)).await.map_err(io::Error::other).flatten()?;
     if (blob.bytes, found_crc) != (bytes, crc) {
-        return Err(Declined::Failed(format!("run {} is damaged: its checksum is wrong", path.display())));
+        return Err(Declined::Failed(format!(
+            "sorted state file {} is damaged: its checksum is wrong",
+            path.display()
+        )));
     }
     let read = || async {
         let file = tokio::fs::File::open(&path).await?;

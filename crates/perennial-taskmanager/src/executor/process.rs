@@ -157,7 +157,7 @@ impl Process {
             }
         };
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| io::Error::other("a process that was not waited for has no id"))?;
+        let pid = pid.ok_or_else(|| io::Error::other("the child process has no pid"))?;
         // An exit meanwhile leaves the entry in /proc until the child is waited for.
         let start_ticks = match start_ticks(pid) {
             Ok(ticks) => ticks,

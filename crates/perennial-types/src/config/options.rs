@@ -28,7 +28,7 @@ options! {
         "Port at which JobManagers and TaskManagers reach this JobManager; 0 picks a free port. If it is not set, a \
          JobManager on localhost takes the port of its own entry in `jobmanager.raft.peers`.";
     JOBMANAGER_RPC_BIND_PORT: Option<u16> = "jobmanager.rpc.bind-port", "",
-        "Port that this JobManager listens on, if others connect to a different one. By default, \
+        "Port that this JobManager listens on, if NAT maps it to another port. By default, \
          `jobmanager.rpc.port`.";
     JOBMANAGER_BIND_HOST: String = "jobmanager.bind-host", "0.0.0.0",
         "Address that the JobManager's RPC port listens on.";
@@ -150,13 +150,13 @@ options! {
         "First data port of the executors; each further executor takes the next free one. With 0, all take any free \
          port.";
     TASKMANAGER_DATA_BIND_PORT: Option<u16> = "taskmanager.data.bind-port", "",
-        "First data port that executors listen on, if others connect to different ones. By default, \
+        "First data port that executors listen on, if NAT maps it to another port. By default, \
          `taskmanager.data.port`.";
     TASKMANAGER_RPC_PORT: Option<PortRanges> = "taskmanager.rpc.port", "",
         "Port for health probes of a TaskManager. Given a range or list, the first free port is used. `/readyz` \
          succeeds while a JobManager has accepted the TaskManager. Without this option no port is opened.";
     TASKMANAGER_RPC_BIND_PORT: Option<PortRanges> = "taskmanager.rpc.bind-port", "",
-        "Port that a TaskManager listens on for probes, if they connect to a different one. By default, \
+        "Port that a TaskManager listens on for probes, if NAT maps it to another port. By default, \
          `taskmanager.rpc.port`.";
     TASKMANAGER_RESOURCE_ID: Option<String> = "taskmanager.resource-id", "",
         "Name of this TaskManager. By default, it consists of the host and the process id, and stays the same after a \

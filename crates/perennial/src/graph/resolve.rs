@@ -69,7 +69,7 @@ fn check_migrations(node: &StreamNode) -> Result<(), JobError> {
     let Some(Migration { version, to, .. }) = node.migrations.iter().find(other) else { return Ok(()) };
     let kept: Vec<String> = node.states.iter().map(|state| format!("`{}`", state.value)).collect();
     let kept = if kept.is_empty() { "no state".to_owned() } else { kept.join(" and ") };
-    let problem = format!("`migrate_state_from({version}, …)` makes `{to}`, and the operator keeps {kept}");
+    let problem = format!("`migrate_state_from({version}, …)` returns `{to}`, and the operator keeps {kept}");
     Err(JobError::operator(&node.name, problem, "return the type that the operator keeps"))
 }
 
@@ -127,7 +127,7 @@ fn ships(graph: &StreamGraph) -> Result<Vec<ShipStrategy>, JobError> {
     let mut ships = Vec::new();
     for edge in &graph.edges {
         let (Some(source), Some(target)) = (graph.nodes.get(edge.source), graph.nodes.get(edge.target)) else {
-            return Err(JobError::job("an edge leads to no operator", "report this as a defect of the library"));
+            return Err(JobError::job("an edge leads to no operator", "report this as a bug in Perennial"));
         };
         let same = source.parallelism == target.parallelism;
         let ship = edge.ship.unwrap_or(if same { ShipStrategy::Forward } else { ShipStrategy::Rebalance });

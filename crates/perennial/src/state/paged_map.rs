@@ -232,7 +232,7 @@ impl<K: Ord + Record, V: Record> PagedMap<K, V> {
         let (len, bounds): (u64, Vec<K>) = decoded(notes)?;
         if !bounds.is_sorted() {
             return Err(DecodeError::Invalid(
-                "map whose keys are in today's order; give the operator a new `state_version`",
+                "valid map: the sort order of its keys has changed; give the operator a new `state_version`",
             ));
         }
         let is_valid = bounds.len() + 1 == list.numbers.len();

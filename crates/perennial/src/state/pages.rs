@@ -60,7 +60,7 @@ impl OwnPages {
         let id = self.list.numbers.get(at).map(|&number| PageId { key_hash: self.list.key_hash, number });
         let page = self.reader.as_ref().zip(id).and_then(|(reader, id)| reader.read(id));
         let Some(Page(bytes)) = page else {
-            panic!("a page of a large `MapState` or `ListState` is missing: has it left the fields of its state?")
+            panic!("a page of a large `MapState` or `ListState` is missing: was it moved out of its keyed state?")
         };
         decoded(&bytes).unwrap_or_else(|error| panic!("a page of the state cannot be read: {}", error_chain(&error)))
     }

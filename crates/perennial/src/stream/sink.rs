@@ -155,7 +155,7 @@ impl<T: Record> DataStream<T> {
                 Some(_) => self.two_phase_sink_to(open).name("Collect"),
             };
         } else {
-            let problem = "`collect` keeps records in the memory of a task, where they cannot be read";
+            let problem = "`collect` keeps records in a task's memory, which the client cannot read on a cluster";
             self.environment()
                 .fail(JobError::job(problem, "use it in tests, with `StreamExecutionEnvironment::local()`"));
         }

@@ -75,7 +75,9 @@ impl Cluster {
         let (before, after) = (before?, after?);
         if before != after {
             let failures = self.rest(&format!("/jobs/{}/exceptions", self.job))?;
-            eprintln!("without {name}, restarts and tasks went from {before:?} to {after:?}: {failures}");
+            eprintln!(
+                "after the loss of {name}, the job's restart count and tasks changed from {before:?} to {after:?}: {failures}"
+            );
         }
         Ok(before == after)
     }

@@ -29,7 +29,7 @@ pub(super) fn written(directory: &Path, names: &PartNames) -> Result<Vec<Written
 /// Says that a job is about to finish a part. Returns the file that says so.
 pub(super) fn note(directory: &Path, names: &PartNames, written: &Written) -> Result<PathBuf, FileError> {
     let path = directory.join(names.written(written));
-    File::options().write(true).create(true).truncate(false).open(&path).map_err(FileError::io("make", &path))?;
+    File::options().write(true).create(true).truncate(false).open(&path).map_err(FileError::io("create", &path))?;
     Ok(path)
 }
 
@@ -44,6 +44,6 @@ pub(super) fn mark(directory: &Path) -> Result<String, FileError> {
     // Its keys are the system's random numbers.
     let name = format!("{MARK}{:016x}", RandomState::new().hash_one(directory));
     let path = directory.join(&name);
-    File::create(&path).map_err(FileError::io("make", &path))?;
+    File::create(&path).map_err(FileError::io("create", &path))?;
     Ok(name)
 }

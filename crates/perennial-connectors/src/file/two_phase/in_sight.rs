@@ -43,7 +43,7 @@ impl PartInSight {
             self.part.checkpoint = restored.checkpoint.0;
             parts.open(Some(restored))?;
         } else {
-            fs::create_dir_all(parts.directory()).map_err(FileError::io("make", parts.directory()))?;
+            fs::create_dir_all(parts.directory()).map_err(FileError::io("create", parts.directory()))?;
         }
         self.begin(parts).map_err(FileError::for_task)
     }

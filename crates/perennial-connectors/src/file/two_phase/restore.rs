@@ -47,7 +47,7 @@ impl Parts {
     pub(super) fn mark_as_owned(&self, checkpoint: u64) -> Result<(), FileError> {
         let path = self.owner_marker(self.subtask, checkpoint);
         let marker = File::options().write(true).create(true).truncate(false).open(&path);
-        marker.map(drop).map_err(FileError::io("make", &path))
+        marker.map(drop).map_err(FileError::io("create", &path))
     }
 
     fn owner_marker(&self, subtask: u32, checkpoint: u64) -> PathBuf {
@@ -205,7 +205,7 @@ impl Parts {
 /// Copies the first so many bytes of a file, durably.
 fn copy_start(from: &Path, to: &Path, bytes: u64) -> Result<(), FileError> {
     let source = File::open(from).map_err(FileError::io("open", from))?;
-    let mut copy = File::create(to).map_err(FileError::io("make", to))?;
+    let mut copy = File::create(to).map_err(FileError::io("create", to))?;
     let copied = io::copy(&mut source.take(bytes), &mut copy).map_err(FileError::io("copy", from))?;
     if copied < bytes {
         let source = io::Error::new(io::ErrorKind::UnexpectedEof, format!("it has {copied} of {bytes} bytes"));

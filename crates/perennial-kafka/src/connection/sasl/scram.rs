@@ -113,11 +113,7 @@ impl<'p> Scram<'p> {
     pub(super) fn verify(&self, signature: &[u8]) -> Result<(), &'static str> {
         let expected = self.expected.as_ref().map(|expected| format!("v={}", BASE64_STANDARD.encode(expected)));
         let is_known = expected.is_some_and(|expected| signature == expected.as_bytes());
-        if is_known {
-            Ok(())
-        } else {
-            Err("it does not know the password itself, so it is not the broker it seems to be")
-        }
+        if is_known { Ok(()) } else { Err("its SCRAM server signature is invalid, so it may not be the real broker") }
     }
 }
 

@@ -21,7 +21,7 @@ pub trait AsyncFunction<T, U>: Send {
     /// The results of a record for which no answer came in time. Without this, the task fails.
     fn timeout(&mut self, record: &T) -> Result<Vec<U>, UserError> {
         let _ = record;
-        Err("no result came in time".into())
+        Err("the async function timed out".into())
     }
 }
 
