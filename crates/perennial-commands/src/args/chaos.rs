@@ -13,10 +13,10 @@ use super::Output;
 #[derive(Debug, Subcommand)]
 pub enum ChaosCommand {
     /// Run scenarios, check their invariants, and write a report for each
-    #[command(after_help = "Example:\n  perennial chaos run --job revenue.sql")]
+    #[command(after_help = "Example:\n  perennial chaos run --job bounded.sql")]
     Run(Box<ChaosRun>),
     /// Search for failures with random clusters, workloads and faults, and shrink the first to a small scenario
-    #[command(after_help = "Example:\n  perennial chaos explore --duration 10min --job revenue.sql")]
+    #[command(after_help = "Example:\n  perennial chaos explore --duration 10min --job bounded.sql")]
     Explore(Box<ChaosExplore>),
     /// List the built-in scenarios, or print one as a template
     #[command(after_help = "Example:\n  perennial chaos list leader-paused")]
