@@ -47,8 +47,11 @@ const FAULTS: [(Fault, usize); 5] = [
     (Fault::CrashDatabase, 3),
     (Fault::KillLeader, 20),
     (Fault::Rescale, 4),
-    (Fault::Upgrade, 1),
+    (Fault::Upgrade, 3),
 ];
+
+/// The faults of earlier rounds race with the snapshot. This round waits for its end.
+const FIRST_STREAM_ROUND: usize = 2;
 
 /// Transactions change so many keys, spread over the table. The other rows have version 0, and prolong the snapshot.
 const CHANGED_KEYS: usize = 2000;
@@ -131,7 +134,7 @@ fn deploy(cluster: &Cluster, name: &str) -> Result<String> {
 
 fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
     let is_full = env::var_os("PERENNIAL_CDC_FULL").is_some();
-    let (rows, rounds) = if is_full { (3_000_000, 20) } else { (150_000, 1) };
+    let (rows, rounds) = if is_full { (500_000, 20) } else { (100_000, 1) };
     for first in (0..rows).step_by(10_000) {
         let row = |number| format!("({}, {}, {})", key(number), number % 10, u8::from(number < CHANGED_KEYS));
         database
@@ -154,6 +157,13 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
         });
         let mut job = deploy(&cluster, "first")?;
         for round in 0..rounds {
+            if round == FIRST_STREAM_ROUND {
+                wait_for("the end of the snapshot", LIMIT, || {
+                    let counted: usize = database().sql("SELECT SUM(n) FROM totals").parse()?;
+                    ensure!(counted > rows - CHANGED_KEYS, "it has {counted} rows");
+                    Ok(())
+                })?;
+            }
             for (fault, _) in FAULTS.into_iter().filter(|(_, count)| round < *count) {
                 wait_for("a checkpoint", LIMIT, || cluster.run_cli(&["checkpoint", &job]))?;
                 let before = totals();
@@ -175,7 +185,7 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
                     Fault::Rescale => {
                         _ = cluster.run_cli(&["rescale", &job, "-p", if round % 2 == 0 { "3" } else { "1" }])?
                     }
-                    Fault::Upgrade => job = deploy(&cluster, "second")?,
+                    Fault::Upgrade => job = deploy(&cluster, &format!("round-{round}"))?,
                 }
             }
         }

@@ -87,6 +87,12 @@ impl Table {
         self.option("connector").is_some_and(|option| option.value.ends_with("-cdc"))
     }
 
+    /// Whether it is captured from its snapshot on, so that each retraction has its row.
+    pub fn is_captured_in_full(&self) -> bool {
+        self.is_captured()
+            && self.option("scan.startup.mode").is_none_or(|mode| mode.value.eq_ignore_ascii_case("initial"))
+    }
+
     /// The option with this key.
     pub fn option(&self, key: &str) -> Option<&TableOption> {
         self.options.iter().find(|option| option.key == key)

@@ -53,8 +53,7 @@ fn reads_snapshot(steps: &[Step], step: &Step) -> bool {
     let Operator::Source(source) = &step.operator else {
         return updating_inputs(steps, step).any(|input| reads_snapshot(steps, input));
     };
-    let mode = source.table.option("scan.startup.mode");
-    source.table.is_captured() && mode.is_none_or(|mode| mode.value.eq_ignore_ascii_case("initial"))
+    source.table.is_captured_in_full()
 }
 
 /// What a `Normalize` or `Materialize` does under a TTL, so that a keyed sink gets the deletions of old rows.

@@ -61,7 +61,7 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     let port = address.rsplit([':', '/']).nth(1).context("no port")?;
     let certificate = server.directory().join("data/server.crt");
     let cluster = ClusterBuilder::new(stripped_binary()?).environment("SSL_CERT_FILE", &certificate);
-    let mut cluster = cluster.jobmanagers(3).taskmanagers(1, 1).start()?;
+    let mut cluster = cluster.jobmanagers(3).taskmanagers(1, 2).start()?;
     let submit = |option: &str, expected: &str| {
         let script = format!(
             "CREATE TABLE items (k STRING) WITH ({SOURCE}, 'hostname' = '127.0.0.1', 'port' = '{port}', 'username' = 'etl', 'password' = 'hunter2@/?');
@@ -79,6 +79,7 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     server.restart();
     submit("'password' = 'hunter22'", "password authentication failed")?;
     submit("'username' = 'app'", "SQLSTATE 42501")?;
+    submit("'hostname' = 'localhost'", "invalid peer certificate")?;
     submit("'table-name' = 'Items'", "no such table")?;
     ensure!(cluster.rest("/jobs")?.pointer("/jobs/0").is_none(), "a refused job was submitted");
 
@@ -95,6 +96,10 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
         metrics.find("retainedWalBytes").context(metrics)
     })?;
     ensure!(!cluster.rest(&format!("/jobs/{job}/config"))?.to_string().contains("hunter2"));
+    submit(verified, "submitted with JobID")?;
+    wait_for("the refusal of the second job", LIMIT, || {
+        cluster.processes().find(|it| it.log().contains("another job uses the slot")).map(drop).context("no log has it")
+    })?;
     let (leader, _) = cluster.leader(LIMIT)?;
     cluster.jobmanager(leader)?.kill()?;
     wait_for("a checkpoint of the next leader", LIMIT, || cluster.run_cli(&["checkpoint", job]))?;

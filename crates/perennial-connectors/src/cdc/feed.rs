@@ -1,6 +1,7 @@
 //! The reader's end of the queue to the task.
 
 use std::mem;
+use std::sync::mpsc::SyncSender;
 
 use perennial::{RuntimeContext, UserError};
 use tokio::sync::{mpsc, watch};
@@ -25,6 +26,8 @@ pub(crate) struct Feed<S> {
     /// Where the reader continues after a lost connection.
     pub(super) sent: Option<S>,
     pub(super) has_sent_rows: bool,
+    /// Signalled with the first batch.
+    pub(super) resumed: Option<SyncSender<()>>,
 }
 
 impl<S: Clone> Feed<S> {
@@ -48,6 +51,9 @@ impl<S: Clone> Feed<S> {
         // The queue closes when the task ends, which also cancels the reader.
         let Ok(permit) = self.queue.reserve().await else { return std::future::pending().await };
         self.has_sent_rows |= !self.rows.is_empty();
+        if let Some(resumed) = self.resumed.take() {
+            _ = resumed.try_send(());
+        }
         self.sent = Some(state.clone());
         permit.send(Message::Batch(mem::take(&mut self.rows), state.clone()));
         self.context.waker().wake();

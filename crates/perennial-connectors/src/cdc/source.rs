@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{io, mem};
@@ -25,6 +26,9 @@ const QUEUED_BATCHES: usize = 16;
 
 /// Beyond this many incomplete checkpoints the oldest is forgotten, which can only delay the release of the log.
 const PENDING_CHECKPOINTS_MAX: usize = 64;
+
+/// How long the first checkpoint of an upgraded job waits for the database.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -53,6 +57,7 @@ pub(crate) trait Reader: Send + Sync + 'static {
     async fn check(&self) -> Result<(), CdcError>;
 
     /// Connects and reads from `state`, or from the start. Called again after [`CdcError::Unavailable`], with the last state sent.
+    /// A reader sends a batch, even an empty one, as soon as it knows that it can continue from `state`.
     async fn read(&self, state: Option<Self::State>, feed: &mut Feed<Self::State>) -> Result<(), CdcError>;
 
     /// Whether the rows after this state are in commit order, so that watermarks may advance.
@@ -164,6 +169,21 @@ struct Stored<S> {
 struct Running<S> {
     queue: mpsc::Receiver<Message<S>>,
     thread: JoinHandle<()>,
+    /// Until the first checkpoint of a job that has another job's state.
+    resumed: Option<Receiver<()>>,
+}
+
+impl<S> Running<S> {
+    /// An upgrade is final with its first checkpoint, so a wrong address or an expired savepoint has to fail before it.
+    fn await_resumption(&mut self, reader: &impl Reader) -> Result<(), UserError> {
+        if self.resumed.take().is_none_or(|resumed| resumed.recv_timeout(RESUME_TIMEOUT).is_ok()) {
+            return Ok(());
+        }
+        match self.queue.try_recv() {
+            Ok(Message::End(Err(error))) => Err(error),
+            _ => Err(failure(reader, "reading has not resumed in time; the TaskManager's log has the cause")),
+        }
+    }
 }
 
 struct CdcSource<T, R: Reader> {
@@ -182,7 +202,7 @@ struct CdcSource<T, R: Reader> {
 
 impl<T, R: Reader> CdcSource<T, R> {
     fn stop(&mut self) {
-        if let Some(Running { queue, thread }) = self.running.take() {
+        if let Some(Running { queue, thread, .. }) = self.running.take() {
             drop(queue);
             _ = thread.join();
         }
@@ -203,6 +223,7 @@ impl<T, R: Reader> Source<T> for CdcSource<T, R> {
             self.state = state;
         }
         let (sender, queue) = mpsc::channel(QUEUED_BATCHES);
+        let (signal, resumed) = sync_channel(1);
         let feed = Feed {
             context: context.clone(),
             committed: self.committed.subscribe(),
@@ -210,10 +231,12 @@ impl<T, R: Reader> Source<T> for CdcSource<T, R> {
             rows: Rows::default(),
             sent: self.state.clone(),
             has_sent_rows: false,
+            resumed: Some(signal),
         };
         let reader = Arc::clone(&self.reader);
         let thread = thread::Builder::new().name("cdc-reader".to_owned()).spawn(move || run(&*reader, feed))?;
-        self.running = Some(Running { queue, thread });
+        let resumed = (self.state.is_some() && context.starts_job()).then_some(resumed);
+        self.running = Some(Running { queue, thread, resumed });
         Ok(())
     }
 
@@ -246,9 +269,8 @@ impl<T, R: Reader> Source<T> for CdcSource<T, R> {
     }
 
     fn snapshot(&mut self, checkpoint: CheckpointId) -> Result<Vec<Self::Split>, UserError> {
-        if self.running.is_none() {
-            return Ok(Vec::new());
-        }
+        let Some(running) = &mut self.running else { return Ok(Vec::new()) };
+        running.await_resumption(&*self.reader)?;
         if self.pending.len() == PENDING_CHECKPOINTS_MAX {
             self.pending.pop_front();
         }

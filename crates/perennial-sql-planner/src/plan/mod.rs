@@ -97,7 +97,7 @@ struct ByKey<'a>(&'a dyn Connectors);
 impl Connectors for ByKey<'_> {
     fn source(&self, table: &Table) -> Result<Changes, SqlError> {
         Ok(match self.0.source(table)? {
-            Changes::Retract if !table.primary_key.is_empty() && !table.is_captured() => Changes::Upsert,
+            Changes::Retract if !table.primary_key.is_empty() && !table.is_captured_in_full() => Changes::Upsert,
             changes => changes,
         })
     }

@@ -53,7 +53,9 @@ impl Plan {
     /// Debezium delivers at least once, and state counts a repeated change twice.
     fn repeats_warning(&self, step: &Step) -> Option<String> {
         let Operator::Source(Source { table, .. }) = &step.operator else { return None };
-        if step.changes != Changes::Retract || table.is_captured() || self.settings.has_repeated_changes == Some(false)
+        if step.changes != Changes::Retract
+            || table.is_captured_in_full()
+            || self.settings.has_repeated_changes == Some(false)
         {
             return None;
         }

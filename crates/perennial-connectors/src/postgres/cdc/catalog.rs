@@ -87,7 +87,7 @@ impl Table {
         }
         if let Some(name) = self.virtual_generated.first() {
             let problem = format!("PostgreSQL rejects updates of a published table with the virtual column `{name}`");
-            return Err(CdcError::setup(problem, "make it a STORED column"));
+            return Err(CdcError::setup(problem, "make it a STORED column, or drop the table's publication"));
         }
         match self.identity.columns.iter().find(|column| self.stored_generated.contains(&column.name)) {
             Some(column) if self.server_version < 18 => Err(CdcError::setup(
@@ -132,7 +132,7 @@ impl Table {
         format!("SELECT {columns} FROM {only} {} {filter} ORDER BY {key}", settings.quoted_table())
     }
 
-    /// Whether `key <= bound`. Only the server knows the order of other types than integers.
+    /// Whether `key <= bound`. Only the server knows the order of other types than integers and UUIDs.
     pub(super) async fn is_at_most(
         &self,
         connection: &mut Connection,
@@ -142,6 +142,9 @@ impl Table {
         if self.key_types.iter().all(|ty| matches!(ty.as_str(), "smallint" | "integer" | "bigint")) {
             let number = |text: &String| text.parse::<i64>().ok();
             return Ok(key.iter().map(number).le(bound.iter().map(number)));
+        }
+        if self.key_types == ["uuid"] {
+            return Ok(key <= bound);
         }
         connection.is_true(&format!("({}) <= ({})", self.key_literals(key), self.key_literals(bound))).await
     }

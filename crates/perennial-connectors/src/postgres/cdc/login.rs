@@ -94,7 +94,12 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
             let mut tls = tls(config).map_err(CdcError::unavailable)?;
             let connector =
                 MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, name).map_err(CdcError::unavailable)?;
-            Ok(Connection::new(connector.connect(socket).await?))
+            match connector.connect(socket).await {
+                Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => Err(
+                    CdcError::Refused(format!("{error}; trust the certificate, or name it in SSL_CERT_FILE").into()),
+                ),
+                result => Ok(Connection::new(result?)),
+            }
         }
         b'N' if config.get_ssl_mode() == SslMode::Prefer => Ok(Connection::new(socket)),
         b'N' => Err(CdcError::Refused("the server does not support TLS".into())),

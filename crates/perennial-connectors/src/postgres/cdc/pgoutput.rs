@@ -39,7 +39,8 @@ pub(super) enum Message<'a> {
 #[derive(Debug, PartialEq)]
 pub(super) struct Relation {
     pub(super) oid: u32,
-    pub(super) has_full_identity: bool,
+    /// The number of columns in its old rows. `None` with `REPLICA IDENTITY FULL`.
+    pub(super) identity_columns: Option<usize>,
     pub(super) columns: Vec<(String, ColumnType)>,
 }
 
@@ -73,11 +74,14 @@ pub(super) fn parse(body: &[u8]) -> Option<Message<'_>> {
 
 fn relation(fields: &mut Fields<'_>) -> Option<Relation> {
     let (oid, _schema, _name, [identity]) = (fields.u32()?, fields.string()?, fields.string()?, fields.take()?);
+    let mut flagged = 0;
     let columns = (0..fields.u16()?).map(|_| {
-        let [_flags] = fields.take()?;
+        let [flags] = fields.take()?;
+        flagged += usize::from(flags & 1);
         Some((fields.string()?, ColumnType { oid: fields.u32()?, modifier: fields.u32()?.cast_signed() }))
     });
-    Some(Relation { oid, has_full_identity: identity == b'f', columns: columns.collect::<Option<_>>()? })
+    let columns = columns.collect::<Option<_>>()?;
+    Some(Relation { oid, identity_columns: (identity != b'f').then_some(flagged), columns })
 }
 
 fn change<'a>(operation: u8, fields: &mut Fields<'a>) -> Option<Message<'a>> {

@@ -1,9 +1,9 @@
 //! One connection attempt: checks, then the snapshot, then the stream, with a monitor beside both.
 
 use std::cell::RefCell;
+use std::mem;
 use std::time::Duration;
 
-use perennial::Gauge;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_postgres::Config;
@@ -11,16 +11,13 @@ use tokio_postgres::Config;
 use super::catalog::Table;
 use super::connection::Connection;
 use super::login::{Purpose, connect};
-use super::slot::{self, ServerLog, Slot};
+use super::slot::{self, Retention, ServerLog, Slot};
 use super::state::{LogIdentity, Lsn, Position, State};
 use super::{Settings, publication, snapshot, stream};
 use crate::cdc::{CdcError, Feed, Ranges, Reader, StartupMode};
 use crate::postgres::address;
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A slot that retains more gets a warning, and another at each doubling.
-const RETAINED_WARNING_BYTES: f64 = 1e9;
 
 pub(super) struct PostgresReader {
     pub(super) config: Config,
@@ -41,8 +38,8 @@ impl Capture<'_> {
     }
 
     /// Watches the catalog and the slot, also under back pressure. Returns only with an error.
-    async fn monitor(&self, control: &Mutex<Connection>, name: &str, retained: Gauge) -> Result<(), CdcError> {
-        let mut warning_bytes = RETAINED_WARNING_BYTES;
+    async fn monitor(&self, control: &Mutex<Connection>, name: &str, mut retention: Retention) -> Result<(), CdcError> {
+        let mut has_warned = false;
         loop {
             // Copied before the pause: the log can mention a new partition just before queries see it.
             let State { table: known, log, .. } = self.state.borrow().clone();
@@ -53,17 +50,10 @@ impl Capture<'_> {
             if let Some(log) = log {
                 publication::check_version(control, self.settings, known.oid, &log.publication).await?;
             }
-            let bytes = Slot::require(control, name, Lsn(u64::MAX)).await?.retained_bytes.unwrap_or_default();
-            retained.set(bytes);
-            if bytes > warning_bytes {
-                tracing::warn!(
-                    "the slot `{name}` retains {:.1} GB on the database's disk; look for back pressure, failing checkpoints \
-                     and long transactions, and set max_slot_wal_keep_size",
-                    bytes / 1e9
-                );
-            }
-            if bytes > warning_bytes || bytes < RETAINED_WARNING_BYTES / 2.0 {
-                warning_bytes = RETAINED_WARNING_BYTES.max(bytes * 2.0);
+            retention.report(&Slot::require(control, name, Lsn(u64::MAX)).await?);
+            match table.check_replica_identity() {
+                Err(problem) if !mem::replace(&mut has_warned, true) => tracing::warn!("{problem}"),
+                result => has_warned = result.is_err(),
             }
             // The next round checks the partitions that the stream has added meanwhile.
             let (current, partitions) = (table.identity.partitions, &mut self.state.borrow_mut().table.partitions);
@@ -129,6 +119,8 @@ impl PostgresReader {
         let settings = &self.settings;
         let table = self.validate(control).await?;
         let existing = Slot::find(control, name).await?;
+        slot::check_capacity(control, u8::from(existing.is_none()) + u8::from(settings.mode == StartupMode::Initial))
+            .await?;
         if let Some(create) = publication::check(control, settings, &table).await? {
             if existing.is_some() && settings.mode == StartupMode::LatestOffset {
                 let problem = format!("the slot `{name}` would be older than its publication");
@@ -181,16 +173,21 @@ impl PostgresReader {
         Ok((table, state))
     }
 
-    async fn read_only_snapshot(
-        &self,
-        mut connection: Connection,
-        state: Option<State>,
-        feed: &mut Feed<State>,
-    ) -> Result<(), CdcError> {
+    async fn read_only_snapshot(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
+        if state.as_ref().is_some_and(|state| state.log.is_some()) {
+            return Err(CdcError::setup(
+                "the job's state is of another startup mode",
+                "keep that mode, or start without state",
+            ));
+        }
+        let (host, control) = self.find_server().await?;
+        let mut connection = connect(&host, Purpose::Queries).await?;
         let table = Table::load(&mut connection, &self.settings, state.as_ref().map(|state| &state.table)).await?;
         let ranges = state.map_or_else(Ranges::unread, |state| state.ranges);
         let state = State { table: table.identity.clone(), log: None, position: Position::default(), ranges };
-        snapshot::read(&Capture { settings: &self.settings, table, state: state.into() }, &mut connection, feed).await
+        let capture = Capture { settings: &self.settings, table, state: state.into() };
+        capture.send(feed).await;
+        snapshot::read(&capture, &mut connection, &Mutex::new(control), feed).await
     }
 }
 
@@ -221,19 +218,26 @@ impl Reader for PostgresReader {
 
     async fn read(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
         let settings = &self.settings;
-        let (host, mut control) = self.find_server().await?;
         if !self.reads_log() {
-            return self.read_only_snapshot(control, state, feed).await;
+            return self.read_only_snapshot(state, feed).await;
         }
         if settings.slot.is_some() && feed.context.task().checkpointing_interval().is_none() {
             let problem = "without checkpoints the slot would retain the log until the database's disk is full";
             return Err(CdcError::setup(problem, "set execution.checkpointing.interval"));
         }
+        let (host, mut control) = self.find_server().await?;
         let mut replication = Self::connect_for_log(&host, &mut control).await?;
         let name = settings.slot.clone().unwrap_or_else(slot::temporary_name);
+        let is_resuming = state.is_some();
+        let mut retention = Retention::new(&feed.context);
+        Slot::find(&mut control, &name).await?.inspect(|slot| retention.report(slot));
+        let claim = slot::Claim::take(&mut control, &name, &feed.context).await?;
         let (table, state) = match state {
             Some(state) => self.resume(&mut control, &mut replication, state).await?,
-            None => self.start(&mut control, &mut replication, &name).await?,
+            None => {
+                claim.check_sole(&mut control).await?;
+                self.start(&mut control, &mut replication, &name).await?
+            }
         };
         if settings.slot.is_some() {
             let drop = slot::drop_statement(&name);
@@ -243,14 +247,24 @@ impl Reader for PostgresReader {
         }
         table.use_key_operators(&mut control).await?;
         let (capture, control) = (Capture { settings, table, state: state.into() }, Mutex::new(control));
-        let retained = feed.context.metrics().gauge("retainedWalBytes");
         let read = async {
-            snapshot::read(&capture, &mut replication, feed).await?;
-            stream::read(&capture, replication, &control, &name, feed).await
+            if is_resuming {
+                capture.send(feed).await;
+            }
+            snapshot::read(&capture, &mut replication, &control, feed).await?;
+            stream::read(&capture, replication, &control, &name, feed).await.map_err(|mut error| {
+                // Without a snapshot, a new job would start at the slot's position and meet the same change.
+                if let (CdcError::Gap(problem) | CdcError::Truncated(problem), StartupMode::LatestOffset) =
+                    (&mut error, settings.mode)
+                {
+                    *problem += &format!(" (before a start without state, run {})", slot::drop_statement(&name));
+                }
+                error
+            })
         };
         tokio::select! {
             result = read => result,
-            result = capture.monitor(&control, &name, retained) => result,
+            result = capture.monitor(&control, &name, retention) => result,
         }
     }
 

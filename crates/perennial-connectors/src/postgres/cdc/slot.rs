@@ -1,8 +1,12 @@
 //! Replication slots, and the log that they retain.
 
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
+use perennial::{Gauge, RuntimeContext};
 use serde::Deserialize;
+use tokio::time::sleep;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::NAME_BYTES_MAX;
 use super::connection::{Connection, malformed};
@@ -34,6 +38,86 @@ pub(super) async fn create(replication: &mut Connection, name: &str, options: &s
     }
 }
 
+/// Otherwise the permanent slot could retain the log for a snapshot that never begins.
+pub(super) async fn check_capacity(connection: &mut Connection, needed: u8) -> Result<(), CdcError> {
+    let used = "(SELECT count(*) FROM pg_replication_slots WHERE NOT temporary)";
+    if connection.is_true(&format!("{used} + {needed} <= current_setting('max_replication_slots')::int")).await? {
+        return Ok(());
+    }
+    Err(CdcError::setup(format!("the source needs {needed} free replication slots"), "raise max_replication_slots"))
+}
+
+/// A shared advisory lock that shows which job uses a slot, also during its snapshot. It ends with its connection.
+pub(super) struct Claim<'a> {
+    name: &'a str,
+    /// Hashes of the slot's name and of the job's id.
+    keys: [u64; 2],
+}
+
+impl<'a> Claim<'a> {
+    /// The connection of a job that has just ended gets so many pauses to close.
+    const ATTEMPTS: usize = 25;
+    const PAUSE: Duration = Duration::from_millis(200);
+
+    pub(super) async fn take(
+        connection: &mut Connection,
+        name: &'a str,
+        context: &RuntimeContext,
+    ) -> Result<Self, CdcError> {
+        let keys @ [slot, job] = [name, &context.task().job.to_string()].map(|text| xxh3_64(text.as_bytes()) >> 33);
+        connection.execute(&format!("SELECT pg_try_advisory_lock_shared({slot}, {job})")).await?;
+        Ok(Self { name, keys })
+    }
+
+    /// A new job must not wait for another job's slot: it would take it at that job's next restart, and release its log.
+    pub(super) async fn check_sole(&self, connection: &mut Connection) -> Result<(), CdcError> {
+        let [slot, job] = self.keys;
+        let others =
+            format!("SELECT FROM pg_locks WHERE locktype = 'advisory' AND classid = {slot} AND objid <> {job}");
+        for _ in 0..Self::ATTEMPTS {
+            if connection.is_true(&format!("NOT EXISTS ({others})")).await? {
+                return Ok(());
+            }
+            sleep(Self::PAUSE).await;
+        }
+        Err(CdcError::setup(
+            format!("another job uses the slot `{}`", self.name),
+            "stop it, or choose another slot name",
+        ))
+    }
+}
+
+/// Reports how much log a slot retains.
+pub(super) struct Retention {
+    gauge: Gauge,
+    warning_bytes: f64,
+}
+
+impl Retention {
+    /// Further warnings follow at each doubling.
+    const FIRST_WARNING_BYTES: f64 = 1e9;
+
+    pub(super) fn new(context: &RuntimeContext) -> Self {
+        Self { gauge: context.metrics().gauge("retainedWalBytes"), warning_bytes: Self::FIRST_WARNING_BYTES }
+    }
+
+    pub(super) fn report(&mut self, slot: &Slot) {
+        let bytes = slot.retained_bytes.unwrap_or_default();
+        self.gauge.set(bytes);
+        if bytes > self.warning_bytes {
+            tracing::warn!(
+                "the slot `{}` retains {:.1} GB on the database's disk; look for back pressure, restarts, failing checkpoints \
+                 and long transactions, and set max_slot_wal_keep_size",
+                slot.slot_name,
+                bytes / 1e9
+            );
+            self.warning_bytes = bytes * 2.0;
+        } else if bytes < Self::FIRST_WARNING_BYTES / 2.0 {
+            self.warning_bytes = Self::FIRST_WARNING_BYTES;
+        }
+    }
+}
+
 #[derive(Deserialize)]
 pub(super) struct Slot {
     slot_name: String,
@@ -42,7 +126,7 @@ pub(super) struct Slot {
     confirmed_flush_lsn: Option<String>,
     wal_status: Option<String>,
     invalidation_reason: Option<String>,
-    pub(super) retained_bytes: Option<f64>,
+    retained_bytes: Option<f64>,
 }
 
 impl Slot {

@@ -1,5 +1,10 @@
 //! Reads the unread rest of the table, in key order and as of a known position of the log.
 
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
 use super::catalog::Table;
 use super::connection::{Connection, data_row, malformed, text};
 use super::reader::Capture;
@@ -7,16 +12,39 @@ use super::slot;
 use super::state::{Lsn, State};
 use crate::cdc::{CdcError, ChangeKind, Feed};
 
+/// The longest time for which the snapshot delays DDL.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Gives up its lock for DDL, behind which all of the application's statements would queue. The next attempt resumes the snapshot.
 pub(super) async fn read(
     capture: &Capture<'_>,
     connection: &mut Connection,
+    control: &Mutex<Connection>,
     feed: &mut Feed<State>,
 ) -> Result<(), CdcError> {
-    let Capture { settings, table, state } = capture;
-    let State { ranges, log, .. } = state.borrow().clone();
-    if ranges.is_complete() {
+    if capture.state.borrow().ranges.is_complete() {
         return Ok(());
     }
+    let pid: i32 = connection.execute("SELECT pg_backend_pid()").await?.concat().parse().map_err(|_| malformed())?;
+    let is_blocking = format!(
+        "EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND NOT granted AND {pid} = ANY (pg_blocking_pids(pid)))"
+    );
+    let mut scan = Box::pin(scan(capture, connection, feed));
+    loop {
+        tokio::select! {
+            result = &mut scan => return result,
+            () = sleep(LOCK_CHECK_INTERVAL) => {}
+        }
+        // Outside of `select!`, because a cancelled query would leave its answer in the shared connection.
+        if control.lock().await.is_true(&is_blocking).await? {
+            return Err(CdcError::unavailable("the snapshot yields to a statement that waits for its lock"));
+        }
+    }
+}
+
+async fn scan(capture: &Capture<'_>, connection: &mut Connection, feed: &mut Feed<State>) -> Result<(), CdcError> {
+    let Capture { settings, table, state } = capture;
+    let State { ranges, log, .. } = state.borrow().clone();
     table.use_key_operators(connection).await?;
     connection.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
     let position = if log.is_some() { take_snapshot(connection).await? } else { Lsn::default() };

@@ -104,8 +104,16 @@ pub(super) struct Partition {
     pub(super) version: Option<String>,
 }
 
+impl Partition {
+    /// A version begins with the number of the file. That is at first the OID, or 0 for a partition that has partitions.
+    fn has_first_file(&self) -> bool {
+        let file = self.version.as_ref().and_then(|version| version.split('/').next()?.parse().ok());
+        file == Some(self.oid) || file == Some(0)
+    }
+}
+
 pub(super) fn changed_column(name: &str) -> CdcError {
-    CdcError::Gap(format!("the column `{name}` was dropped, renamed, added later or given another type"))
+    CdcError::Gap(format!("the column `{name}` was dropped, renamed or given another type"))
 }
 
 impl TableIdentity {
@@ -128,7 +136,12 @@ impl TableIdentity {
                 .iter()
                 .any(|it| it.oid == known.oid && (known.version.is_none() || known.version == it.version))
         };
-        if !skips_truncates && !self.partitions.iter().all(remains) {
+        // A new partition has no version to compare with, so it must still have its first file.
+        let is_intact = |partition: &Partition| {
+            partition.has_first_file()
+                || self.partitions.iter().any(|it| it.oid == partition.oid && it.version.is_some())
+        };
+        if !(skips_truncates || (self.partitions.iter().all(remains) && now.partitions.iter().all(is_intact))) {
             return Err(CdcError::Truncated("a partition was dropped, detached, truncated or rewritten".to_owned()));
         }
         Ok(())

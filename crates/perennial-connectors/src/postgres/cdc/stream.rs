@@ -1,6 +1,6 @@
 //! Reads changes from the slot, and tells the server which part of the log it may release.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{mem, thread};
 
@@ -13,7 +13,7 @@ use super::connection::{Connection, Input, Output, Tuple, malformed, text};
 use super::pgoutput::{self, Message, Relation};
 use super::reader::Capture;
 use super::slot::Slot;
-use super::state::{Column, Lsn, Partition, Position, State, changed_column};
+use super::state::{Column, Lsn, Partition, Position, State};
 use crate::cdc::{CdcError, ChangeKind, Feed, Filter, update_kinds};
 
 /// Far below the session's `wal_sender_timeout`.
@@ -46,7 +46,7 @@ pub(super) async fn read(
         transaction: None,
         columns: None,
         follows_root: false,
-        partitions_without_old_rows: BTreeSet::new(),
+        partitions_without_old_rows: BTreeMap::new(),
     };
     tokio::select! {
         result = stream.run(replication.input) => result,
@@ -95,7 +95,8 @@ struct Stream<'a> {
     columns: Option<Vec<usize>>,
     /// Whether the previous message described the table. A partition is described right after its root.
     follows_root: bool,
-    partitions_without_old_rows: BTreeSet<u32>,
+    /// With the number of columns that their old rows do have.
+    partitions_without_old_rows: BTreeMap<u32, usize>,
 }
 
 impl Stream<'_> {
@@ -162,18 +163,17 @@ impl Stream<'_> {
             let find = |column: &Column| {
                 let index =
                     relation.columns.iter().position(|(name, ty)| *name == column.name && ty.is_compatible(column.ty));
-                index.ok_or_else(|| changed_column(&column.name))
+                index.ok_or_else(|| missing_column(&column.name))
             };
             self.columns = Some(table.columns.iter().map(find).collect::<Result<_, _>>()?);
         } else if follows_root && self.capture.table.is_partitioned {
             if table.partitions.iter().all(|known| known.oid != relation.oid) {
                 table.partitions.push(Partition { oid: relation.oid, version: None });
             }
-            if relation.has_full_identity {
-                self.partitions_without_old_rows.remove(&relation.oid);
-            } else {
-                self.partitions_without_old_rows.insert(relation.oid);
-            }
+            match relation.identity_columns {
+                Some(count) => self.partitions_without_old_rows.insert(relation.oid, count),
+                None => self.partitions_without_old_rows.remove(&relation.oid),
+            };
         }
         Ok(())
     }
@@ -194,8 +194,10 @@ impl Stream<'_> {
         let columns = self.columns.as_deref().ok_or_else(malformed)?;
         let (read, key) = columns.split_at_checked(settings.columns.len()).ok_or_else(malformed)?;
         // A change does not name its partition, and a partial old row looks like a complete one with nulls.
-        let has_null = |row: &Tuple<'_>| project(row, columns).any(|value| value.is_none());
-        if !self.partitions_without_old_rows.is_empty() && old.as_ref().is_some_and(has_null) {
+        if let Some(old) = &old
+            && self.partitions_without_old_rows.values().any(|count| old.iter().flatten().count() <= *count)
+            && project(old, columns).any(|value| value.is_none())
+        {
             return Err(missing_old_row());
         }
         let keeps_key = matches!((&old, &new), (Some(old), Some(new)) if project(old, key).eq(project(new, key)));
@@ -216,6 +218,12 @@ impl Stream<'_> {
 
 fn project<'a>(row: &Tuple<'a>, columns: &[usize]) -> impl Iterator<Item = Option<&'a [u8]>> {
     columns.iter().map(|index| row.get(*index).copied().flatten())
+}
+
+fn missing_column(name: &str) -> CdcError {
+    CdcError::Gap(format!(
+        "the column `{name}` was dropped, renamed or given another type (if it is new, let the job catch up without it first)"
+    ))
 }
 
 fn missing_old_row() -> CdcError {

@@ -186,4 +186,5 @@ fn version_18_publishes_generated_columns_and_has_failover_slots() {
     server.sql("UPDATE virtual SET k = 2");
     rows_move_to_new_partitions(server);
     large_values_and_unread_columns_do_not_matter(server);
+    interrupt_snapshot(server, "uuids", "uuid", "lpad(to_hex(n), 32, '0')::uuid", "k");
 }

@@ -80,6 +80,7 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
         (PARTITIONED, "DROP TABLE @_1", "a partition was"),
         (PARTITIONED, "TRUNCATE @_1", "a partition was"),
         (PARTITIONED, &new_partition("DROP TABLE @_2"), "a partition was"),
+        (PARTITIONED, &new_partition("COMMIT; BEGIN; TRUNCATE @_2"), "a partition was"),
         (PARTITIONED, &new_partition("DELETE FROM @_2"), "lacks its old row"),
     ];
     thread::scope(|scope| {
@@ -98,6 +99,8 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
     });
 
     let saved = Replica::of_new(server, "skipped", PARTITIONED).stop();
+    let bounded = source(server, "skipped").with_startup_mode(perennial_connectors::StartupMode::Snapshot);
+    Replica::restore(&saved, bounded).assert_fails("another startup mode");
     sql(server, "skipped", &format!("TRUNCATE @; DROP TABLE @_1; {}", new_partition("")));
     let mut replica = Replica::restore(&saved, source(server, "skipped").skip_truncates());
     replica.checkpoint_until("the old and the new row", |rows| rows.keys().eq(["1", "2"]));

@@ -31,6 +31,8 @@ fn the_slot_follows_checkpoints_and_is_checked_on_restore() {
     replica.checkpoint_until("the confirmation", |_| is_confirmed());
     let new = replica.stop();
 
+    let expired = Replica::restore(&old, source(server, "t"));
+    assert!(expired.job.checkpoint().is_err(), "a checkpoint would make an upgrade final");
     Replica::restore(&old, source(server, "t")).assert_fails("ahead of the job's position");
     server.sql("ALTER SYSTEM SET max_slot_wal_keep_size = 0; SELECT pg_reload_conf()");
     wait_until("the purge", || {
@@ -49,6 +51,7 @@ fn a_blocked_reader_keeps_its_slot_and_a_second_one_waits() {
     let server = &Server::start_logical();
     thread::scope(|scope| {
         scope.spawn(|| a_held_slot_is_awaited(server));
+        scope.spawn(|| a_blocked_snapshot_yields_to_ddl(server));
         sql(server, "t", PLAIN);
         let gate = Arc::new(RwLock::new(()));
         let shared = Arc::clone(&gate);
@@ -61,6 +64,18 @@ fn a_blocked_reader_keeps_its_slot_and_a_second_one_waits() {
         replica.catch_up(server, "t");
         assert_eq!(slot(server, "t", "active_pid"), pid);
     });
+}
+
+fn a_blocked_snapshot_yields_to_ddl(server: &Server) {
+    sql(server, "ddl", &format!("{PLAIN} INSERT INTO @ SELECT generate_series(2, 10000)"));
+    let gate = Arc::new(RwLock::new(()));
+    let (shared, closed) = (Arc::clone(&gate), gate.write());
+    let mut replica = Replica::start(source_at(&server.address(), "ddl", move || drop(shared.read())));
+    let readers = "SELECT count(*) FROM pg_locks JOIN pg_stat_replication USING (pid) WHERE relation = 'ddl'::regclass";
+    wait_until("the snapshot's lock", || server.sql(readers) != "0");
+    server.sql("SET lock_timeout = '100s'; ALTER TABLE ddl ADD unread float DEFAULT random(); DELETE FROM ddl WHERE k % 100 = 0");
+    drop(closed);
+    replica.catch_up(server, "ddl");
 }
 
 fn a_held_slot_is_awaited(server: &Server) {
