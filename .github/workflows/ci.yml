@@ -50,4 +50,9 @@ jobs:
         with:
           tool: cargo-nextest
 
+      # tests/run installs MySQL from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
       - run: .ci/run

@@ -1,5 +1,6 @@
 //! Change capture on a cluster, under random transactions and faults. `PERENNIAL_CDC_FULL=1` runs the long form.
 
+mod mysql;
 mod postgres;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,5 +19,10 @@
       <artifactId>debezium-connector-postgres</artifactId>
       <version>${debezium}</version>
     </dependency>
+    <dependency>
+      <groupId>io.debezium</groupId>
+      <artifactId>debezium-connector-mysql</artifactId>
+      <version>${debezium}</version>
+    </dependency>
   </dependencies>
 </project>

@@ -98,7 +98,38 @@ def postgres(directory: Path, port: int) -> Iterator[Database]:
         run("pg_ctl", "stop", "-m", "immediate")
 
 
-DATABASES: dict[str, Callable[[Path, int], AbstractContextManager[Database]]] = {"postgres": postgres}
+@contextmanager
+def mysql(directory: Path, port: int) -> Iterator[Database]:
+    """The server that `tests/run programs` installs."""
+    programs = HERE.parents[2] / os.environ.get("CARGO_TARGET_DIR", "target") / "tools/mysql/bin"
+    common = ["--no-defaults", "--user=root", f"--socket={directory}/socket"]
+    server = [str(programs / "mysqld"), *common, f"--datadir={directory}/data", f"--log-error={directory}/log"]
+    subprocess.run([*server, "--initialize-insecure"], check=True)
+    server += ["--bind-address=127.0.0.1", f"--port={port}", "--mysqlx=OFF", "--default-time-zone=+00:00"]
+    server += ["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--binlog-row-metadata=FULL"]
+    server += ["--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--cte-max-recursion-depth=10000000"]
+    with running(server):
+        subprocess.run([programs / "mysqladmin", *common, "--silent", "--wait=20", "create", "shop"], check=True)
+        with running([str(programs / "mysql"), *common, "-BNn", "shop"]) as client:
+            database = Database(
+                client,
+                "(WITH RECURSIVE r (n) AS (SELECT {first} UNION ALL SELECT n + 1 FROM r WHERE n < {last}) TABLE r) numbers",
+                "'connector' = 'mysql-cdc', 'username' = 'root', 'database-name' = 'shop', 'jdbc.properties.useSSL' = 'false'",
+                [
+                    "connector.class=io.debezium.connector.mysql.MySqlConnector",
+                    "database.user=root",
+                    "database.password=",
+                    "database.server.id=2",
+                    "database.ssl.mode=disabled",
+                    "database.include.list=shop",
+                    "schema.history.internal=io.debezium.relational.history.MemorySchemaHistory",
+                ],
+            )
+            database.sql(f"CREATE TABLE orders ({COLUMNS}, PRIMARY KEY (id))")
+            yield database
+
+
+DATABASES: dict[str, Callable[[Path, int], AbstractContextManager[Database]]] = {"mysql": mysql, "postgres": postgres}
 
 
 def perennial_command(binary: str, database: Database, port: int) -> list[str]:

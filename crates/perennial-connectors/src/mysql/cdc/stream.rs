@@ -139,7 +139,7 @@ impl Log<'_> {
                 self.emit(&rows, feed).await?
             }
             Some(EventData::AnonymousGtidEvent(_)) => return Err(without_gtid()),
-            Some(EventData::IncidentEvent(_)) if is_new => {
+            Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
                 return Err(CdcError::Gap("the server could not log some changes".to_owned()));
             }
             None if !event.header().flags().contains(EventFlags::LOG_EVENT_IGNORABLE_F) => {

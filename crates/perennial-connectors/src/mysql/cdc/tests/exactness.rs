@@ -58,6 +58,26 @@ fn the_log_continues_exactly() {
     a_waiting_lock_lets_writers_through(&server);
     a_restore_inside_a_statement_loses_nothing(&server);
     harmless_events_are_passed(&mut server);
+    a_killed_snapshot_query_is_resumed(&server);
+}
+
+/// The table is larger than all buffers between the server and the task.
+fn a_killed_snapshot_query_is_resumed(server: &Server) {
+    server.sql(&format!(
+        "DROP TABLE t; CREATE TABLE t (ts timestamp(1), b binary(3), f float, wide text, PRIMARY KEY (ts, b, f)); {}
+        INSERT INTO t SELECT FROM_UNIXTIME(1 + n % 3 / 2), CHAR(n % 7 * 40), n / 7, REPEAT('x', 16000) FROM numbers",
+        numbers(3000)
+    ));
+    let (mirror, mut admin) = (Mirror::default(), server.session());
+    let blocked = mirror.rows.lock().unwrap();
+    let job = mirror.start(source(server, "f, wide"), None);
+    let reader =
+        "SELECT id FROM information_schema.processlist WHERE user = 'etl' AND state = 'Sending to client' AND time > 1";
+    wait_until(|| !admin.sql(reader).is_empty());
+    admin.sql(&format!("SET @id = ({reader}); KILL QUERY @id; DELETE FROM t WHERE f < 99.9"));
+    drop(blocked);
+    // Rows that were read before the kill are retracted. The others are never seen.
+    mirror.await_that(job, |rows| rows.len() == 2301 && (2302..3699).contains(&mirror.changes())).cancel().unwrap();
 }
 
 /// Types, each with a low and a high value.
