@@ -8,8 +8,8 @@ const DEFAULT_PORT: u16 = 3306;
 
 /// Parameters of the JDBC drivers for things that the connector decides itself.
 const WITHOUT_EFFECT: &str = "allowMultiQueries allowPublicKeyRetrieval autoReconnect cachePrepStmts characterEncoding \
-    characterSetResults connectionTimeZone connectTimeout failOverReadOnly prepStmtCacheSize prepStmtCacheSqlLimit \
-    rewriteBatchedStatements serverTimezone socketTimeout tcpKeepAlive tinyInt1isBit useCursorFetch useLegacyDatetimeCode \
+    characterSetResults connectTimeout failOverReadOnly prepStmtCacheSize prepStmtCacheSqlLimit \
+    rewriteBatchedStatements socketTimeout tcpKeepAlive tinyInt1isBit useCursorFetch useLegacyDatetimeCode \
     useServerPrepStmts useUnicode";
 
 /// Why an address is rejected. No message quotes what may be a part of the password.
@@ -39,6 +39,8 @@ pub struct Address {
     pub(super) database: Option<String>,
     pub user: Option<String>,
     pub password: Option<String>,
+    /// For the caller's conversions between clock times and instants. Connections use UTC.
+    pub time_zone: Option<String>,
     ssl_mode: Option<Tls>,
     use_ssl: Option<bool>,
     verifies_certificate: Option<bool>,
@@ -77,6 +79,8 @@ impl Address {
         match (name, value.to_ascii_lowercase().as_str()) {
             ("user", _) => self.user = Some(value.to_owned()),
             ("password", _) => self.password = Some(value.to_owned()),
+            ("connectionTimeZone", "local") => {}
+            ("serverTimezone" | "connectionTimeZone", _) => self.time_zone = Some(value.to_owned()),
             ("sslMode", "disabled" | "disable") => self.ssl_mode = Some(Tls::Disabled),
             ("sslMode", "preferred") => self.ssl_mode = Some(Tls::Preferred),
             ("sslMode", "trust") => self.ssl_mode = Some(Tls::Unverified),

@@ -7,27 +7,35 @@ use super::column::{Column, Value};
 use super::error::Failure;
 use super::table::{TableName, list, quote};
 
-/// With more keys in a statement, the optimizer can exceed its memory limit, and then scans and locks the whole table.
-const DELETED_KEYS_MAX: usize = 1000;
+/// The server tests each row against each key of a statement. With very many, it also gives up the index and locks the whole table.
+const DELETED_KEYS_MAX: usize = 200;
 
-/// Rows and keys as tuples of literals.
+/// Rows as tuples of literals, and keys as conditions.
 pub(super) struct Batch {
     columns: Vec<Column>,
     key: Vec<usize>,
+    /// Whether all upserts are written as they arrived: one row may take a unique value that another has just given up. Otherwise only
+    /// the last change of each key is written, in key order, which avoids deadlocks.
+    pub(super) keeps_order: bool,
     insert: String,
     on_duplicate: String,
     delete: String,
     appended: Vec<String>,
-    /// The last row of each key, or none if it is deleted. Writers that lock rows in the same order rarely deadlock.
-    latest: BTreeMap<String, Option<String>>,
+    keyed: BTreeMap<String, KeyChanges>,
     pub(super) records: usize,
     pub(super) bytes: usize,
+}
+
+#[derive(Default)]
+struct KeyChanges {
+    is_deleted: bool,
+    /// After the deletion, each with its position in the batch.
+    rows: Vec<(usize, String)>,
 }
 
 impl Batch {
     pub(super) fn new(table: &TableName, columns: Vec<Column>, key: Vec<usize>) -> Self {
         let names = Vec::from_iter(columns.iter().map(|column| quote(&column.name)));
-        let key_names = list(key.iter().filter_map(|index| names.get(*index).cloned()));
         // Unlike `REPLACE`, this keeps undeclared columns and the rows that refer to this row.
         let assignments = list(names.iter().map(|name| format!("{name} = VALUES({name})")));
         Self {
@@ -35,36 +43,42 @@ impl Batch {
             key,
             insert: format!("INSERT INTO {table} ({}) VALUES ", list(names)),
             on_duplicate: format!(" ON DUPLICATE KEY UPDATE {assignments}"),
-            delete: format!("DELETE FROM {table} WHERE ({key_names}) IN ("),
+            delete: format!("DELETE FROM {table} WHERE "),
             appended: Vec::new(),
-            latest: BTreeMap::new(),
+            keyed: BTreeMap::new(),
+            keeps_order: false,
             records: 0,
             bytes: 0,
         }
     }
 
     pub(super) fn push(&mut self, change: &Change) {
-        let row = (!change.is_delete).then(|| self.tuple(change, 0..self.columns.len(), Column::write_literal));
+        let row = (!change.is_delete).then(|| self.join(change, 0..self.columns.len(), ",", Column::write_literal));
         self.records += 1;
         self.bytes += row.as_ref().map_or(0, String::len);
         if self.key.is_empty() {
             self.appended.extend(row);
         } else {
-            let key = self.tuple(change, self.key.iter().copied(), Column::write_key);
+            let key = self.join(change, self.key.iter().copied(), " AND ", Column::write_match);
             self.bytes += key.len();
-            self.latest.insert(key, row);
+            let changes = self.keyed.entry(key).or_default();
+            if change.is_delete || !self.keeps_order {
+                *changes = KeyChanges { is_deleted: change.is_delete, rows: Vec::new() };
+            }
+            changes.rows.extend(row.map(|row| (self.records, row)));
         }
     }
 
-    fn tuple(
+    fn join(
         &self,
         change: &Change,
         indexes: impl Iterator<Item = usize>,
+        separator: &str,
         write: fn(&Column, &Value, &mut String),
     ) -> String {
         let mut tuple = String::new();
         for (column, value) in indexes.filter_map(|index| self.columns.get(index).zip(change.values.get(index))) {
-            tuple.push(if tuple.is_empty() { '(' } else { ',' });
+            tuple.push_str(if tuple.is_empty() { "(" } else { separator });
             write(column, value, &mut tuple);
         }
         tuple + ")"
@@ -72,24 +86,34 @@ impl Batch {
 
     pub(super) fn clear(&mut self) {
         self.appended.clear();
-        self.latest.clear();
+        self.keyed.clear();
         (self.records, self.bytes) = (0, 0);
     }
 
     /// Deletions come first, because they free the values of unique indexes.
     pub(super) fn statements(&self, bytes_max: usize) -> Result<Vec<String>, Failure> {
-        let deleted = Vec::from_iter(self.latest.iter().filter(|(_, row)| row.is_none()).map(|(key, _)| key));
+        let deleted = Vec::from_iter(self.keyed.iter().filter(|(_, changes)| changes.is_deleted).map(|(key, _)| key));
         let mut statements = Vec::new();
         for keys in deleted.chunks(DELETED_KEYS_MAX) {
-            statements.extend(split(&self.delete, &mut keys.iter().copied(), ")", bytes_max)?);
+            statements.extend(split(&self.delete, &mut keys.iter().copied(), " OR ", "", bytes_max)?);
         }
-        statements.extend(split(&self.insert, &mut self.latest.values().flatten(), &self.on_duplicate, bytes_max)?);
-        statements.extend(split(&self.insert, &mut self.appended.iter(), "", bytes_max)?);
+        let mut rows = Vec::from_iter(self.keyed.values().flat_map(|changes| &changes.rows));
+        if self.keeps_order {
+            rows.sort();
+        }
+        statements.extend(split(
+            &self.insert,
+            &mut rows.iter().map(|(_, row)| row),
+            ",",
+            &self.on_duplicate,
+            bytes_max,
+        )?);
+        statements.extend(split(&self.insert, &mut self.appended.iter(), ",", "", bytes_max)?);
         Ok(statements)
     }
 
     pub(super) fn appends_as_upserts(&self, bytes_max: usize) -> Result<Vec<String>, Failure> {
-        split(&self.insert, &mut self.appended.iter(), &self.on_duplicate, bytes_max)
+        split(&self.insert, &mut self.appended.iter(), ",", &self.on_duplicate, bytes_max)
     }
 }
 
@@ -97,14 +121,15 @@ impl Batch {
 fn split(
     head: &str,
     tuples: &mut dyn Iterator<Item = &String>,
+    separator: &str,
     tail: &str,
     bytes_max: usize,
 ) -> Result<Vec<String>, Failure> {
     let mut statements: Vec<String> = Vec::new();
     for tuple in tuples {
-        let fits = |start: &str| start.len() + tuple.len() + tail.len() < bytes_max;
+        let fits = |start: &str| start.len() + tuple.len() + separator.len() + tail.len() <= bytes_max;
         match statements.last_mut() {
-            Some(statement) if fits(statement) => statement.extend([",", tuple]),
+            Some(statement) if fits(statement) => statement.extend([separator, tuple]),
             _ if fits(head) => statements.push(format!("{head}{tuple}")),
             _ => {
                 let problem = format!("a row of {} bytes does not fit into a statement", tuple.len());
@@ -129,7 +154,7 @@ mod tests {
             batch.push(&Change { is_delete, values: [key, value].map(|it| Value::Text(it.to_string())).into() });
         }
         let upsert = "INSERT INTO `t` (`k`, `v`) VALUES (1,3),(2,2) ON DUPLICATE KEY UPDATE `k` = VALUES(`k`), `v` = VALUES(`v`)";
-        assert_eq!(batch.statements(upsert.len()).unwrap(), ["DELETE FROM `t` WHERE (`k`) IN ((3))", upsert]);
+        assert_eq!(batch.statements(upsert.len()).unwrap(), ["DELETE FROM `t` WHERE (`k` = 3)", upsert]);
         assert_eq!(batch.statements(upsert.len() - 1).unwrap().len(), 3);
         assert!(batch.statements(50).is_err());
     }

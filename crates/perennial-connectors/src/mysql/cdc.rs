@@ -77,8 +77,8 @@ impl Reader for CdcSource {
 
     async fn check(&self) -> Result<(), CdcError> {
         let mut connection = self.connect().await?;
-        Catalog::read(self, &mut connection).await?;
-        catalog::check_rights(self, connection).await
+        let catalog = Catalog::read(self, &mut connection).await?;
+        catalog::check_rights(self, &catalog, connection).await
     }
 
     async fn read(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
@@ -91,6 +91,7 @@ impl Reader for CdcSource {
         let mut state = match state {
             Some(state) => state,
             None if self.mode == StartupMode::LatestOffset => {
+                tracing::warn!("{} has no stored position, so all changes until now are skipped", self.describe());
                 State::new(&catalog, Ranges::skipped(), Some(gtid::executed(&mut connection).await?))
             }
             None => State::new(&catalog, Ranges::unread(), None),
@@ -98,8 +99,8 @@ impl Reader for CdcSource {
         state.adopt(&catalog)?;
         if !state.ranges.is_complete() {
             snapshot::read(self, &catalog, &mut connection, &mut state, feed).await?;
+            feed.send(&state).await;
         }
-        feed.send(&state).await;
         if self.reads_log() { stream::read(self, &catalog, connection, state, feed).await } else { Ok(()) }
     }
 

@@ -102,8 +102,16 @@ impl Column {
         matches!(self.kind, Kind::Date | Kind::DateTime | Kind::Timestamp) && text.starts_with("0000-00-00")
     }
 
-    /// Appends a key as the column stores it. A deletion would not find a row whose key the server has rounded or padded.
-    pub(super) fn write_key(&self, value: &Value, out: &mut String) {
+    /// Appends a condition for the row that was written with this key, which the server may have rounded or padded.
+    pub(super) fn write_match(&self, value: &Value, out: &mut String) {
+        let name = quote(&self.name);
+        // If a key changes from 'a' to 'A', another subtask may write the new row before this one deletes the old row.
+        if self.kind == Kind::Text && !self.collation.is_empty() {
+            _ = write!(out, "CONVERT({name} USING utf8mb4) COLLATE utf8mb4_bin = ");
+            self.write_literal(value, out);
+            out.push_str(" AND ");
+        }
+        _ = write!(out, "{name} = ");
         let ty = match self.kind {
             Kind::Decimal => "DECIMAL(65, ",
             Kind::DateTime | Kind::Timestamp => "DATETIME(",

@@ -67,11 +67,7 @@ impl Lookup {
     ) -> Result<Vec<TextRow>, Failure> {
         let columns = match known.get() {
             Some(columns) => columns,
-            None => self
-                .table
-                .describe(connection, &self.table.columns)
-                .await
-                .map(|columns| known.get_or_init(|| columns))?,
+            None => self.table.readable_columns(connection).await.map(|columns| known.get_or_init(|| columns))?,
         };
         let mut query = self.table.select(columns) + " WHERE TRUE";
         for (key, value) in self.keys.iter().zip(key) {

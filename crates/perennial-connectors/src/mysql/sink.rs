@@ -46,7 +46,7 @@ impl TableSink {
             sink: self.clone(),
             limits,
             encode: Arc::clone(&encode),
-            batch: None,
+            opened: None,
         })
     }
 
@@ -58,9 +58,11 @@ impl TableSink {
     /// An empty batch, and warnings.
     async fn prepare(&self, connection: &mut Connection) -> Result<(Batch, Vec<String>), Failure> {
         let columns = self.table.describe(connection, &self.table.columns).await?;
-        let warnings = if self.key.is_empty() { Vec::new() } else { self.check_key(connection, &columns).await? };
+        let (warnings, can_collide) =
+            if self.key.is_empty() { (Vec::new(), false) } else { self.check_key(connection, &columns).await? };
         let values = vec![Value::Null; columns.len()];
         let mut batch = Batch::new(&self.table.name, columns, self.key.clone());
+        batch.keeps_order = can_collide;
         // The server checks rights when it prepares a statement.
         for is_delete in [false, true] {
             batch.push(&Change { is_delete, values: values.clone() });
@@ -74,7 +76,8 @@ impl TableSink {
         Ok((batch, warnings))
     }
 
-    async fn check_key(&self, connection: &mut Connection, columns: &[Column]) -> Result<Vec<String>, Failure> {
+    /// Returns warnings, and whether rows with different keys can collide in a unique index.
+    async fn check_key(&self, connection: &mut Connection, columns: &[Column]) -> Result<(Vec<String>, bool), Failure> {
         let table = &self.table.name;
         let key = Vec::from_iter(self.key.iter().filter_map(|index| columns.get(*index)));
         let mut warnings = Vec::new();
@@ -86,7 +89,7 @@ impl TableSink {
             let is_generated = name == "PRIMARY" && !columns.iter().any(|column| index.columns.contains(&column.name));
             if (!covers_key || index.has_prefix) && !is_generated {
                 warnings.push(format!(
-                    "an upsert that collides in the unique index `{name}` of {table} overwrites the row of another key"
+                    "an upsert that collides in the unique index `{name}` of {table} overwrites the row of another key, or fails"
                 ));
             }
         }
@@ -95,16 +98,17 @@ impl TableSink {
             let problem = format!("{table} has no unique index on the declared primary key, so upserts would add rows");
             return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
         }
+        let can_collide = !warnings.is_empty();
         for Column { name, collation, .. } in key.into_iter().filter(|column| column.collation.ends_with("_ci")) {
             warnings.push(format!(
                 "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share a row: \
                  give it a binary collation"
             ));
         }
-        Ok(warnings)
+        Ok((warnings, can_collide))
     }
 
-    async fn write(&self, connection: &mut Connection, batch: &Batch) -> Result<(), Failure> {
+    async fn write(&self, connection: &mut Connection, batch: &Batch, task: &RuntimeContext) -> Result<(), Failure> {
         let statements = batch.statements(connection.statement_bytes_max)?;
         connection.execute("BEGIN").await?;
         let write_all = async {
@@ -126,6 +130,10 @@ impl TableSink {
             }
             written => written?,
         }
+        // While this attempt waited for a lock, the next one may have written newer rows.
+        if task.has_ended() {
+            return Err(Failure::Client("the task has ended".to_owned()));
+        }
         connection.execute("COMMIT").await
     }
 }
@@ -143,8 +151,7 @@ struct Writer<F> {
     session: Session,
     limits: BatchLimits,
     encode: Arc<F>,
-    /// None until the sink is open.
-    batch: Option<Batch>,
+    opened: Option<(Batch, RuntimeContext)>,
 }
 
 impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
@@ -154,13 +161,13 @@ impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
         let (batch, warnings) =
             self.session.run(async |connection| self.sink.prepare(connection).await).map_err(MySqlError::for_task)?;
         warnings.iter().filter(|_| context.subtask() == 0).for_each(|warning| tracing::warn!("{warning}"));
-        self.batch = Some(batch);
+        self.opened = Some((batch, context.clone()));
         Ok(())
     }
 
     fn write(&mut self, records: &mut Vec<T>) -> Result<(), UserError> {
         for record in records.drain(..) {
-            let batch = self.batch.as_mut().ok_or("the sink is not open")?;
+            let (batch, _) = self.opened.as_mut().ok_or("the sink is not open")?;
             batch.push(&(self.encode)(record));
             if self.limits.are_reached(batch.records, batch.bytes) {
                 self.flush()?;
@@ -170,9 +177,9 @@ impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
     }
 
     fn flush(&mut self) -> Result<(), UserError> {
-        if let Some(batch) = self.batch.as_mut().filter(|batch| batch.records > 0) {
+        if let Some((batch, task)) = self.opened.as_mut().filter(|(batch, _)| batch.records > 0) {
             self.session
-                .run(async |connection| self.sink.write(connection, batch).await)
+                .run(async |connection| self.sink.write(connection, batch, task).await)
                 .map_err(MySqlError::for_task)?;
             batch.clear();
         }

@@ -72,7 +72,7 @@ pub(super) struct UniqueIndex {
 }
 
 impl Table {
-    pub(super) async fn all_columns(&self, connection: &mut Connection) -> Result<Vec<Column>, Failure> {
+    async fn all_columns(&self, connection: &mut Connection) -> Result<Vec<Column>, Failure> {
         Ok(connection
             .texts(&format!("SHOW FULL COLUMNS FROM {}", self.name))
             .await?
@@ -113,10 +113,13 @@ impl Table {
 
     /// Checks that the columns exist, and that the user may read them.
     pub fn check_readable(&self) -> Result<(), MySqlError> {
-        Session::check(&self.address, async |connection| {
-            let columns = self.describe(connection, &self.columns).await?;
-            connection.execute(&format!("{} LIMIT 0", self.select(&columns))).await
-        })
+        Session::check(&self.address, async |connection| self.readable_columns(connection).await.map(drop))
+    }
+
+    pub(super) async fn readable_columns(&self, connection: &mut Connection) -> Result<Vec<Column>, Failure> {
+        let columns = self.describe(connection, &self.columns).await?;
+        connection.execute(&format!("{} LIMIT 0", self.select(&columns))).await?;
+        Ok(columns)
     }
 
     pub(super) fn select(&self, columns: &[Column]) -> String {

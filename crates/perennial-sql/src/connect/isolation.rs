@@ -4,12 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use perennial::UserError;
+use perennial_connectors::mysql::TableName;
 use perennial_sql_expr::Zone;
 use perennial_sql_planner::table::{ColumnKind, Table, TableOption};
 use perennial_types::local_path;
 
-use super::jdbc::Database;
+use super::jdbc::{Database, mysql};
 use super::kafka::copy::{create_topic, delete_topic};
+use crate::options::Options;
 
 /// Identifies the copies of one run.
 #[derive(Clone, Debug)]
@@ -83,7 +85,19 @@ impl TableCopy {
                 let directory = namespace.directory.as_ref().ok_or("the cluster has no temporary directory")?;
                 ("path", directory.join(format!("{id}-{number}")).to_string_lossy().into_owned())
             }
-            "jdbc" => ("table-name", format!("perennial_chaos_{id}_{number}")),
+            "jdbc" => {
+                let table = format!("perennial_chaos_{id}_{number}");
+                // A URL of MySQL need not name a database.
+                let name =
+                    mysql::location(&Options::new(original, "")).and(TableName::parse(value(original, "table-name")));
+                (
+                    "table-name",
+                    match name {
+                        Some(name) => TableName { table, ..name }.to_string(),
+                        None => table,
+                    },
+                )
+            }
             _ if original.columns.iter().any(|column| writes_topic(&column.kind)) => {
                 return Err("its rows choose their topics");
             }

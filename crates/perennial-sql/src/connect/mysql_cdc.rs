@@ -59,6 +59,9 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
                 .map_err(|_| options.error(&option.key, "is not supported, or not with this value"))?;
         }
     }
+    if address.time_zone.is_some() && options.text("server-time-zone").is_none() {
+        return Err(options.missing("server-time-zone").hint("a time zone in 'jdbc.properties.*' has no effect"));
+    }
     address.user = Some(table.username.to_owned());
     address.password = table.password.map(str::to_owned).or(address.password);
     let zone = options.parse("server-time-zone", "a time zone such as UTC or Asia/Shanghai", Zone::parse)?;

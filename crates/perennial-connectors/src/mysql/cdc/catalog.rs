@@ -126,10 +126,14 @@ fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError
 }
 
 /// Tries each right, because grants can come from roles and patterns.
-pub(super) async fn check_rights(source: &CdcSource, mut connection: Connection) -> Result<(), CdcError> {
+pub(super) async fn check_rights(
+    source: &CdcSource,
+    catalog: &Catalog,
+    mut connection: Connection,
+) -> Result<(), CdcError> {
     let missing = |right| CdcError::setup("the user lacks a right", format!("GRANT {right}"));
     if source.mode != StartupMode::LatestOffset {
-        connection.execute(&format!("SELECT * FROM {} LIMIT 0", source.table.name)).await?;
+        connection.execute(&format!("{} LIMIT 0", source.table.select(&catalog.columns))).await?;
     }
     if source.mode == StartupMode::Initial {
         // The server checks the right on the database before it looks for the table, so this locks nothing.

@@ -86,7 +86,10 @@ impl Layout {
                 .zip(&mut layout)
                 .find(|(name, (_, target))| target.is_none() && is_same_name(name, &column.name));
             let Some((_, (encoding, target))) = found else {
-                return Err(CdcError::Gap(format!("a change was logged without the column `{}`", column.name)));
+                return Err(CdcError::setup(
+                    format!("a change was logged without the column `{}`", column.name),
+                    "if the column is new, run the job without it until it has read the ALTER TABLE",
+                ));
             };
             if encoding.column_type() != Some((column.kind, column.scale)) {
                 return Err(changed_type(&column.name));

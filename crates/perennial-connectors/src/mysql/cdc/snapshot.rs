@@ -17,7 +17,7 @@ use crate::mysql::error::Failure;
 /// The server sorts the whole table first if the index has another order. TCP keepalives notice a lost server sooner.
 const ROW_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Writers wait while the lock is requested or held. The server ends both waits, even if this process freezes.
+/// Other sessions wait while the lock is held, or requested for writing. The server ends both waits, even if this process freezes.
 const LOCK_SETUP: &str = "SET lock_wait_timeout = 1, wait_timeout = 2";
 
 pub(super) async fn read(
@@ -30,6 +30,7 @@ pub(super) async fn read(
     let position = if source.reads_log() {
         if state.ranges.last_position().is_some() {
             state.check_history(connection).await?;
+            feed.send(state).await;
         }
         let position = begin(source, catalog, connection).await?;
         state.passed.get_or_insert_with(|| position.clone());
@@ -73,9 +74,15 @@ async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connectio
         return Err(CdcError::unavailable("two connections have reached different servers"));
     }
     lock.execute(LOCK_SETUP).await?;
-    match lock.execute(&format!("LOCK TABLES {} READ", source.table.name)).await {
-        Err(Failure::Refused { code: 1205, .. }) => {
-            return Err(CdcError::unavailable("an open transaction that has written the table delays the snapshot"));
+    let mut locked = lock.execute(&format!("LOCK TABLES {} READ", source.table.name)).await;
+    // New writers overtake a waiting read lock, so overlapping transactions starve it. A write lock has priority, but stalls readers too.
+    if matches!(locked, Err(Failure::Refused { code: 1205, .. })) {
+        locked = lock.execute(&format!("LOCK TABLES {} WRITE", source.table.name)).await;
+    }
+    match locked {
+        // A timeout, or a read-only server.
+        Err(Failure::Refused { code: 1205 | 1290, .. }) => {
+            return Err(CdcError::unavailable("open transactions on the table delay the snapshot"));
         }
         locked => locked?,
     }

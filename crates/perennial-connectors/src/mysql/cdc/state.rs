@@ -10,8 +10,8 @@ use super::gtid::{Gtid, GtidSet};
 use crate::cdc::{CdcError, Ranges};
 use crate::mysql::connection::Connection;
 
-/// The server sends a transaction just before it commits it, so it may lack one for a moment.
-const COMMIT_WAIT: Duration = Duration::from_secs(3);
+/// A promoted replica may still apply its relay log, and a primary sends a transaction before it commits it.
+const COMMIT_WAIT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 45 });
 
 #[derive(Clone, PartialEq, Record)]
 pub(super) struct Transaction {
@@ -86,9 +86,10 @@ impl State {
              GTID_SUBTRACT('{passed}', GTID_SUBTRACT('{last}', @@GLOBAL.gtid_purged))"
         );
         match connection.first(&query).await? {
-            [lacking, _, _] if !lacking.is_empty() => Err(CdcError::Gap(format!(
-                "the server lacks the transactions {lacking}, which were already read: it is another server, or a replica that is behind"
-            ))),
+            [lacking, _, _] if !lacking.is_empty() => Err(CdcError::setup(
+                format!("the server lacks the transactions {lacking}, which were already read"),
+                "resume the job once this server has caught up; if they are lost, empty the job's sinks and start it without state",
+            )),
             [_, purged, _] if !purged.is_empty() => Err(CdcError::Gap(format!(
                 "the unread transactions {purged} were purged from the binary log, so raise `binlog_expire_logs_seconds`"
             ))),

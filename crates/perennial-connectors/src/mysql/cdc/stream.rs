@@ -71,7 +71,13 @@ pub(super) async fn read(
             Err(Failure::Refused { code: 1236, message, .. }) if message.contains("anonymous") => {
                 return Err(without_gtid());
             }
-            // The checks of the next connection name the cause, if it lasts.
+            Err(Failure::Refused { code: 1236, message, .. }) => {
+                // A server that is shutting down fails here, and a purged log gets its own message.
+                log.state.check_history(&mut Box::pin(source.connect()).await?).await?;
+                let remedy =
+                    "resume the job on a server that has the log, or empty its sinks and start it without state";
+                return Err(CdcError::setup(format!("the server cannot send its binary log: {message}"), remedy));
+            }
             Err(failure) => return Err(CdcError::unavailable(failure)),
         }
     }

@@ -44,14 +44,16 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// `delay` follows each row. Only a permanent failure ends the job.
+    /// Each row takes `delay` for each 256 rows before it, so the job is far from its end even if it is stopped late.
+    /// Only a permanent failure ends the job.
     fn start_slowly(&self, source: CdcSource, from: Option<&Savepoint>, delay: Duration) -> TestJob {
         let (env, mirror, width) = (StreamExecutionEnvironment::local(), self.clone(), source.table.columns.len());
         env.set_parallelism(1).enable_checkpointing(Duration::from_secs(3600));
+        let before = self.changes();
         let changes = source.add_to(&env, move |row| {
             let values = (0..width).map(|column| String::from_utf8_lossy(row.bytes(column).unwrap_or(b"NULL")));
             let line = Vec::from_iter(values).join("|");
-            thread::sleep(delay);
+            thread::sleep(delay * ((mirror.changes() - before) / 256) as u32);
             let mut rows = mirror.rows.lock().unwrap();
             if !(if row.kind().is_retraction() { rows.remove(&line) } else { rows.insert(line.clone()) }) {
                 return Err(
@@ -71,7 +73,7 @@ impl Mirror {
     /// Stops the job soon after its first row.
     fn read_a_little(&self, source: CdcSource, from: Option<&Savepoint>) -> Savepoint {
         let before = self.changes();
-        let job = self.start_slowly(source, from, Duration::from_millis(1));
+        let job = self.start_slowly(source, from, Duration::from_millis(2));
         self.await_that(job, |_| self.changes() > before).stop().unwrap()
     }
 

@@ -21,6 +21,9 @@ pub(in crate::connect) fn is_supported(ty: &DataType) -> bool {
 
 pub(super) fn table(options: &Options<'_>, location: &str, columns: Vec<String>) -> Result<mysql::Table, SqlError> {
     let mut address = Address::parse(location).map_err(|error| options.error("url", error))?;
+    if address.time_zone.as_deref().is_some_and(|name| Zone::parse(name).is_none()) {
+        return Err(options.error("url", "has an unknown time zone").hint("name one such as UTC or Asia/Shanghai"));
+    }
     address.user = options.text("username").map(str::to_owned).or(address.user);
     address.password = options.text("password").map(str::to_owned).or(address.password);
     let name = TableName::parse(options.require("table-name")?).ok_or_else(|| {
@@ -28,6 +31,10 @@ pub(super) fn table(options: &Options<'_>, location: &str, columns: Vec<String>)
         error.hint("to read a query, create a view of it in the database")
     })?;
     Ok(mysql::Table { address, name, columns })
+}
+
+fn zone_of(table: &mysql::Table, session: &Zone) -> Zone {
+    table.address.time_zone.as_deref().and_then(Zone::parse).unwrap_or_else(|| session.clone())
 }
 
 fn write(value: &Value, ty: &DataType, zone: &Zone) -> mysql::Value {
@@ -53,7 +60,7 @@ fn refusal(error: MySqlError) -> JobError {
 impl Database {
     /// `key` has indexes of declared columns.
     pub(super) fn mysql_sink(self, table: mysql::Table, key: &[usize], batching: Batching) -> AddSink {
-        let Self { columns, zone, .. } = self;
+        let (columns, zone) = (self.columns, zone_of(&table, &self.zone));
         let key = key.iter().filter_map(|index| columns.iter().position(|column| column.index == *index)).collect();
         let sink = mysql::TableSink { table, key, batch_size: batching.rows, batch_interval: batching.interval };
         let encode = move |row: Row| Change {
@@ -76,6 +83,7 @@ impl Database {
     ) -> DataStream<Row> {
         let checked = table.clone();
         rows.environment().check_at_submission(move || checked.check_readable().map_err(refusal));
+        let zone = zone_of(&table, &self.zone);
         let lookup = Lookup {
             table,
             keys: keys.iter().map(|key| LookupKey { column: key.position, nulls_match: key.nulls_match }).collect(),
@@ -84,13 +92,13 @@ impl Database {
             cache_time: self.cache.ttl,
         };
         matcher.rechecked = keys.iter().map(|key| (key.left, key.column.index)).collect();
-        let zone = self.zone.clone();
+        let key_zone = zone.clone();
         let function = lookup.join(
-            move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &zone)).collect(),
+            move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &key_zone)).collect(),
             move |texts| {
                 let mut texts = texts.into_iter();
                 self.row(&mut |column| {
-                    texts.next()?.map_or(Some(Value::Null), |text| values::read_text(&text, &column.ty, &self.zone))
+                    texts.next()?.map_or(Some(Value::Null), |text| values::read_text(&text, &column.ty, &zone))
                 })
             },
             move |row, found| Ok(matcher.join(&row, found)?),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use perennial::{Args, StreamExecutionEnvironment};
 use perennial_test_servers::mysql::{PASSWORD, Server};
 use serde_json::json;
 
@@ -13,7 +14,7 @@ use super::{COLUMNS, COUNTED, COUNTS, NUMBERS, ROWS, assert_fails, await_rows, s
 fn declare(server: &Server, name: &str, columns: &str) -> String {
     format!(
         "CREATE TABLE t ({columns}) WITH ('connector' = 'jdbc', 'username' = 'etl', 'password' = '{PASSWORD}', 'table-name' = '{name}',
-        'url' = 'jdbc:mysql://{}/shop?serverTimezone=UTC&characterEncoding=utf8&rewriteBatchedStatements=true');",
+        'url' = 'jdbc:mysql://{}/shop?serverTimezone=Europe/Berlin&characterEncoding=utf8&rewriteBatchedStatements=true');",
         server.address()
     )
 }
@@ -67,10 +68,11 @@ fn a_table_is_captured(server: &Server) {
     assert_eq!(table(&format!("{source} SELECT COUNT(*) {snapshot}")), ["1"]);
     let sink = declare(server, "copy", "k INT PRIMARY KEY NOT ENFORCED, v STRING");
     let sink = sink.replace(&format!("'etl', 'password' = '{PASSWORD}'"), "'trusted'");
-    let job = start(format!(
+    let script = format!(
         "{source} {sink} INSERT INTO t SELECT k, CAST(ts AS STRING) FROM events /*+ OPTIONS('scan.startup.mode' = 'latest-offset') */
-        WHERE op_ts > TO_TIMESTAMP_LTZ(1700000000000, 3) OR k = 1"
-    ));
+        WHERE op_ts > TO_TIMESTAMP_LTZ(1700000000000, 3)"
+    );
+    let job = start(script.clone());
     // The source starts at an unknown moment.
     wait_until(|| {
         !server
@@ -80,6 +82,12 @@ fn a_table_is_captured(server: &Server) {
     server.sql("UPDATE events SET k = 3 WHERE k = 2");
     await_rows(&job, &format!("{sink} SELECT * FROM t"), &["3|2025-01-01 08:00:00"]);
     job.cancel().unwrap();
+    // A deployment compares definitions, and so reports a changed zone.
+    let env = StreamExecutionEnvironment::local();
+    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    let graph = env.job_graph().unwrap();
+    let mut definitions = graph.vertices.iter().flat_map(|vertex| &vertex.operators).filter_map(|it| it.definition());
+    assert_eq!(definitions.find_map(|mut it| it.parts.remove("time zone")).unwrap(), "Asia/Shanghai");
 }
 
 /// They share a server, which takes seconds to start.
@@ -91,6 +99,7 @@ fn all_cases(server: &mut Server) {
     values_that_do_not_fit_fail(server);
     upserts_keep_other_columns_and_child_rows(server);
     rounded_keys_are_deleted(server);
+    similar_keys_and_moved_unique_values_lose_no_row(server);
     lookups_ignore_the_collation(server);
     large_batches_are_split(server);
     repeated_appends_are_skipped(server);
@@ -116,6 +125,10 @@ fn all_types_round_trip(server: &Server) {
     );
     let stored = server.sql("SELECT HEX(bin), ts, UNIX_TIMESTAMP(ltz) FROM everything WHERE id = 1");
     assert_eq!(stored, "00FF|2025-03-30 01:59:59.125|1761442200.001");
+    assert_eq!(
+        table(&(declare(server, "everything", "ltz TIMESTAMP(0)") + "SELECT MAX(ltz) FROM t")),
+        ["2025-10-26 02:30:00"]
+    );
     let keys = ["id", "ok", "b", "f", "d", "p", "s", "bin", "dt", "tm", "ts", "ltz"]
         .map(|it| format!("l.{it} = r.{it}"))
         .join(" AND ");
@@ -150,6 +163,28 @@ fn upserts_keep_other_columns_and_child_rows(server: &Server) {
     assert_eq!(server.sql("SELECT note FROM counts JOIN children USING (k)"), "kept");
 }
 
+/// Writes Debezium events to `t`.
+fn apply(ddl: &str, changes: &[serde_json::Value]) {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("changes"), String::from_iter(changes.iter().map(|change| format!("{change}\n"))))
+        .unwrap();
+    table(&format!(
+        "{ddl} CREATE TABLE changes WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json')
+        LIKE t (EXCLUDING OPTIONS); INSERT INTO t SELECT * FROM changes",
+        dir.path().display()
+    ));
+}
+
+fn similar_keys_and_moved_unique_values_lose_no_row(server: &Server) {
+    server.sql("CREATE TABLE users (k char(9) PRIMARY KEY, v int UNIQUE); INSERT INTO users VALUES ('a', 1), ('b', 2), ('c', 7), ('d', 8)");
+    let ddl = declare(server, "users", "k STRING PRIMARY KEY NOT ENFORCED, v INT");
+    let upsert = |k, v| json!({ "op": "c", "after": { "k": k, "v": v } });
+    let delete = |k, v| json!({ "op": "d", "before": { "k": k, "v": v } });
+    apply(&ddl, &[upsert("b", 3), upsert("a", 2), upsert("C", 8), delete("d", 8)]);
+    apply(&ddl, &[delete("c", 7)]);
+    assert_eq!(server.sql("SELECT * FROM users ORDER BY k"), "a|2\nb|3\nC|8");
+}
+
 fn rounded_keys_are_deleted(server: &Server) {
     server.sql("CREATE TABLE rounded (p decimal(5, 1), ts datetime, b binary(3), c int, PRIMARY KEY (p, ts, b))");
     let ddl = declare(
@@ -157,15 +192,9 @@ fn rounded_keys_are_deleted(server: &Server) {
         "rounded",
         "p DECIMAL(5, 2), ts TIMESTAMP(3), b BYTES, c BIGINT, PRIMARY KEY (p, ts, b) NOT ENFORCED",
     );
-    let dir = tempfile::tempdir().unwrap();
     let row = json!({ "p": 1.26, "ts": "2025-01-01 00:00:00.600", "b": "AQ==", "c": 1 });
     for (change, expected) in [(json!({ "op": "c", "after": row }), "1"), (json!({ "op": "d", "before": row }), "0")] {
-        fs::write(dir.path().join("change"), change.to_string()).unwrap();
-        table(&format!(
-            "{ddl} CREATE TABLE changes WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json')
-            LIKE t (EXCLUDING OPTIONS); INSERT INTO t SELECT * FROM changes",
-            dir.path().display()
-        ));
+        apply(&ddl, &[change]);
         assert_eq!(server.sql("SELECT COUNT(*) FROM rounded"), expected);
     }
 }

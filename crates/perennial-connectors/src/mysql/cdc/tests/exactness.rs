@@ -33,8 +33,8 @@ fn an_interrupted_snapshot_under_random_transactions_adds_up_to_the_table() {
         });
         let source = || source(&server, "v, b, n");
         let first = mirror.read_a_little(source(), None);
-        assert!(mirror.changes() < 5000, "the snapshot was not interrupted");
         let second = mirror.read_a_little(source(), Some(&first));
+        assert!(mirror.changes() < 5000, "the snapshot was not interrupted twice");
         let job = mirror.await_that(mirror.start(source(), Some(&second)), |_| mirror.changes() > 6000);
         is_done.store(true, Ordering::SeqCst);
         writer.join().unwrap();
@@ -56,6 +56,7 @@ fn the_log_continues_exactly() {
     let mut server = Server::mysql();
     snapshot_and_log_have_the_same_values(&server);
     a_waiting_lock_lets_writers_through(&server);
+    overlapping_writers_do_not_starve_the_snapshot(&server);
     a_restore_inside_a_statement_loses_nothing(&server);
     harmless_events_are_passed(&mut server);
     a_killed_snapshot_query_is_resumed(&server);
@@ -73,8 +74,12 @@ fn a_killed_snapshot_query_is_resumed(server: &Server) {
     let job = mirror.start(source(server, "f, wide"), None);
     let reader =
         "SELECT id FROM information_schema.processlist WHERE user = 'etl' AND state = 'Sending to client' AND time > 1";
-    wait_until(|| !admin.sql(reader).is_empty());
-    admin.sql(&format!("SET @id = ({reader}); KILL QUERY @id; DELETE FROM t WHERE f < 99.9"));
+    let mut id = String::new();
+    wait_until(|| {
+        id = admin.sql(reader);
+        !id.is_empty()
+    });
+    admin.sql(&format!("DELETE FROM t WHERE f < 99.9; KILL QUERY {id}"));
     drop(blocked);
     // Rows that were read before the kill are retracted. The others are never seen.
     mirror.await_that(job, |rows| rows.len() == 2301 && (2302..3699).contains(&mirror.changes())).cancel().unwrap();
@@ -147,11 +152,25 @@ fn a_waiting_lock_lets_writers_through(server: &Server) {
     let (mut open, mut other, mirror) = (server.session(), server.session(), Mirror::default());
     open.sql("DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY, v int); BEGIN; INSERT INTO t VALUES (-1, 1)");
     let job = mirror.start(source(server, "k, v"), None);
-    wait_until(|| other.sql("SHOW PROCESSLIST").contains("metadata lock|LOCK TABLES"));
+    wait_until(|| other.sql("SHOW PROCESSLIST").contains("metadata lock|LOCK TABLES `shop`.`t` WRITE"));
     other.sql("SET lock_wait_timeout = 20; INSERT INTO t VALUES (-2, 2)");
     assert_eq!(mirror.changes(), 0);
     open.sql("COMMIT");
     mirror.await_rows(job, "-1|1\n-2|2").cancel().unwrap();
+}
+
+fn overlapping_writers_do_not_starve_the_snapshot(server: &Server) {
+    let (mut open, mirror) = (server.session(), Mirror::default());
+    open.sql("BEGIN; UPDATE t SET v = v + 1 WHERE k = -1");
+    let job = mirror.start(source(server, "k, v"), None);
+    // A transaction stays open for as long as another could overtake the lock, and the next begins at once.
+    wait_until(|| {
+        if open.sql("SHOW PROCESSLIST").contains("metadata lock|LOCK TABLES `shop`.`t` WRITE") {
+            open.sql("COMMIT AND CHAIN; UPDATE t SET v = v + 1 WHERE k = -1");
+        }
+        mirror.changes() > 0
+    });
+    mirror.await_rows(job, &open.sql("COMMIT; SELECT k, v FROM t")).cancel().unwrap();
 }
 
 fn a_restore_inside_a_statement_loses_nothing(server: &Server) {

@@ -94,10 +94,6 @@ fn a_gap_is_a_named_failure() {
             "SET GLOBAL binlog_row_metadata = MINIMAL; DELETE FROM t; SET GLOBAL binlog_row_metadata = FULL",
             "binlog_row_metadata",
         ),
-        (
-            "DELETE FROM t; SET @all = @@gtid_executed; RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = @all",
-            "purged",
-        ),
         // As a server that has lost the end of its log in a power failure, and has committed as much since.
         (&format!("RESET BINARY LOGS AND GTIDS; {TABLE}; UPDATE t SET v = 3"), "given their GTIDs to others"),
     ] {
@@ -107,6 +103,16 @@ fn a_gap_is_a_named_failure() {
         server.sql(statements);
         assert_fails(mirror.start(source(&server, "k, v"), Some(&savepoint)), expected);
     }
+    let (mirror, job) = running(&server);
+    let savepoint = job.stop().unwrap();
+    server.sql("UPDATE t SET v = 3; ALTER TABLE t ADD w int");
+    assert_fails(mirror.start(source(&server, "k, v, w"), Some(&savepoint)), "if the column is new");
+    let status = server.sql("FLUSH BINARY LOGS; SHOW BINARY LOG STATUS");
+    // The server keeps a file that it still sends to a job that has ended.
+    let purge = format!("PURGE BINARY LOGS TO '{}'; SHOW BINARY LOGS", status.split('|').next().unwrap());
+    wait_until(|| server.sql(&purge).lines().count() == 1);
+    assert_fails(mirror.start(source(&server, "k, v"), Some(&savepoint)), "purged");
+
     let (mirror, job) = running(&server);
     let savepoint = job.stop().unwrap();
     server.sql("TRUNCATE t; INSERT INTO t (k) VALUES (2)");
