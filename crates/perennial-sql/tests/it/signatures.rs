@@ -84,7 +84,7 @@ fn jobs() -> Vec<(String, String)> {
 }
 
 /// Plans a job as the client does before it submits one.
-fn plan(name: &str, script: &str, planner: Option<&str>) -> JobGraph {
+pub(crate) fn plan(name: &str, script: &str, planner: Option<&str>) -> JobGraph {
     let directory = tempfile::tempdir().unwrap();
     let (request, output) = (directory.path().join("request"), directory.path().join("plan"));
     let args =

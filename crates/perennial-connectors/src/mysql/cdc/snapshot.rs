@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
+use tokio::time::sleep;
 
 use super::catalog::Catalog;
 use super::gtid::{self, GtidSet};
@@ -16,6 +17,8 @@ use crate::mysql::error::Failure;
 
 /// The server sorts the whole table first if the index has another order. TCP keepalives notice a lost server sooner.
 const ROW_TIMEOUT: Duration = Duration::from_secs(600);
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Other sessions wait while the lock is held, or requested for writing. The server ends both waits, even if this process freezes.
 const LOCK_SETUP: &str = "SET lock_wait_timeout = 1, wait_timeout = 2";
@@ -39,6 +42,48 @@ pub(super) async fn read(
         state.passed = None;
         GtidSet::default()
     };
+    let id = connection.client.id();
+    tokio::select! {
+        result = Box::pin(read_rows(source, catalog, connection, &position, state, feed)) => result,
+        result = Box::pin(yield_to_ddl(source, catalog, id)) => result,
+    }
+}
+
+/// `ALTER TABLE` waits for the snapshot, and all other sessions wait behind it. If a probe has to wait too, this ends the snapshot's
+/// connection `id`. It only returns errors.
+async fn yield_to_ddl(source: &CdcSource, catalog: &Catalog, id: u32) -> Result<(), CdcError> {
+    let mut probe = second_connection(source, catalog).await?;
+    // Longer than another source waits for its lock.
+    probe.execute("SET lock_wait_timeout = 2").await?;
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        match probe.execute(&format!("{} LIMIT 0", source.table.select(&[]))).await {
+            Err(Failure::Refused { code: 1205, .. }) => {
+                // The connection may be gone already.
+                _ = probe.execute(&format!("KILL {id}")).await;
+                return Err(CdcError::unavailable("the snapshot pauses for a statement that locks the table"));
+            }
+            result => result?,
+        }
+    }
+}
+
+async fn second_connection(source: &CdcSource, catalog: &Catalog) -> Result<Connection, CdcError> {
+    let mut connection = source.connect().await?;
+    if connection.first("SELECT @@server_uuid").await? != [catalog.uuid.as_str()] {
+        return Err(CdcError::unavailable("two connections have reached different servers"));
+    }
+    Ok(connection)
+}
+
+async fn read_rows(
+    source: &CdcSource,
+    catalog: &Catalog,
+    connection: &mut Connection,
+    position: &GtidSet,
+    state: &mut State,
+    feed: &mut Feed<State>,
+) -> Result<(), CdcError> {
     let query =
         format!("{} {}", source.table.select(&catalog.columns), key::rows_after(catalog, state.ranges.last_key()));
     let mut rows = wait(ROW_TIMEOUT, connection.client.query_iter(query)).await?;
@@ -55,13 +100,13 @@ pub(super) async fn read(
         }
         feed.push(ChangeKind::Insert, None, images.emitted(0));
         if feed.is_full() {
-            state.ranges.advance(&position, Some(images.key(0).map(str::to_owned).collect()));
+            state.ranges.advance(position, Some(images.key(0).map(str::to_owned).collect()));
             feed.send(state).await;
         }
     }
     // This also reports an error that ended the result early.
     connection.execute("COMMIT").await?;
-    state.ranges.advance(&position, None);
+    state.ranges.advance(position, None);
     state.forget_passed_ranges();
     Ok(())
 }
@@ -69,10 +114,7 @@ pub(super) async fn read(
 /// Starts a transaction, and returns the position that it sees. MySQL cannot do both atomically, so a second connection keeps writers
 /// away from the table in the meantime.
 async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connection) -> Result<GtidSet, CdcError> {
-    let mut lock = source.connect().await?;
-    if lock.first("SELECT @@server_uuid").await? != [catalog.uuid.as_str()] {
-        return Err(CdcError::unavailable("two connections have reached different servers"));
-    }
+    let mut lock = second_connection(source, catalog).await?;
     lock.execute(LOCK_SETUP).await?;
     let mut locked = lock.execute(&format!("LOCK TABLES {} READ", source.table.name)).await;
     // New writers overtake a waiting read lock, so overlapping transactions starve it. A write lock has priority, but stalls readers too.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use perennial::{Args, StreamExecutionEnvironment};
 use perennial_test_servers::mysql::{PASSWORD, Server};
 use serde_json::json;
 
@@ -83,9 +82,7 @@ fn a_table_is_captured(server: &Server) {
     await_rows(&job, &format!("{sink} SELECT * FROM t"), &["3|2025-01-01 08:00:00"]);
     job.cancel().unwrap();
     // A deployment compares definitions, and so reports a changed zone.
-    let env = StreamExecutionEnvironment::local();
-    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
-    let graph = env.job_graph().unwrap();
+    let graph = crate::signatures::plan("events", &script, None);
     let mut definitions = graph.vertices.iter().flat_map(|vertex| &vertex.operators).filter_map(|it| it.definition());
     assert_eq!(definitions.find_map(|mut it| it.parts.remove("time zone")).unwrap(), "Asia/Shanghai");
 }

@@ -59,11 +59,12 @@ fn the_log_continues_exactly() {
     overlapping_writers_do_not_starve_the_snapshot(&server);
     a_restore_inside_a_statement_loses_nothing(&server);
     harmless_events_are_passed(&mut server);
-    a_killed_snapshot_query_is_resumed(&server);
+    a_blocked_snapshot_is_resumed_after(&server, |id| format!("KILL QUERY {id}"));
+    a_blocked_snapshot_is_resumed_after(&server, |_| "SET lock_wait_timeout = 60; ALTER TABLE t ADD c int".to_owned());
 }
 
 /// The table is larger than all buffers between the server and the task.
-fn a_killed_snapshot_query_is_resumed(server: &Server) {
+fn a_blocked_snapshot_is_resumed_after(server: &Server, interruption: fn(&str) -> String) {
     server.sql(&format!(
         "DROP TABLE t; CREATE TABLE t (ts timestamp(1), b binary(3), f float, wide text, PRIMARY KEY (ts, b, f)); {}
         INSERT INTO t SELECT FROM_UNIXTIME(1 + n % 3 / 2), CHAR(n % 7 * 40), n / 7, REPEAT('x', 16000) FROM numbers",
@@ -79,9 +80,9 @@ fn a_killed_snapshot_query_is_resumed(server: &Server) {
         id = admin.sql(reader);
         !id.is_empty()
     });
-    admin.sql(&format!("DELETE FROM t WHERE f < 99.9; KILL QUERY {id}"));
+    admin.sql(&format!("DELETE FROM t WHERE f < 99.9; {}", interruption(&id)));
     drop(blocked);
-    // Rows that were read before the kill are retracted. The others are never seen.
+    // Rows that were read before the interruption are retracted. The others are never seen.
     mirror.await_that(job, |rows| rows.len() == 2301 && (2302..3699).contains(&mirror.changes())).cancel().unwrap();
 }
 
