@@ -71,10 +71,11 @@ fn a_blocked_snapshot_is_resumed_after(server: &Server, interruption: fn(&str) -
         numbers(3000)
     ));
     let (mirror, mut admin) = (Mirror::default(), server.session());
+    // After a panic, the guard has to be dropped before the job.
+    let job;
     let blocked = mirror.rows.lock().unwrap();
-    let job = mirror.start(source(server, "f, wide"), None);
-    let reader =
-        "SELECT id FROM information_schema.processlist WHERE user = 'etl' AND state = 'Sending to client' AND time > 1";
+    job = mirror.start(source(server, "f, wide"), None);
+    let reader = "SELECT id FROM information_schema.processlist WHERE info LIKE '%`wide`%' AND state = 'Sending to client' AND time > 1";
     let mut id = String::new();
     wait_until(|| {
         id = admin.sql(reader);
