@@ -45,7 +45,6 @@ struct Mirror {
 
 impl Mirror {
     /// Each row takes `delay` for each 256 rows before it, so the job is far from its end even if it is stopped late.
-    /// Only a permanent failure ends the job.
     fn start_slowly(&self, source: CdcSource, from: Option<&Savepoint>, delay: Duration) -> TestJob {
         let (env, mirror, width) = (StreamExecutionEnvironment::local(), self.clone(), source.table.columns.len());
         env.set_parallelism(1).enable_checkpointing(Duration::from_secs(3600));

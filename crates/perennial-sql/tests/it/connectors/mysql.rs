@@ -30,8 +30,8 @@ fn wait_until(mut condition: impl FnMut() -> bool) {
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn mysql_is_written_read_and_looked_up() {
-    let mut server = Server::mysql();
-    all_cases(&mut server);
+    let server = Server::mysql();
+    all_cases(&server);
     a_table_is_captured(&server);
     server.sql("ALTER USER etl REQUIRE SSL");
     let query = declare(&server, "counts", "k INT") + "SELECT COUNT(*) FROM t";
@@ -43,8 +43,8 @@ fn mysql_is_written_read_and_looked_up() {
 #[test]
 #[ignore = "needs MariaDB; tests/run runs it"]
 fn mariadb_is_written_read_and_looked_up() {
-    let mut server = Server::mariadb();
-    all_cases(&mut server);
+    let server = Server::mariadb();
+    all_cases(&server);
     let query = declare(&server, "counts", "k INT").replace("jdbc:mysql", "jdbc:mariadb") + "SELECT COUNT(*) FROM t";
     assert_eq!(table(&query), ["2"]);
     assert_fails(&query.replace("shop?", "shop?useSSL=true&"), "TLS");
@@ -88,7 +88,7 @@ fn a_table_is_captured(server: &Server) {
 }
 
 /// They share a server, which takes seconds to start.
-fn all_cases(server: &mut Server) {
+fn all_cases(server: &Server) {
     server.sql(
         "SET GLOBAL sql_mode = 'NO_BACKSLASH_ESCAPES', GLOBAL time_zone = '-03:30', GLOBAL max_allowed_packet = 65536",
     );
@@ -284,7 +284,7 @@ fn a_read_only_server_is_retried(server: &Server) {
 }
 
 /// The first parts of the keys are equal as floats, and the second parts as numbers.
-fn random_changes_survive_failures(server: &mut Server) {
+fn random_changes_survive_failures(server: &Server) {
     server.sql("CREATE TABLE mirror (a bigint, b varchar(9), v int, PRIMARY KEY (a, b))");
     let (dir, mut rng, mut rows) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(1), BTreeMap::new());
     let ddl = declare(server, "mirror", "a BIGINT, b STRING, v INT, PRIMARY KEY (a, b) NOT ENFORCED");
@@ -312,7 +312,12 @@ fn random_changes_survive_failures(server: &mut Server) {
         fs::rename(dir.path().join(".new"), dir.path().join(round.to_string())).unwrap();
         match round {
             1 | 4 => job.fail_all().unwrap(),
-            2 => server.restart(),
+            2 => {
+                for id in server.sql("SELECT id FROM information_schema.processlist WHERE user = 'trusted'").lines() {
+                    // A connection may have ended by itself, so the exit code does not count.
+                    server.client().args(["-e", &format!("KILL {id}")]).output().unwrap();
+                }
+            }
             _ => {}
         }
         let mut expected = Vec::from_iter(rows.iter().map(|((a, b), v)| format!("{a}|{b}|{v}")));

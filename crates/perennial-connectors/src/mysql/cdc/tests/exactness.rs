@@ -53,12 +53,12 @@ fn numbers(count: u32) -> String {
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn the_log_continues_exactly() {
-    let mut server = Server::mysql();
+    let server = Server::mysql();
     snapshot_and_log_have_the_same_values(&server);
     a_waiting_lock_lets_writers_through(&server);
     overlapping_writers_do_not_starve_the_snapshot(&server);
     a_restore_inside_a_statement_loses_nothing(&server);
-    harmless_events_are_passed(&mut server);
+    harmless_events_are_passed(&server);
     a_blocked_snapshot_is_resumed_after(&server, |id| format!("KILL QUERY {id}"));
     a_blocked_snapshot_is_resumed_after(&server, |_| "SET lock_wait_timeout = 60; ALTER TABLE t ADD c int".to_owned());
 }
@@ -189,7 +189,7 @@ fn a_restore_inside_a_statement_loses_nothing(server: &Server) {
     assert_eq!(mirror.changes(), 15_000);
 }
 
-fn harmless_events_are_passed(server: &mut Server) {
+fn harmless_events_are_passed(server: &Server) {
     server.sql("DELETE FROM t WHERE k > 0");
     let [mirror, second] = [(); 2].map(|()| Mirror::default());
     let mut job = mirror.await_that(mirror.start(source(server, "k, v"), None), |rows| rows.len() == 2);
@@ -207,6 +207,9 @@ fn harmless_events_are_passed(server: &mut Server) {
         job = mirror.await_rows(job, &server.sql("SELECT k, v FROM t"));
     }
     second.await_rows(second_job, &server.sql("SELECT k, v FROM t")).cancel().unwrap();
-    server.restart();
+    for id in server.sql("SELECT id FROM information_schema.processlist WHERE user = 'etl'").lines() {
+        // A connection may have ended by itself, so the exit code does not count.
+        server.client().args(["-e", &format!("KILL {id}")]).output().unwrap();
+    }
     mirror.await_rows(job, &server.sql("UPDATE t SET k = k - 9; SELECT k, v FROM t")).cancel().unwrap();
 }
