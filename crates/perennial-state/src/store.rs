@@ -552,6 +552,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             _ => unspilled_max(share).saturating_sub(self.memory_bytes() + self.spill_reserve(share)),
         };
         let records = std::mem::take(&mut self.granted).saturating_sub(self.credit);
+        self.sizes.is_resizing = self.behind.smaller().is_some();
         self.sizes.follow(&self.table, records, share, headroom);
         let room = match &mut self.behind {
             Behind::Spilled(spilled) => {

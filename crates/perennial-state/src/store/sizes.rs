@@ -51,6 +51,8 @@ pub(super) struct Sizes<K> {
     pub(super) owned_bytes: u64,
     /// Bytes of the largest entry, if it is large. It says nothing about the others.
     pub(super) outlier_bytes: u64,
+    /// Entries are moving to the table from a smaller one. Hot keys come first, so a sample would not represent the others.
+    pub(super) is_resizing: bool,
 }
 
 fn owned<K>(table: &dyn TableView<K>, key: &K) -> Option<u64> {
@@ -95,6 +97,7 @@ impl<K: Key> Sizes<K> {
             growth: 0,
             owned_bytes: 0,
             outlier_bytes: 0,
+            is_resizing: false,
         }
     }
 
@@ -137,7 +140,7 @@ impl<K: Key> Sizes<K> {
             return self.invalidate();
         }
         self.probe(table, share);
-        if self.records >= self.survey_due {
+        if self.records >= self.survey_due && !(self.is_resizing && self.large.is_empty()) {
             self.survey(table, share, headroom.max(share / 16));
         }
     }

@@ -412,3 +412,16 @@ fn a_large_store_is_freed_by_another_thread_than_the_one_that_drops_it() {
         assert_eq!(FREED.get(), freed_here);
     }
 }
+
+#[test]
+fn hot_keys_do_not_make_a_growing_table_spill() {
+    let selector = ByOwned::new(|key: &u64| *key);
+    let mut store = KeyedStore::<u64, Vec<u8>>::new(&StateHome::alone(200 << 20));
+    // 500 hot keys have 20 kB each, and all others nothing: 30 MB with the tables.
+    for batch in 0..600 {
+        let keys = Vec::from_iter((0..500).chain(500 * batch..500 * (batch + 1)));
+        store.begin(&keys, &selector).unwrap();
+        keys.iter().for_each(|key| _ = store.entry(key, &selector, |key| vec![0; if *key < 500 { 20_000 } else { 0 }]));
+    }
+    assert!(!store.has_spilled());
+}
