@@ -16,6 +16,10 @@ pub trait KeySelector<T>: Send + 'static {
     where
         T: 'a;
 
+    /// Whether [`key`](Self::key) costs much less than a cache miss, although records or keys own memory. Large tables then call it
+    /// once more, to prefetch the entries of a batch.
+    const IS_CHEAP: bool = false;
+
     /// Key of a record.
     fn key<'a>(&self, record: &'a T) -> Self::Ref<'a>;
 

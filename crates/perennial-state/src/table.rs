@@ -144,13 +144,20 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// are left out unless many of their keys are new, because a new key is certain to miss the caches.
     #[inline]
     pub(crate) fn prefetch<T, S: KeySelector<T, Key = K>>(&self, batch: &[T], selector: &S, has_new_keys: bool) {
-        let is_dear = needs_drop::<K>() || needs_drop::<T>() && !has_new_keys;
+        let is_dear = !S::IS_CHEAP && (needs_drop::<K>() || needs_drop::<T>() && !has_new_keys);
         let bytes_min = if needs_drop::<V>() { PREFETCHED_BYTES_MIN_WITH_HEAP } else { PREFETCHED_BYTES_MIN };
         if is_dear || self.len() * Self::BUCKET_BYTES < bytes_min {
             return;
         }
         let Some(addresses) = self.addresses() else { return };
         let all = batch.iter().map(|record| addresses(self.hasher.hash_one(selector.key(record).borrow())));
+        if S::IS_CHEAP {
+            return all.for_each(|(bucket, control)| {
+                prefetch(control);
+                (0..size_of::<(K, V)>()).step_by(CACHE_LINE).for_each(|at| prefetch(bucket.wrapping_byte_add(at)));
+                prefetch(bucket.wrapping_add(1).wrapping_byte_sub(1));
+            });
+        }
         if !has_new_keys {
             return all.for_each(|(bucket, _)| prefetch(bucket));
         }

@@ -293,6 +293,11 @@ impl<T: Record> DataStream<T> {
         KeyedStream::new(self, ByRef::new(key))
     }
 
+    /// Groups the records by the key that a [`KeySelector`](crate::KeySelector) finds.
+    pub fn key_by_selector<S: crate::KeySelector<T> + Clone + Sync>(&self, selector: S) -> KeyedStream<T, S> {
+        KeyedStream::new(self, selector)
+    }
+
     // --- partitioners
 
     /// To the subtask of the same index; what comes next has the same parallelism.
