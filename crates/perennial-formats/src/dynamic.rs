@@ -16,6 +16,10 @@ pub trait TableFile: Send {
     /// Allows the reader to leave out all other columns. Call it before the first row.
     fn select(&mut self, _columns: &[&str]) {}
 
-    /// The next row, or `None` at the end. An error concerns the whole file.
+    /// Allows the reader to return [`SkippedRecord`](crate::SkippedRecord) for each row of a row group, if `is_excluded` is true of
+    /// the lower and upper bound of the group's values in this column. Call it before the first row.
+    fn prune(&mut self, _column: &str, _is_excluded: &dyn Fn(Value<'_>, Value<'_>) -> bool) {}
+
+    /// The next row, or `None` at the end. Any other error concerns the whole file.
     fn next_row(&mut self) -> Result<Option<Value<'_>>, FormatError>;
 }

@@ -17,6 +17,12 @@ pub type FileRecords<T> = Box<dyn Iterator<Item = Result<T, FormatError>> + Send
 /// Begins to read a file.
 pub type OpenFile<T> = Arc<dyn Fn(Box<dyn SeekRead>, &Partition) -> Result<FileRecords<T>, FormatError> + Send + Sync>;
 
+/// Stands for a record that a filter has ruled out unread. Checkpoints count records, so a position must not depend on the filter.
+#[derive(Debug, thiserror::Error)]
+#[error("the record was skipped")]
+#[non_exhaustive]
+pub struct SkippedRecord;
+
 /// The columns of a file do not fit the record. This fails a job even if it skips bad rows, because it would skip them all.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -55,7 +55,7 @@ pub use dates::DateOrder;
 pub use debezium::{Debezium, DebeziumOp, DebeziumSource, RowKind};
 pub use error::FormatError;
 #[doc(hidden)] // for the connectors of Perennial
-pub use file::{ColumnError, FileRecords, OpenFile, SeekRead};
+pub use file::{ColumnError, FileRecords, OpenFile, SeekRead, SkippedRecord};
 pub use framing::{Framing, FramingError, MESSAGE_BYTES_MAX};
 #[cfg(feature = "json")]
 pub use json::Json;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use perennial::Record;
 use perennial_formats::{
-    ColumnError, FileRecords, FormatError, Framing, OpenFile, Partition, SeekRead, SerializationSchema,
+    ColumnError, FileRecords, FormatError, Framing, OpenFile, Partition, SeekRead, SerializationSchema, SkippedRecord,
 };
 
 use crate::abbreviate::abbreviate_error;
 use crate::format::{Decode, ForEach};
 
 /// Makes a stream of a file's records: each behind its length, and behind a one. What is no record has a zero, and the cause.
+/// A skipped record is empty.
 pub(super) type Open = Arc<dyn Fn(Box<dyn SeekRead>, &Partition) -> io::Result<Box<dyn Read + Send>> + Send + Sync>;
 
 /// Makes a file of records.
@@ -28,8 +29,12 @@ impl<T: Record> Read for Encoded<T> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.read == self.record.len() {
             let Some(record) = self.records.next() else { return Ok(0) };
-            (self.read, self.record) = (0, Vec::new());
+            self.read = 0;
+            self.record.clear();
             let written = Framing::LengthPrefixed.write(&mut self.record, |out| {
+                if matches!(&record, Err(FormatError::BadRecord(problem)) if problem.is::<SkippedRecord>()) {
+                    return Ok(());
+                }
                 out.push(u8::from(record.is_ok()));
                 match record {
                     Ok(record) => record.encode(out),

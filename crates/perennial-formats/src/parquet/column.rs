@@ -5,6 +5,7 @@ use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader}
 use parquet::data_type::{AsBytes, DataType, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::statistics::Statistics;
 use parquet::schema::types::ColumnDescriptor;
 
 use super::page;
@@ -97,6 +98,21 @@ pub(super) fn open(source: &Source, column: &ColumnChunkMetaData, rows: usize) -
         ColumnReader::FixedLenByteArrayColumnReader(reader) => {
             entries(reader, &of, move |value| bytes(value.as_bytes(), scale))
         }
+    })
+}
+
+/// A lower and an upper bound of a column's values in a row group, if its statistics can be trusted. Those of floats omit NaN, and
+/// writers have sorted the deprecated fields and binary decimals in the wrong order.
+pub(super) fn bounds(column: &ColumnChunkMetaData) -> Option<(Value<'static>, Value<'static>)> {
+    let of = column.column_descr();
+    let (whole, bytes) = (whole(of), bytes(of));
+    Some(match column.statistics().filter(|statistics| !statistics.is_min_max_deprecated())? {
+        Statistics::Int32(range) => (whole((*range.min_opt()?).into()), whole((*range.max_opt()?).into())),
+        Statistics::Int64(range) => (whole(*range.min_opt()?), whole(*range.max_opt()?)),
+        Statistics::ByteArray(range) if of.converted_type() == ConvertedType::UTF8 => {
+            (bytes(range.min_bytes_opt()?, 0), bytes(range.max_bytes_opt()?, 0))
+        }
+        _ => return None,
     })
 }
 

@@ -11,7 +11,7 @@ use super::source::Source;
 use super::tree::{Items, Kind, Node};
 use crate::dynamic::TableFile;
 use crate::field_names;
-use crate::file::{FileRecords, SeekRead};
+use crate::file::{FileRecords, SeekRead, SkippedRecord};
 use crate::value::{ColumnMapping, Value};
 use crate::{FormatError, Partition};
 
@@ -28,7 +28,7 @@ pub(super) fn records<T: DeserializeOwned + 'static>(
     let mapping = ColumnMapping::new(&field_names::fields::<T>(), &columns, partition)?;
     rows.project(&mapping);
     Ok(Box::new(std::iter::from_fn(move || {
-        let row = rows.next().map_err(unavailable).transpose()?;
+        let row = rows.next().transpose()?;
         Some(row.and_then(|row| mapping.read(row)))
     })))
 }
@@ -47,8 +47,19 @@ impl TableFile for Rows {
         self.fields.retain(|node| columns.contains(&node.name.as_str()));
     }
 
+    fn prune(&mut self, column: &str, is_excluded: &dyn Fn(Value<'_>, Value<'_>) -> bool) {
+        let field = self.fields.iter().rfind(|node| node.name == column);
+        let Some(Node { kind: Kind::Value, columns, .. }) = field else { return };
+        for (index, group) in self.metadata.row_groups().iter().enumerate() {
+            let bounds = group.columns().get(columns.start).and_then(column::bounds);
+            if bounds.is_some_and(|(min, max)| is_excluded(min, max)) {
+                self.pruned.insert(index);
+            }
+        }
+    }
+
     fn next_row(&mut self) -> Result<Option<Value<'_>>, FormatError> {
-        self.next().map_err(unavailable)
+        self.next()
     }
 }
 
@@ -65,6 +76,9 @@ struct Rows {
     begun: usize,
     columns: Vec<Option<Box<dyn Column>>>,
     left: i64,
+    /// The row groups that are not read, and whether the current one is among them.
+    pruned: BTreeSet<usize>,
+    is_pruned: bool,
 }
 
 impl Rows {
@@ -74,7 +88,16 @@ impl Rows {
         let metadata = ParquetMetaDataReader::new().parse_and_finish(&source)?;
         let record = Node::record(metadata.file_metadata().schema_descr().root_schema());
         let fields = if let Kind::Record(fields) = record.kind { fields } else { Vec::new() };
-        Ok(Self { source, metadata, fields, begun: 0, columns: Vec::new(), left: 0 })
+        Ok(Self {
+            source,
+            metadata,
+            fields,
+            begun: 0,
+            columns: Vec::new(),
+            left: 0,
+            pruned: BTreeSet::new(),
+            is_pruned: false,
+        })
     }
 
     /// Keeps the columns that a struct reads, with its names and in its order.
@@ -89,19 +112,23 @@ impl Rows {
         self.fields = mapping.fields.iter().filter_map(renamed).collect();
     }
 
-    fn next(&mut self) -> Result<Option<Value<'_>>> {
+    fn next(&mut self) -> Result<Option<Value<'_>>, FormatError> {
         while self.left <= 0 {
             let Some(group) = self.metadata.row_groups().get(self.begun) else { return Ok(None) };
+            self.is_pruned = self.pruned.contains(&self.begun);
             (self.begun, self.left) = (self.begun + 1, group.num_rows());
             let read: BTreeSet<usize> = self.fields.iter().flat_map(|field| field.columns.clone()).collect();
             let columns = group.columns().iter().enumerate().map(|(index, column)| {
                 let open = || column::open(&self.source, column, group.num_rows() as usize);
-                read.contains(&index).then(open).transpose()
+                (!self.is_pruned && read.contains(&index)).then(open).transpose()
             });
-            self.columns = columns.collect::<Result<_>>()?;
+            self.columns = columns.collect::<Result<_>>().map_err(unavailable)?;
         }
         self.left -= 1;
-        fields(&self.fields, &mut self.columns).map(Some)
+        if self.is_pruned {
+            return Err(SkippedRecord.into());
+        }
+        fields(&self.fields, &mut self.columns).map(Some).map_err(unavailable)
     }
 }
 
