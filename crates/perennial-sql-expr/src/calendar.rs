@@ -41,6 +41,7 @@ impl Date {
     }
 
     /// Days since 1970. A day beyond the end of the month rolls over.
+    #[inline]
     pub(crate) fn days(self) -> i64 {
         let year = self.year - i64::from(self.month <= 2);
         let of_era = year.rem_euclid(400);
@@ -48,10 +49,12 @@ impl Date {
         year.div_euclid(400) * DAYS_PER_ERA + of_era * 365 + of_era / 4 - of_era / 100 + of_year - DAYS_TO_1970
     }
 
+    #[inline]
     pub(crate) fn millis(self) -> i64 {
         self.days().saturating_mul(DAY)
     }
 
+    #[inline]
     pub(crate) fn days_in_month(self) -> i64 {
         match self.month {
             2 => 28 + i64::from(self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0)),
@@ -60,6 +63,7 @@ impl Date {
         }
     }
 
+    #[inline]
     pub(crate) fn is_valid(self) -> bool {
         (1..=12).contains(&self.month) && (1..=self.days_in_month()).contains(&self.day)
     }

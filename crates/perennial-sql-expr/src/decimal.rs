@@ -30,6 +30,15 @@ fn fit(value: i128, precision: u8) -> Option<i128> {
     (value.unsigned_abs() < power(precision).unsigned_abs()).then_some(value)
 }
 
+/// Most factors have 64 bits, and their product cannot overflow.
+#[inline]
+fn product(a: i128, b: i128) -> Option<i128> {
+    match (i64::try_from(a), i64::try_from(b)) {
+        (Ok(a), Ok(b)) => Some(i128::from(a) * i128::from(b)),
+        _ => a.checked_mul(b),
+    }
+}
+
 fn quotient(dividend: I256, divisor: I256, precision: u8) -> Option<i128> {
     let half = divisor.abs() / 2 * dividend.signum();
     fit(dividend.checked_add(half)?.checked_div(divisor)?.try_into().ok()?, precision)
@@ -67,7 +76,7 @@ pub fn rescale(value: i128, from_scale: u8, precision: u8, scale: u8) -> Option<
     if scale == from_scale {
         fit(value, precision)
     } else if scale > from_scale {
-        fit(value.checked_mul(power(scale - from_scale))?, precision)
+        fit(product(value, power(scale - from_scale))?, precision)
     } else {
         quotient(value.into(), wide_power(from_scale - scale)?, precision)
     }
@@ -82,6 +91,10 @@ pub fn divide(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: 
 
 pub(crate) fn add(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
     let common = a_scale.max(b_scale);
+    let aligned = product(a, power(common - a_scale)).zip(product(b, power(common - b_scale)));
+    if let Some(sum) = aligned.and_then(|(a, b)| a.checked_add(b)) {
+        return rescale(sum, common, precision, scale);
+    }
     narrow(I256::new(a) * power(common - a_scale) + I256::new(b) * power(common - b_scale), common, precision, scale)
 }
 
@@ -90,7 +103,7 @@ pub(crate) fn subtract(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8
 }
 
 pub(crate) fn multiply(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
-    match a.checked_mul(b) {
+    match product(a, b) {
         Some(product) => rescale(product, a_scale + b_scale, precision, scale),
         None => narrow(I256::new(a) * b, a_scale + b_scale, precision, scale),
     }
@@ -110,6 +123,7 @@ fn narrow(value: I256, from_scale: u8, precision: u8, scale: u8) -> Option<i128>
 }
 
 /// The nearest `DOUBLE`.
+#[inline]
 pub fn to_f64(value: i128, scale: u8) -> f64 {
     // Division rounds correctly only if both operands are exact.
     if value.unsigned_abs() < 1 << 53 && scale <= 18 {

@@ -10,7 +10,46 @@ use crate::{Timestamp, Value};
 /// Deeper than any type that the planner accepts. It keeps damaged bytes from overflowing the stack.
 const MAX_DEPTH: usize = 256;
 
-const INVALID: DecodeError = DecodeError::Invalid("SQL value");
+pub(crate) const INVALID: DecodeError = DecodeError::Invalid("SQL value");
+
+/// The continuation bits of eight bytes of LEB128.
+const CONTINUED: u64 = 0x8080_8080_8080_8080;
+
+#[inline(always)]
+fn zigzag(number: i64) -> u64 {
+    ((number << 1) ^ (number >> 63)) as u64
+}
+
+/// A tag and a number in one word, and the count of their bytes, if they fit. No branch depends on that count.
+#[inline(always)]
+fn tagged_word(tag: u8, number: u64) -> Option<([u8; 8], usize)> {
+    let last = (number | 1).ilog2() / 7;
+    let word = (number & 0x0fff_ffff) | (number >> 28) << 32;
+    let word = (word & 0x0000_3fff_0000_3fff) | (word & 0x0fff_c000_0fff_c000) << 2;
+    let word = (word & 0x007f_007f_007f_007f) | (word & 0x3f80_3f80_3f80_3f80) << 1;
+    (last < 7).then(|| {
+        let word = word | (CONTINUED & !(u64::MAX << (8 * last)));
+        ((word << 8 | u64::from(tag)).to_le_bytes(), last as usize + 2)
+    })
+}
+
+#[inline(always)]
+pub(crate) fn short_integer(number: i64) -> Option<([u8; 8], usize)> {
+    tagged_word(tag::INT, zigzag(number))
+}
+
+/// The encoding of the most common values: a zero-padded word, the count of its bytes, and the bytes that follow those.
+#[inline(always)]
+pub(crate) fn short_form(value: &Value) -> Option<(([u8; 8], usize), &[u8])> {
+    Some(match value {
+        Value::Int(number) => (short_integer(*number)?, &[]),
+        Value::String(text) if text.len() < 0x80 => {
+            (([tag::STRING, text.len() as u8, 0, 0, 0, 0, 0, 0], 2), text.as_bytes())
+        }
+        Value::Timestamp(Timestamp { millis, nanos: 0 }) => (tagged_word(tag::TIMESTAMP, zigzag(*millis))?, &[0]),
+        _ => return None,
+    })
+}
 
 #[inline]
 fn write_unsigned(mut number: u64, out: &mut Vec<u8>) {
@@ -23,7 +62,7 @@ fn write_unsigned(mut number: u64, out: &mut Vec<u8>) {
 
 #[inline]
 fn write_signed(number: i64, out: &mut Vec<u8>) {
-    write_unsigned(((number << 1) ^ (number >> 63)) as u64, out);
+    write_unsigned(zigzag(number), out);
 }
 
 #[inline]
@@ -33,7 +72,18 @@ fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends a value. With `KEY`, equal values give equal bytes.
+#[inline(always)]
 pub(crate) fn write<const KEY: bool>(value: &Value, out: &mut Vec<u8>) {
+    let Some(((word, length), rest)) = short_form(value) else { return write_any::<KEY>(value, out) };
+    let end = out.len() + length;
+    out.extend_from_slice(&word);
+    out.truncate(end);
+    if !rest.is_empty() {
+        out.extend_from_slice(rest);
+    }
+}
+
+fn write_any<const KEY: bool>(value: &Value, out: &mut Vec<u8>) {
     out.push(value.tag());
     match value {
         Value::Null => {}
@@ -90,60 +140,73 @@ fn take<'a>(input: &mut &'a [u8], needed: usize) -> Result<&'a [u8], DecodeError
     input.split_off(..needed).ok_or(DecodeError::EndsEarly { needed, left })
 }
 
-#[inline]
-fn read_unsigned(input: &mut &[u8]) -> Result<u64, DecodeError> {
+#[inline(always)]
+fn read_unsigned(input: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for group in 0..10 {
-        let byte = u8::decode(input)?;
+        let byte = *input.split_off_first()?;
         number |= u64::from(byte & 0x7f) << (7 * group);
         if byte < 0x80 {
-            return Ok(number);
+            return Some(number);
         }
     }
-    Err(INVALID)
+    None
 }
 
-#[inline]
-fn read_signed(input: &mut &[u8]) -> Result<i64, DecodeError> {
+#[inline(always)]
+fn read_signed(input: &mut &[u8]) -> Option<i64> {
     read_unsigned(input).map(|number| (number >> 1) as i64 ^ -((number & 1) as i64))
 }
 
-#[inline]
-fn read_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+#[inline(always)]
+fn read_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = read_unsigned(input)?;
-    take(input, length as usize)
+    input.split_off(..length as usize)
 }
 
-#[inline]
-pub(crate) fn read(input: &mut &[u8], depth: usize) -> Result<Value, DecodeError> {
-    Ok(match u8::decode(input)? {
-        tag::NULL => Value::Null,
-        tag::BOOL => Value::Bool(bool::decode(input)?),
-        tag::INT => Value::Int(read_signed(input)?),
-        tag::FLOAT => Value::Float(f64::decode(input)?),
-        tag::DECIMAL => Value::Decimal(i128::from(read_signed(input)? as u64) | i128::from(read_signed(input)?) << 64),
-        tag::STRING => Value::String(str::from_utf8(read_bytes(input)?).map_err(|_| INVALID)?.into()),
-        tag::BYTES => Value::Bytes(read_bytes(input)?.to_vec()),
-        tag::TIMESTAMP => {
-            Value::Timestamp(Timestamp { millis: read_signed(input)?, nanos: read_unsigned(input)? as u32 })
+/// Decodes into a slot that is null: returning the value would copy it.
+#[inline(always)]
+pub(crate) fn read(input: &mut &[u8], depth: usize, slot: &mut Value) -> Option<()> {
+    match *input.split_off_first()? {
+        tag::NULL => {}
+        tag::BOOL => slot.fill(Value::Bool(bool::decode(input).ok()?)),
+        tag::INT => slot.fill(Value::Int(read_signed(input)?)),
+        tag::FLOAT => slot.fill(Value::Float(f64::decode(input).ok()?)),
+        tag::DECIMAL => {
+            slot.fill(Value::Decimal(i128::from(read_signed(input)? as u64) | i128::from(read_signed(input)?) << 64))
         }
-        tag::LIST if depth < MAX_DEPTH => Value::List(read_list(input, depth + 1)?),
-        tag::MAP if depth < MAX_DEPTH => Value::Map(read_entries(input, depth + 1)?),
-        _ => return Err(INVALID),
-    })
-}
-
-pub(crate) fn read_list(input: &mut &[u8], depth: usize) -> Result<Vec<Value>, DecodeError> {
-    let count = read_unsigned(input)? as usize;
-    let mut values = Vec::with_capacity(count.min(input.len()));
-    for _ in 0..count {
-        values.push(read(input, depth)?);
+        tag::STRING => slot.fill(Value::String(str::from_utf8(read_bytes(input)?).ok()?.into())),
+        tag::BYTES => slot.fill(Value::Bytes(read_bytes(input)?.to_vec())),
+        tag::TIMESTAMP => {
+            slot.fill(Value::Timestamp(Timestamp { millis: read_signed(input)?, nanos: read_unsigned(input)? as u32 }))
+        }
+        tag::LIST if depth < MAX_DEPTH => slot.fill(Value::List(read_list(input, depth + 1, 0)?)),
+        tag::MAP if depth < MAX_DEPTH => slot.fill(Value::Map(read_entries(input, depth + 1)?)),
+        _ => return None,
     }
-    Ok(values)
+    Some(())
 }
 
-fn read_entries(input: &mut &[u8], depth: usize) -> Result<Vec<(Value, Value)>, DecodeError> {
-    (0..read_unsigned(input)?).map(|_| Ok((read(input, depth)?, read(input, depth)?))).collect()
+pub(crate) fn read_value(input: &mut &[u8], depth: usize) -> Option<Value> {
+    let mut value = Value::Null;
+    read(input, depth, &mut value).map(|()| value)
+}
+
+/// The list gets capacity for `spare` more values.
+pub(crate) fn read_list(input: &mut &[u8], depth: usize, spare: usize) -> Option<Vec<Value>> {
+    let mut rest = *input;
+    let count = Some(read_unsigned(&mut rest)? as usize).filter(|count| *count <= rest.len())?;
+    let mut values = Vec::with_capacity(count + spare);
+    values.extend((0..count).map(|_| Value::Null));
+    for slot in &mut values {
+        read(&mut rest, depth, slot)?;
+    }
+    *input = rest;
+    Some(values)
+}
+
+fn read_entries(input: &mut &[u8], depth: usize) -> Option<Vec<(Value, Value)>> {
+    (0..read_unsigned(input)?).map(|_| Some((read_value(input, depth)?, read_value(input, depth)?))).collect()
 }
 
 #[cfg(test)]
@@ -194,6 +257,22 @@ mod tests {
                     values.iter().zip(0..).map(|(value, at)| SortKey::new(&[value.clone(), Value::Int(-at)], &order));
                 assert!(keys.is_sorted_by(|a, b| a < b), "{values:?} by {order:?}");
             }
+        }
+    }
+
+    #[test]
+    fn short_forms_and_inline_keys_have_the_general_encoding() {
+        let numbers = (0..63).flat_map(|bit| [1 << bit, (1 << bit) - 1, -1 << bit]);
+        let mut values: Vec<_> = numbers.flat_map(|number| [Value::Int(number), Value::timestamp(number)]).collect();
+        values.extend((0..130).map(|length| Value::String("x".repeat(length).into())));
+        for (first, second) in
+            values.iter().flat_map(|first| values.iter().step_by(7).map(move |second| (first, second)))
+        {
+            let mut expected = Vec::new();
+            [first, second].into_iter().for_each(|value| write_any::<true>(value, &mut expected));
+            let key = RowKey::from_values([first, second]);
+            assert_eq!(key.bytes(), expected);
+            assert_eq!(RowKey::decode(&mut &*encoded(&expected)), Ok(key));
         }
     }
 

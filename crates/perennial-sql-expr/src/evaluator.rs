@@ -1,9 +1,12 @@
 //! Expressions compiled to a tree of closures.
 
+mod shared;
+
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+pub use self::shared::Scope;
 use crate::{EvalError, Expr, ExprKind, Value, Zone, functions};
 
 /// A compiled expression. Cheap to clone.
@@ -19,13 +22,7 @@ impl Evaluator {
     /// The value for a row, where there is no watermark.
     #[inline]
     pub fn eval(&self, row: &[Value]) -> Result<Value, EvalError> {
-        self.eval_at(row, i64::MIN)
-    }
-
-    /// The value for a row. A watermark of `i64::MIN` means that there is none yet.
-    #[inline]
-    pub fn eval_at(&self, row: &[Value], watermark: i64) -> Result<Value, EvalError> {
-        self.0.owned(&Input { left: row, right: &[], watermark })
+        self.0.owned(&Input { left: row, right: &[], watermark: i64::MIN, shared: &[] })
     }
 
     /// Whether a condition is true, rather than false or null. An `AND` stops at the first operand that is not true.
@@ -37,7 +34,7 @@ impl Evaluator {
     /// Whether a condition is true of the concatenation of two rows.
     #[inline]
     pub fn test_pair(&self, left: &[Value], right: &[Value]) -> Result<bool, EvalError> {
-        self.0.holds(&Input { left, right, watermark: i64::MIN })
+        self.0.holds(&Input { left, right, watermark: i64::MIN, shared: &[] })
     }
 }
 
@@ -51,14 +48,27 @@ pub(crate) struct Input<'a> {
     left: &'a [Value],
     right: &'a [Value],
     pub(crate) watermark: i64,
+    shared: &'a [OnceLock<Value>],
+}
+
+impl<'a> Input<'a> {
+    #[inline(always)]
+    fn column(&self, index: usize) -> &'a Value {
+        self.left.get(index).unwrap_or_else(|| Value::at(self.right, index - self.left.len()))
+    }
 }
 
 type Closure<T> = Box<dyn Fn(&Input) -> Result<T, EvalError> + Send + Sync>;
 
+#[repr(u8)]
 pub(crate) enum Node {
     Column(usize),
     Literal(Value),
+    /// A field of a column.
+    ColumnField(usize, usize),
     Field(Box<Node>, usize),
+    /// Its value is kept for the current row, under this index of its [`Scope`].
+    Shared(usize, Box<Node>),
     And(Vec<Node>),
     Function(Closure<Value>),
     /// Conditions pass their results on without building a [`Value`].
@@ -67,19 +77,28 @@ pub(crate) enum Node {
 
 impl Node {
     pub(crate) fn compile(expr: &Expr, zone: &Zone) -> Self {
+        Self::compile_sharing(expr, zone, &[])
+    }
+
+    fn compile_sharing(expr: &Expr, zone: &Zone, shared: &[Expr]) -> Self {
         match &expr.kind {
             ExprKind::Column(index) => Self::Column(*index),
             ExprKind::Literal(value) => Self::Literal(value.clone()),
-            ExprKind::Field(row, index) => match Self::compile(row, zone) {
+            ExprKind::Field(row, index) => match Self::compile_sharing(row, zone, shared) {
                 row @ Self::Literal(_) => Self::Field(Box::new(row), *index).fold(),
+                Self::Column(column) => Self::ColumnField(column, *index),
                 row => Self::Field(Box::new(row), *index),
             },
             ExprKind::Call(name, arguments) => {
                 let mut nodes = Vec::with_capacity(arguments.len());
                 for argument in arguments {
-                    nodes.push(Self::compile(argument, zone));
+                    nodes.push(Self::compile_sharing(argument, zone, shared));
                 }
-                functions::compile(name, expr, nodes, zone)
+                let node = functions::compile(name, expr, nodes, zone);
+                match shared.iter().position(|other| other == expr) {
+                    Some(index) => Self::Shared(index, Box::new(node)),
+                    None => node,
+                }
             }
         }
     }
@@ -98,20 +117,55 @@ impl Node {
 
     /// Replaces a node that does not read its input by its value, unless it fails.
     pub(crate) fn fold(self) -> Self {
-        self.owned(&Input { left: &[], right: &[], watermark: i64::MIN }).map_or(self, Self::Literal)
+        self.owned(&Input { left: &[], right: &[], watermark: i64::MIN, shared: &[] }).map_or(self, Self::Literal)
     }
 
     pub(crate) fn constant(&self) -> Option<&Value> {
         if let Self::Literal(value) = self { Some(value) } else { None }
     }
 
-    #[inline]
+    /// The value of a node that has nothing to compute.
+    #[inline(always)]
+    fn leaf<'a>(&'a self, input: &Input<'a>) -> Option<&'a Value> {
+        match self {
+            Self::Column(index) => Some(input.column(*index)),
+            Self::Literal(value) => Some(value),
+            Self::ColumnField(column, index) => Some(match input.column(*column) {
+                Value::List(fields) => Value::at(fields, *index),
+                _ => &Value::Null,
+            }),
+            Self::Shared(index, _) => input.shared.get(*index)?.get(),
+            _ => None,
+        }
+    }
+
+    /// Calls `apply` with the value. Unlike [`eval`](Self::eval), this never moves the value.
+    #[inline(always)]
+    pub(crate) fn with<T>(
+        &self,
+        input: &Input,
+        apply: impl FnOnce(&Value) -> Result<T, EvalError>,
+    ) -> Result<T, EvalError> {
+        let computed;
+        apply(match self.leaf(input) {
+            Some(value) => value,
+            None => {
+                computed = self.owned(input);
+                computed.as_ref().map_err(EvalError::clone)?
+            }
+        })
+    }
+
     pub(crate) fn eval<'a>(&'a self, input: &Input<'a>) -> Result<Cow<'a, Value>, EvalError> {
         match self {
-            Self::Column(index) => Ok(Cow::Borrowed(
-                input.left.get(*index).unwrap_or_else(|| Value::at(input.right, index - input.left.len())),
-            )),
-            Self::Literal(value) => Ok(Cow::Borrowed(value)),
+            Self::Column(_) | Self::Literal(_) | Self::ColumnField(..) => {
+                Ok(Cow::Borrowed(self.leaf(input).unwrap_or(&Value::Null)))
+            }
+            Self::Shared(index, node) => match (self.leaf(input), input.shared.get(*index)) {
+                (Some(value), _) => Ok(Cow::Borrowed(value)),
+                (None, Some(slot)) => node.owned(input).map(|value| Cow::Borrowed(slot.get_or_init(|| value))),
+                (None, None) => node.eval(input),
+            },
             Self::Field(row, index) => row.field(*index, input),
             Self::And(operands) => {
                 Ok(Cow::Owned(Self::connective(operands, false, input)?.map_or(Value::Null, Value::Bool)))
@@ -125,7 +179,16 @@ impl Node {
     pub(crate) fn owned(&self, input: &Input) -> Result<Value, EvalError> {
         match self {
             Self::Function(body) => body(input),
-            _ => self.eval(input).map(Cow::into_owned),
+            _ => self.copied(input),
+        }
+    }
+
+    fn copied(&self, input: &Input) -> Result<Value, EvalError> {
+        match (self.leaf(input), self) {
+            (Some(Value::Int(number)), _) => Ok(Value::Int(*number)),
+            (Some(value), _) => Ok(value.clone()),
+            (None, Self::Predicate(body)) => Ok(body(input)?.map_or(Value::Null, Value::Bool)),
+            (None, _) => self.eval(input).map(Cow::into_owned),
         }
     }
 
@@ -133,6 +196,7 @@ impl Node {
     pub(crate) fn truth(&self, input: &Input) -> Result<Option<bool>, EvalError> {
         match self {
             Self::Predicate(body) => body(input),
+            Self::And(operands) => Self::connective(operands, false, input),
             _ => Ok(if let Value::Bool(truth) = *self.eval(input)? { Some(truth) } else { None }),
         }
     }

@@ -1,15 +1,15 @@
 //! Keys of state, as bytes: `Eq`, `Hash` and `Ord` know no plan. Both encodings are stored.
 
+mod bytes;
+
 use std::cell::RefCell;
 
 use perennial_types::layout::{Shape, Types};
 use perennial_types::{DecodeError, Key, Record};
-use smallvec::SmallVec;
 
+use self::bytes::{Bytes, INLINE_MAX};
 use crate::value::canonical;
 use crate::{Value, encoding};
-
-type Bytes = SmallVec<[u8; 30]>;
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -21,16 +21,62 @@ pub struct RowKey(Bytes);
 
 impl RowKey {
     /// The key of these columns.
+    #[inline(always)]
     pub fn new(values: &[Value], columns: &[usize]) -> Self {
         Self::from_values(columns.iter().map(|column| Value::at(values, *column)))
     }
 
     /// The key of all these values.
-    pub fn from_values<'a>(values: impl IntoIterator<Item = &'a Value>) -> Self {
+    #[inline(always)]
+    pub fn from_values<'a>(values: impl IntoIterator<Item = &'a Value, IntoIter: Clone>) -> Self {
+        let values = values.into_iter();
+        // A few integers are encoded in registers.
+        let (mut bytes, mut length) = (0, 0);
+        for value in values.clone() {
+            let Some((word, used)) = value.as_int().and_then(encoding::short_integer).filter(|_| length <= 8) else {
+                return Self::from_any_values(values);
+            };
+            bytes |= u128::from(u64::from_le_bytes(word)) << (8 * length);
+            length += used;
+        }
+        Self(Bytes::from_number(bytes, length))
+    }
+
+    #[inline(never)]
+    fn from_any_values<'a>(mut values: impl Iterator<Item = &'a Value> + Clone) -> Self {
+        Self::inline(values.clone())
+            .unwrap_or_else(|| Self::with_encoding(&mut values, |bytes| Self(Bytes::new(bytes))))
+    }
+
+    /// The [`key_hash`](Key::key_hash) that the key of all these values has.
+    pub fn hash_of(values: &[Value]) -> u32 {
+        Self::with_encoding(&mut values.iter(), hash)
+    }
+
+    /// Encodes a short key of common types in place.
+    #[inline(always)]
+    fn inline<'a>(values: impl Iterator<Item = &'a Value>) -> Option<Self> {
+        let mut padded = [0; INLINE_MAX + 1];
+        let [content @ .., length] = &mut padded;
+        let mut free = content.as_mut_slice();
+        for value in values {
+            let ((word, used), rest) = encoding::short_form(value)?;
+            *free.first_chunk_mut()? = word;
+            free = free.get_mut(used..)?;
+            if !rest.is_empty() {
+                free.split_off_mut(..rest.len())?.copy_from_slice(rest);
+            }
+        }
+        *length = (INLINE_MAX - free.len()) as u8;
+        Some(Self(Bytes::Inline(padded)))
+    }
+
+    #[inline(never)]
+    fn with_encoding<'a, T>(values: &mut impl Iterator<Item = &'a Value>, read: fn(&[u8]) -> T) -> T {
         BUFFER.with_borrow_mut(|buffer| {
             buffer.clear();
-            values.into_iter().for_each(|value| encoding::write::<true>(value, buffer));
-            Self(Bytes::from_slice(buffer))
+            values.for_each(|value| encoding::write::<true>(value, buffer));
+            read(buffer)
         })
     }
 
@@ -45,10 +91,15 @@ impl RowKey {
     pub fn append_values(&self, out: &mut Vec<Value>) -> Result<(), DecodeError> {
         let mut input = self.bytes();
         while !input.is_empty() {
-            out.push(encoding::read(&mut input, 0)?);
+            encoding::read(&mut input, 0, out.push_mut(Value::Null)).ok_or(encoding::INVALID)?;
         }
         Ok(())
     }
+}
+
+#[inline]
+fn hash(bytes: &[u8]) -> u32 {
+    xxhash_rust::xxh3::xxh3_64(bytes) as u32
 }
 
 impl Key for RowKey {
@@ -58,7 +109,7 @@ impl Key for RowKey {
 
     #[inline]
     fn key_hash(&self) -> u32 {
-        xxhash_rust::xxh3::xxh3_64(&self.0) as u32
+        hash(self.bytes())
     }
 }
 
@@ -87,19 +138,27 @@ pub struct SortKey(Bytes);
 impl SortKey {
     /// The key of a row.
     pub fn new(values: &[Value], order: &[SortField]) -> Self {
-        let mut key = Self::default();
-        for field in order {
-            let start = key.0.len();
-            match Value::at(values, field.column) {
-                Value::Null => key.0.push(if field.nulls_first { 0 } else { u8::MAX }),
-                value if field.descending => {
-                    key.push(value);
-                    key.0.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
-                }
-                value => key.push(value),
-            }
+        BUFFER.with_borrow_mut(|buffer| {
+            buffer.clear();
+            let mut writer = SortKeyWriter(buffer);
+            order.iter().for_each(|field| writer.push_field(Value::at(values, field.column), field));
+            Self(Bytes::new(buffer))
+        })
+    }
+}
+
+struct SortKeyWriter<'a>(&'a mut Vec<u8>);
+
+impl SortKeyWriter<'_> {
+    fn push_field(&mut self, value: &Value, field: &SortField) {
+        if value.is_null() {
+            return self.0.push(if field.nulls_first { 0 } else { u8::MAX });
         }
-        key
+        let start = self.0.len();
+        self.push(value);
+        if field.descending {
+            self.0.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
+        }
     }
 
     /// Appends a value in ascending order. No encoding is a prefix of another.
@@ -153,7 +212,7 @@ macro_rules! stored_as_bytes {
             /// Its encoding.
             #[inline]
             pub fn bytes(&self) -> &[u8] {
-                &self.0
+                self.0.as_slice()
             }
         }
 
@@ -161,11 +220,11 @@ macro_rules! stored_as_bytes {
             const FIXED_BYTES: Option<usize> = None;
 
             fn encode(&self, out: &mut Vec<u8>) {
-                encoding::write_framed(out, |out| out.extend_from_slice(&self.0));
+                encoding::write_framed(out, |out| out.extend_from_slice(self.bytes()));
             }
 
             fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-                encoding::read_framed(input).map(|bytes| Self(Bytes::from_slice(bytes)))
+                encoding::read_framed(input).map(|bytes| Self(Bytes::new(bytes)))
             }
 
             fn shape(types: &mut Types) -> Shape {
@@ -174,7 +233,7 @@ macro_rules! stored_as_bytes {
 
             #[inline]
             fn heap_bytes(&self) -> usize {
-                if self.0.spilled() { self.0.capacity() } else { 0 }
+                if let Bytes::Heap(bytes) = &self.0 { bytes.len() } else { 0 }
             }
         }
     )* };

@@ -19,7 +19,7 @@ mod value;
 mod zone;
 
 pub use error::{EvalError, TypeError};
-pub use evaluator::Evaluator;
+pub use evaluator::{Evaluator, Scope};
 pub use expr::{Expr, ExprKind};
 pub use key::{RowKey, SortField, SortKey};
 pub use pattern::regex::parse as java_regex;

@@ -7,6 +7,8 @@ use crate::{Value, encoding};
 
 /// What a row does to its table. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+// As for `Value`: rows are moved in whole words.
+#[repr(u64)]
 pub enum RowKind {
     /// `+I` adds the row.
     #[default]
@@ -59,6 +61,20 @@ impl Row {
         Self::new(RowKind::Insert, values)
     }
 
+    /// Decodes a row with capacity for `spare` more columns.
+    #[inline]
+    pub fn decode_with_spare(input: &mut &[u8], spare: usize) -> Result<Self, DecodeError> {
+        let kind = match u8::decode(input)? {
+            0 => RowKind::Insert,
+            1 => RowKind::UpdateBefore,
+            2 => RowKind::UpdateAfter,
+            3 => RowKind::Delete,
+            _ => return Err(DecodeError::Invalid("row kind")),
+        };
+        let values = encoding::read_list(&mut encoding::read_framed(input)?, 0, spare).ok_or(encoding::INVALID)?;
+        Ok(Self { kind, values })
+    }
+
     /// The value of a column, or null beyond the end.
     #[inline]
     pub fn get(&self, column: usize) -> &Value {
@@ -76,15 +92,9 @@ impl Record for Row {
         encoding::write_framed(out, |out| encoding::write_list::<false>(&self.values, out));
     }
 
+    #[inline]
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let kind = match u8::decode(input)? {
-            0 => RowKind::Insert,
-            1 => RowKind::UpdateBefore,
-            2 => RowKind::UpdateAfter,
-            3 => RowKind::Delete,
-            _ => return Err(DecodeError::Invalid("row kind")),
-        };
-        Ok(Self { kind, values: encoding::read_list(&mut encoding::read_framed(input)?, 0)? })
+        Self::decode_with_spare(input, 0)
     }
 
     fn shape(types: &mut Types) -> Shape {
@@ -104,7 +114,7 @@ impl Record for Value {
     }
 
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        encoding::read(&mut encoding::read_framed(input)?, 0)
+        encoding::read_value(&mut encoding::read_framed(input)?, 0).ok_or(encoding::INVALID)
     }
 
     fn shape(types: &mut Types) -> Shape {

@@ -253,6 +253,32 @@ fn parse_full_time(mut rest: &str) -> Option<Timestamp> {
         .then_some(Timestamp { millis, nanos: (nanos % 1_000_000) as u32 })
 }
 
+/// The fast path for `2025-05-06 08:00:01[.123456789]` with all leading zeros. The caller checks the byte between date and time.
+#[inline]
+pub fn parse_padded_timestamp(text: &[u8]) -> Option<Timestamp> {
+    #[inline(always)]
+    fn number(digits: &[u8]) -> Option<i64> {
+        let mut number = 0;
+        for digit in digits {
+            number = number * 10 + i64::from(char::from(*digit).to_digit(10)?);
+        }
+        Some(number)
+    }
+    let (&[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2, _], time) = text.split_first_chunk()? else { return None };
+    let (&[h1, h2, b':', n1, n2, b':', s1, s2], fraction) = time.split_first_chunk()? else { return None };
+    let date = Date { year: number(&[y1, y2, y3, y4])?, month: number(&[m1, m2])?, day: number(&[d1, d2])? };
+    let (hour, minute, second) = (number(&[h1, h2])?, number(&[n1, n2])?, number(&[s1, s2])?);
+    let nanos = match fraction {
+        [] => 0,
+        [b'.', digits @ ..] if digits.len() <= 9 => number(digits)? * decimal::power(9 - digits.len() as u8) as i64,
+        _ => return None,
+    };
+    (date.is_valid() && hour < 24 && minute < 60 && second < 60).then(|| Timestamp {
+        millis: date.millis() + hour * HOUR + minute * MINUTE + second * SECOND + nanos / 1_000_000,
+        nanos: (nanos % 1_000_000) as u32,
+    })
+}
+
 /// Reads `2025-05-06[ 08:00:01[.123456789]]`. Leading zeros are optional except in the year; a `T` is not accepted.
 pub fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let mut rest = text;

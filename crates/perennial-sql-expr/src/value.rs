@@ -1,6 +1,7 @@
 //! Values. They do not carry their [`DataType`](crate::DataType): the plan knows it.
 
 use std::cmp::Ordering;
+use std::mem::{self, ManuallyDrop};
 
 use compact_str::CompactString;
 
@@ -32,6 +33,8 @@ impl Timestamp {
 
 /// One value. `Eq` and `Ord` are those of grouping and sorting: null is least, `NaN` greatest, and `-0.0` equals `0.0`.
 #[derive(Clone, Debug, Default)]
+// With a one-byte tag, values are moved in unaligned pieces, which stalls store forwarding.
+#[repr(u64)]
 pub enum Value {
     /// Null, of any type.
     #[default]
@@ -75,6 +78,33 @@ impl Value {
     #[inline]
     pub fn at(values: &[Self], index: usize) -> &Self {
         values.get(index).unwrap_or(&Self::Null)
+    }
+
+    /// Replaces the value. Faster than an assignment if it is null, because no destructor is called.
+    #[inline(always)]
+    pub fn fill(&mut self, value: Self) {
+        // A value that unwinding would have to drop cannot stay in registers.
+        let value = ManuallyDrop::new(value);
+        if !self.is_null() {
+            *self = Self::Null;
+        }
+        mem::forget(mem::replace(self, ManuallyDrop::into_inner(value)));
+    }
+
+    /// As [`Vec::clear`], but calls no destructor for the values that own no memory, which most are.
+    pub fn clear_all(values: &mut Vec<Self>) {
+        for value in values
+            .iter_mut()
+            .filter(|value| matches!(value, Self::String(_) | Self::Bytes(_) | Self::List(_) | Self::Map(_)))
+        {
+            match value {
+                Self::String(text) if !text.is_heap_allocated() => continue,
+                Self::List(fields) => Self::clear_all(fields),
+                _ => {}
+            }
+            *value = Self::Null;
+        }
+        values.drain(..).for_each(mem::forget);
     }
 
     /// Whether it is null.
@@ -140,12 +170,18 @@ pub(crate) fn canonical(number: f64) -> f64 {
 }
 
 impl Ord for Value {
-    #[inline]
+    #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
+        if let (Self::Int(a), Self::Int(b)) = (self, other) { a.cmp(b) } else { self.cmp_other_types(other) }
+    }
+}
+
+impl Value {
+    /// It is recursive and cannot be inlined, so integers do not come here.
+    fn cmp_other_types(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Float(a), Self::Float(b)) => canonical(*a).total_cmp(&canonical(*b)),
             (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
-            (Self::Int(a), Self::Int(b)) => a.cmp(b),
             (Self::Decimal(a), Self::Decimal(b)) => a.cmp(b),
             (Self::String(a), Self::String(b)) => a.cmp(b),
             (Self::Bytes(a), Self::Bytes(b)) => a.cmp(b),

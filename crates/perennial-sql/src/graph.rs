@@ -27,7 +27,7 @@ pub(crate) fn build(
     let mut definitions = definition::of(plan);
     // The last step is a sink. Whoever deploys the job sees only its graph.
     definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
-    let (definitions, demands) = (&definitions, Demands::of(plan));
+    let (definitions, demands) = (&definitions, Demands::of(plan, test.is_some()));
     let mut graph = Graph { env, plan, test, definitions, demands, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
@@ -61,10 +61,13 @@ impl Graph<'_> {
             name: plan.describe(index),
             definition: self.definitions.get(index).and_then(Option::as_ref),
             may_skip_results: demands.may_skip_results(step),
+            omits_old_rows: demands.omits_old_rows(step, &plan.steps),
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
+        let is_combined =
+            matches!(&step.operator, Operator::Aggregate(spec) if aggregate::combine::applies(spec, &context));
         for ((rows, input), number) in inputs.iter_mut().zip(&context.inputs).zip(1..) {
-            if demands.may_skip_input(step, input, &plan.steps) {
+            if !is_combined && demands.may_skip_input(step, input, &plan.steps) {
                 *rows = consolidate::build(rows, Identity::Values, &format!("{}/input-{number}", step.uid));
             }
         }
@@ -92,6 +95,10 @@ impl Graph<'_> {
             _ => {
                 let mut rows = operator(self.env, &inputs, &context)?;
                 if let Some(identity) = batch::identity(step).filter(|_| context.may_skip_results) {
+                    let identity = match identity {
+                        Identity::Key(key) if context.omits_old_rows => Identity::UpsertKey(key),
+                        identity => identity,
+                    };
                     rows = consolidate::build(&keep_order(rows, step), identity, &format!("{}/output", step.uid));
                 }
                 self.set_output(index, rows);

@@ -22,8 +22,9 @@ const QUEUED_BATCHES: usize = 4;
 /// How soon the end of a job, or the wish to cancel it, is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// State beyond this goes to disk.
-const STATE_MEMORY: &str = "256 mb";
+/// State beyond this part of the available memory goes to disk. A script may run several jobs, beside the user's other programs.
+const STATE_MEMORY_DIVISOR: u64 = 8;
+const STATE_MEMORY_BYTES_MIN: u64 = 256 << 20;
 
 /// Without checkpoints, an endless `INSERT` would never commit.
 const CHECKPOINT_INTERVAL: &str = "10 s";
@@ -46,8 +47,10 @@ impl Sink<Row> for ResultSink {
 
 pub(crate) fn environment(options: &BTreeMap<String, String>) -> StreamExecutionEnvironment {
     let env = StreamExecutionEnvironment::local();
-    env.set_option(PARALLELISM_DEFAULT.key, PARALLELISM_DEFAULT.default)
-        .set_option(MANAGED_MEMORY_SIZE.key, STATE_MEMORY);
+    env.set_option(PARALLELISM_DEFAULT.key, PARALLELISM_DEFAULT.default).set_option(
+        MANAGED_MEMORY_SIZE.key,
+        &(perennial_base::memory::available() / STATE_MEMORY_DIVISOR).max(STATE_MEMORY_BYTES_MIN).to_string(),
+    );
     options.iter().for_each(|(key, value)| _ = env.set_option(key, value));
     env
 }

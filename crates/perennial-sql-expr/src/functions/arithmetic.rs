@@ -126,7 +126,7 @@ fn numeric(
     }
     let ty = call.expr.ty.clone();
     let [a, b] = call.take();
-    Ok(Node::function(move |row| match (&*a.eval(row)?, &*b.eval(row)?) {
+    let apply = move |a: &Value, b: &Value| match (a, b) {
         (Value::Int(a), Value::Int(b)) => match integer(*a, *b) {
             Some(result) => Ok(Value::Int(ty.wrap(result))),
             None => Err(EvalError::DivisionByZero),
@@ -135,7 +135,8 @@ fn numeric(
         (Value::Int(_), Value::Float(0.0)) if divides => Err(EvalError::DivisionByZero),
         (Value::Int(interval), Value::Float(factor)) => Ok(Value::Int(float(*interval as f64, *factor) as i64)),
         _ => Ok(Value::Null),
-    }))
+    };
+    Ok(Node::function(move |row| a.with(row, |a| b.with(row, |b| apply(a, b)))))
 }
 
 fn decimals(call: Call, operator: DecimalOperator, divides: bool) -> Compiled {

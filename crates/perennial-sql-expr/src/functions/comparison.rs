@@ -132,8 +132,8 @@ fn check_extreme(s: Signature) -> Checked {
 
 fn compare(mut call: Call, [less, equal, greater]: [bool; 3]) -> Compiled {
     let [a, b] = call.take();
-    Ok(Node::predicate(move |row| {
-        let order = match (&*a.eval(row)?, &*b.eval(row)?) {
+    let test = move |a: &Value, b: &Value| {
+        let order = match (a, b) {
             (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
             (Value::String(a), Value::String(b)) if less == greater => return Ok(Some((a == b) == equal)),
             (Value::Float(a), Value::Float(b)) => a.partial_cmp(b),
@@ -147,7 +147,8 @@ fn compare(mut call: Call, [less, equal, greater]: [bool; 3]) -> Compiled {
             // As in Java, only `<>` holds for NaN.
             None => less && greater,
         }))
-    }))
+    };
+    Ok(Node::predicate(move |row| a.with(row, |a| b.with(row, |b| test(a, b)))))
 }
 
 /// As `=`, of values that are not null.

@@ -62,9 +62,9 @@ impl<'a> Call<'a> {
         let [a, b, c, d] = self.take();
         match count {
             0 => Node::function(move |_| apply(&[])),
-            1 => Node::function(move |row| apply(&[&*a.eval(row)?])),
-            2 => Node::function(move |row| apply(&[&*a.eval(row)?, &*b.eval(row)?])),
-            3 => Node::function(move |row| apply(&[&*a.eval(row)?, &*b.eval(row)?, &*c.eval(row)?])),
+            1 => Node::function(move |row| a.with(row, |a| apply(&[a]))),
+            2 => Node::function(move |row| a.with(row, |a| b.with(row, |b| apply(&[a, b])))),
+            3 => Node::function(move |row| a.with(row, |a| b.with(row, |b| c.with(row, |c| apply(&[a, b, c]))))),
             _ => Node::function(move |row| apply(&[&*a.eval(row)?, &*b.eval(row)?, &*c.eval(row)?, &*d.eval(row)?])),
         }
     }
@@ -136,6 +136,7 @@ pub(super) struct Arguments<'a> {
 }
 
 impl Arguments<'_> {
+    #[inline]
     pub(super) fn value(&self, index: usize) -> &Value {
         self.values.get(index).copied().unwrap_or(&Value::Null)
     }
@@ -144,10 +145,12 @@ impl Arguments<'_> {
         self.types.get(index).unwrap_or(&DataType::Null)
     }
 
+    #[inline]
     pub(super) fn int(&self, index: usize) -> i64 {
         self.int_or(index, 0)
     }
 
+    #[inline]
     pub(super) fn int_or(&self, index: usize, default: i64) -> i64 {
         self.value(index).as_int().unwrap_or(default)
     }
@@ -162,6 +165,7 @@ impl Arguments<'_> {
     }
 
     /// An integer or decimal, with its scale.
+    #[inline]
     pub(super) fn exact(&self, index: usize) -> (i128, u8) {
         match self.value(index) {
             Value::Decimal(number) => (*number, coercion::exact(self.ty(index)).unwrap_or_default().1),
@@ -169,6 +173,7 @@ impl Arguments<'_> {
         }
     }
 
+    #[inline]
     pub(super) fn str(&self, index: usize) -> &str {
         self.value(index).as_str().unwrap_or("")
     }

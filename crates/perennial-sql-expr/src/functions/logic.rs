@@ -64,7 +64,7 @@ fn is(mut call: Call, wanted: bool) -> Compiled {
 
 fn is_null(mut call: Call) -> Compiled {
     let [x] = call.take();
-    Ok(Node::predicate(move |row| Ok(Some(x.eval(row)?.is_null()))))
+    Ok(Node::predicate(move |row| x.with(row, |x| Ok(Some(x.is_null())))))
 }
 
 fn case(call: Call) -> Compiled {

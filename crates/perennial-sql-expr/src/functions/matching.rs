@@ -8,7 +8,7 @@ use super::strings::{int, join};
 use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, compiled, rewritten};
 use crate::evaluator::Node;
 use crate::pattern::like::Like;
-use crate::pattern::regex::{matches, parse};
+use crate::pattern::regex::{capture, matches, parse};
 use crate::{DataType, EvalError, Value};
 
 pub(super) fn table() -> Vec<Function> {
@@ -89,19 +89,20 @@ fn like(mut call: Call, parse: fn(&str, Option<char>) -> Result<Like, EvalError>
     };
     let prepared = call.prepare(1, move |pattern| parse(pattern, escape))?;
     let [text, pattern] = call.take();
-    Ok(Node::predicate(move |row| match (&*text.eval(row)?, &*pattern.eval(row)?) {
+    let test = move |text: &Value, pattern: &Value| match (text, pattern) {
         (Value::String(text), Value::String(pattern)) => prepared.with(pattern, |like| Ok(Some(like.matches(text)))),
         _ => Ok(None),
-    }))
+    };
+    Ok(Node::predicate(move |row| text.with(row, |text| pattern.with(row, |pattern| test(text, pattern)))))
 }
 
 fn extract(a: &Arguments, regex: &Regex) -> Evaluated {
     let found = match usize::try_from(a.int(2)) {
-        Ok(0) => regex.find(a.str(0)),
-        Ok(group) if group < regex.captures_len() => regex.captures(a.str(0)).and_then(|groups| groups.get(group)),
+        Ok(0) => regex.find(a.str(0)).map(|found| found.as_str()),
+        Ok(group) if group < regex.captures_len() => capture(regex, a.str(0), group),
         _ => None,
     };
-    string_or_null(found.map(|found| found.as_str()))
+    string_or_null(found)
 }
 
 fn extract_all(a: &Arguments, regex: &Regex) -> Evaluated {

@@ -16,8 +16,12 @@ pub(super) fn table() -> Vec<Function> {
         compiled("CONCAT_WS(separator, string, …)", "Joins the strings that are not null.", many, concat_with),
         strict("CHAR_LENGTH(string)", "The number of characters.", measure, |a| int(a.str(0).chars().count())),
         rewritten("CHARACTER_LENGTH(string)", "The same as `CHAR_LENGTH`.", |s| s.means("CHAR_LENGTH")),
-        strict("UPPER(string)", "In upper case.", unary, |a| string(CompactString::from_str_to_uppercase(a.str(0)))),
-        strict("LOWER(string)", "In lower case.", unary, |a| string(CompactString::from_str_to_lowercase(a.str(0)))),
+        strict("UPPER(string)", "In upper case.", unary, |a| {
+            change_case(a.str(0), str::make_ascii_uppercase, CompactString::from_str_to_uppercase)
+        }),
+        strict("LOWER(string)", "In lower case.", unary, |a| {
+            change_case(a.str(0), str::make_ascii_lowercase, CompactString::from_str_to_lowercase)
+        }),
         strict("INITCAP(string)", "Capitalizes each run of ASCII letters and digits.", unary, capitalize),
         strict("REVERSE(string)", "Backwards.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
         strict(
@@ -300,8 +304,26 @@ pub(super) fn join<'a>(parts: impl Iterator<Item = &'a str>, separator: &str) ->
     string(out)
 }
 
+fn change_case(text: &str, ascii: fn(&mut str), unicode: fn(&str) -> CompactString) -> Evaluated {
+    if !text.is_ascii() {
+        return string(unicode(text));
+    }
+    let mut text = CompactString::new(text);
+    ascii(&mut text);
+    string(text)
+}
+
+/// As `split`, for an ASCII separator.
+fn split_at_byte(text: &str, separator: u8) -> impl Iterator<Item = &str> {
+    let ends = memchr::memchr_iter(separator, text.as_bytes()).chain([text.len()]);
+    ends.scan(0, |start, end| text.get(std::mem::replace(start, end + 1)..end))
+}
+
 fn replace(a: &Arguments) -> Evaluated {
-    join(a.str(0).split(a.str(1)), a.str(2))
+    match a.str(1).as_bytes() {
+        [byte] => join(split_at_byte(a.str(0), *byte), a.str(2)),
+        _ => join(a.str(0).split(a.str(1)), a.str(2)),
+    }
 }
 
 fn translate(a: &Arguments) -> Evaluated {
@@ -373,7 +395,7 @@ fn split_index(a: &Arguments) -> Evaluated {
     string_or_null(match a.bytes(1) {
         _ if a.int(2) < 0 || a.str(0).is_empty() => None,
         [] => a.str(0).split(char::is_whitespace).nth(a.count(2)),
-        [byte] => a.str(0).split(char::from(*byte)).nth(a.count(2)),
+        [byte] => split_at_byte(a.str(0), *byte).nth(a.count(2)),
         _ => a.str(0).split(a.str(1)).nth(a.count(2)),
     })
 }

@@ -1,8 +1,9 @@
 //! Java's regular expressions, translated for an engine that runs in linear time.
 
+use std::cell::RefCell;
 use std::str::Chars;
 
-use regex::{Match, Regex, RegexBuilder};
+use regex::{CaptureLocations, Match, Regex, RegexBuilder};
 
 use crate::EvalError;
 
@@ -85,6 +86,24 @@ pub(super) fn build(pattern: &str, translated: &str) -> Result<Regex, EvalError>
         // The lines before the last show the translation, which the user did not write.
         let message = error.to_string();
         EvalError::argument("pattern", pattern, message.lines().last().unwrap_or("").trim_start_matches("error: "))
+    })
+}
+
+/// A group of the first match. Each thread has copies of its first expressions, because `captures` allocates, and updates reference
+/// counts that all subtasks share.
+pub(crate) fn capture<'a>(regex: &Regex, text: &'a str, group: usize) -> Option<&'a str> {
+    const COPIES_MAX: usize = 16;
+    thread_local! {
+        static COPIES: RefCell<Vec<(Regex, CaptureLocations)>> = const { RefCell::new(Vec::new()) };
+    }
+    COPIES.with_borrow_mut(|copies| {
+        let (regex, groups) = match copies.iter().position(|(copy, _)| copy.as_str() == regex.as_str()) {
+            Some(position) => copies.get_mut(position)?,
+            None if copies.len() < COPIES_MAX => copies.push_mut((regex.clone(), regex.capture_locations())),
+            None => return Some(regex.captures(text)?.get(group)?.as_str()),
+        };
+        regex.captures_read(groups, text)?;
+        groups.get(group).and_then(|(start, end)| text.get(start..end))
     })
 }
 

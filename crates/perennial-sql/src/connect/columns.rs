@@ -16,9 +16,10 @@ pub(super) fn physical(table: &Table) -> impl Iterator<Item = (usize, &Column)> 
     table.columns.iter().enumerate().filter(|(_, column)| column.kind == ColumnKind::Physical)
 }
 
+#[inline(always)]
 pub(super) fn set(values: &mut [Value], column: usize, value: Value) {
     if let Some(slot) = values.get_mut(column) {
-        *slot = value;
+        slot.fill(value);
     }
 }
 
@@ -117,7 +118,7 @@ impl<M: Copy> Layout<M> {
     #[inline]
     pub(super) fn complete(&self, row: &mut Row, metadata: impl Fn(M) -> Value) -> Result<(), FormatError> {
         if self.is_in_place {
-            row.values.resize(self.width, Value::Null);
+            row.values.resize_with(self.width, Value::default);
         } else {
             let values = mem::replace(&mut row.values, vec![Value::Null; self.width]);
             self.positions.iter().zip(values).for_each(|(column, value)| set(&mut row.values, *column, value));

@@ -122,6 +122,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         offered.push(("file.modification-time", DataType::TimestampLtz(3), Metadata::ModificationTime));
     }
     let (layout, reader) = Layout::new(scan, &format, columns, "", &offered)?;
+    let reader = reader.pruning(&scan.predicate);
     let mut columns =
         FileColumns { layout, partitioning: Partitioning::of(scan.table, scan.zone)?, file: File::default() };
     let mut source = FileSource::new(path, reader).with_file_path(move |row, path| columns.complete(row, path));

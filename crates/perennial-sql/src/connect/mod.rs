@@ -32,6 +32,7 @@ pub use registry::{CONNECTORS, ConnectorSpec, Registry};
 pub use warnings::warnings;
 
 use crate::formats::NulledFields;
+use crate::formats::pruning::Predicate;
 use crate::operators::Context;
 use crate::operators::sorted::results;
 use crate::operators::upserts::{self, Buffering};
@@ -56,12 +57,20 @@ struct Scan<'a> {
     /// Whether the plan takes upserts, also of a format that has retractions.
     is_by_key: bool,
     nulled: NulledFields,
+    predicate: Predicate,
 }
 
 impl<'a> Scan<'a> {
     /// Of all columns.
     fn new(table: &'a Table, zone: &'a Zone) -> Self {
-        Self { table, usage: &[], zone, is_by_key: false, nulled: NulledFields::new(&table.name) }
+        Self {
+            table,
+            usage: &[],
+            zone,
+            is_by_key: false,
+            nulled: NulledFields::new(&table.name),
+            predicate: Predicate::Unknown,
+        }
     }
 
     fn uses(&self, column: usize) -> bool {
@@ -113,6 +122,10 @@ pub(crate) fn is_upsert_table(table: &Table) -> bool {
     table.option("connector").is_some_and(|option| option.value == kafka::UPSERT_KAFKA.name)
 }
 
+pub(crate) fn is_blackhole(table: &Table) -> bool {
+    table.option("connector").is_some_and(|option| option.value == "blackhole")
+}
+
 /// Whether all sources of a plan end.
 pub fn is_bounded(plan: &Plan) -> bool {
     plan.steps.iter().all(|step| match &step.operator {
@@ -132,7 +145,8 @@ pub(crate) fn source(
 ) -> Result<DataStream<Row>, SqlError> {
     let table = &*source.table;
     let is_by_key = context.step.changes == Changes::Upsert;
-    let scan = Scan { usage: &source.usage, is_by_key, ..Scan::new(table, &context.settings.zone) };
+    let predicate = Predicate::of(source, context);
+    let scan = Scan { usage: &source.usage, is_by_key, predicate, ..Scan::new(table, &context.settings.zone) };
     let TableSource { emit, is_serial, add, .. } = registry::source(&scan)?;
     postgres_cdc::check_slot(context)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
@@ -142,6 +156,8 @@ pub(crate) fn source(
         None => stream,
     };
     let rows = scale(context.identify(&add(env, context)).name(&context.name));
+    // Each watermark ends a batch.
+    let emit = if context.steps.iter().all(watermark::is_ignored_by) { Emit::Periodic } else { emit };
     let mut rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
     if scan.nulled.is_in_use() {
         rows = scale(nulled::report(&rows, scan.nulled));

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use perennial::{DataStream, SuppressRestarts, WatermarkGenerator, WatermarkStrategy};
-use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Row, Value, Zone};
+use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Row, Value, Zone, functions};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::Settings;
+use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step};
 use perennial_sql_planner::table::{ColumnKind, Table, Watermark};
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::AUTO_WATERMARK_INTERVAL;
@@ -114,6 +114,22 @@ pub(super) fn assign(
     // Outside the source's task, the rows of all splits would share one watermark.
     let timed = scale(rows.try_map(move |row| time.prepare(row)).name("EventTime").require_chaining());
     Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks").require_chaining()))
+}
+
+/// Whether the results of a step cannot depend on watermarks. `CURRENT_WATERMARK` is not deterministic.
+pub(super) fn is_ignored_by(step: &Step) -> bool {
+    match &step.operator {
+        Operator::Calc(calc) => calc.filter.iter().chain(&calc.projection).all(functions::is_deterministic),
+        Operator::Join(join) => matches!(join.strategy, JoinStrategy::Regular | JoinStrategy::Threshold),
+        Operator::TopN(top) => top.window.is_none(),
+        Operator::Source(_)
+        | Operator::Union
+        | Operator::Aggregate(_)
+        | Operator::Normalize(_)
+        | Operator::Materialize(_) => true,
+        Operator::DropUpdateBefore | Operator::Sink(_) | Operator::Collect => true,
+        _ => false,
+    }
 }
 
 /// The watermark of a row.

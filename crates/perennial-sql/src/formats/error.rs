@@ -112,5 +112,5 @@ pub(super) fn excerpt(text: &str) -> String {
 
 #[inline]
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, RowError> {
-    str::from_utf8(bytes).map_err(|error| Problem::NotUtf8(error.valid_up_to() + 1).into())
+    simdutf8::compat::from_utf8(bytes).map_err(|error| Problem::NotUtf8(error.valid_up_to() + 1).into())
 }

@@ -4,6 +4,8 @@ mod decode;
 mod encode;
 mod scanner;
 
+pub(super) use self::scanner::KeyPattern;
+
 use perennial_sql_planner::SqlError;
 
 use super::{Format, FormatSpec, IGNORE_PARSE_ERRORS, Kind};

@@ -8,6 +8,7 @@ mod json;
 mod node;
 mod nulled;
 mod parquet;
+pub(crate) mod pruning;
 mod raw;
 mod reader;
 mod scalar;

@@ -5,7 +5,10 @@ use std::fmt;
 use perennial_sql_expr::{DataType, Value};
 use perennial_sql_planner::physical::Usage;
 
+use super::json::KeyPattern;
+
 #[derive(Clone, Debug)]
+#[repr(u8)]
 pub(super) enum Node {
     /// Skipped, and read as null.
     Unused,
@@ -22,6 +25,7 @@ pub(super) struct Member {
     pub(super) name: String,
     /// The name as a JSON string, with its quotes.
     pub(super) quoted: String,
+    pub(super) key: KeyPattern,
     pub(super) node: Node,
 }
 
@@ -65,7 +69,8 @@ impl Member {
     }
 
     pub(super) fn of(name: &str, node: Node) -> Self {
-        Self { name: name.to_owned(), quoted: serde_json::Value::from(name).to_string(), node }
+        let quoted = serde_json::Value::from(name).to_string();
+        Self { name: name.to_owned(), key: KeyPattern::new(&quoted), quoted, node }
     }
 
     pub(super) fn is_used(&self) -> bool {
@@ -84,7 +89,7 @@ pub(super) fn find<'m>(members: &'m [Member], name: &str, next: usize) -> Option
 #[inline]
 pub(super) fn nulls(count: usize, capacity: usize) -> Vec<Value> {
     let mut values = Vec::with_capacity(capacity.max(count));
-    values.resize_with(count, Value::default);
+    values.extend((0..count).map(|_| Value::Null));
     values
 }
 

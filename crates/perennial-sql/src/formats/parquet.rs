@@ -12,7 +12,7 @@ use crate::options::OptionSpec;
 
 pub(super) const SPEC: FormatSpec = FormatSpec {
     name: "parquet",
-    description: "Parquet files. Columns are found by name, and only those that the query uses are read.",
+    description: "Parquet files. Columns are found by name, and only those that the query uses are read. Row groups are skipped by their statistics, unless the table has a watermark.",
     options: &[COMPRESSION, TIME_UNIT, INT64_TIMESTAMPS, UTC],
     kind: Kind::Parquet,
 };

@@ -12,6 +12,7 @@ use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::Usage;
 
 use super::debezium::Envelope;
+use super::pruning::Predicate;
 use super::raw::Raw;
 use super::typed::Converter;
 use super::{Format, Kind, NulledFields, Transport, avro, csv, debezium, json, parquet};
@@ -76,6 +77,14 @@ impl Reader {
         if let Decoder::Debezium(debezium::Decoder { envelope, .. }) | Decoder::DebeziumAvro(.., envelope) = &mut self.0
         {
             envelope.is_by_key = is_by_key;
+        }
+        self
+    }
+
+    /// Allows it to skip parts of files in which no row meets the predicate.
+    pub(crate) fn pruning(mut self, predicate: &Predicate) -> Self {
+        if let Decoder::File(_, converter) = &mut self.0 {
+            converter.predicate.clone_from(predicate);
         }
         self
     }

@@ -97,6 +97,7 @@ fn is_date(input: &str) -> bool {
 #[inline]
 pub(super) fn timestamp(input: &str) -> Option<Timestamp> {
     match input.as_bytes().get(DATE_BYTES..)? {
+        [b' ' | b'T', ..] if let Some(time) = text::parse_padded_timestamp(input.as_bytes()) => Some(time),
         [b' ', _, _, b':', _, _, b':', _, _, ..] => text::parse_timestamp(input),
         [b' ', _, _, b':', _, _] => text::parse_timestamp(&format!("{input}:00")),
         [b'T', ..] => timestamp(&[input.get(..DATE_BYTES)?, input.get(DATE_BYTES + 1..)?].join(" ")),

@@ -1,4 +1,5 @@
 mod binary;
+mod fast_paths;
 mod round_trip;
 mod text_formats;
 

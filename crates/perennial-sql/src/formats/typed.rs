@@ -10,6 +10,7 @@ use perennial_sql_expr::{DataType, Row, Timestamp, Value};
 
 use super::error::{Problem, RowError, excerpt, utf8};
 use super::node::{self, Member, Node};
+use super::pruning::Predicate;
 use super::{Format, Kind, scalar};
 
 const DAY_MILLIS: i64 = 86_400_000;
@@ -25,11 +26,17 @@ pub(super) struct Converter {
     capacity: usize,
     /// Whether an integer without a logical type passes for days or milliseconds, as in Flink's Avro formats.
     has_plain_times: bool,
+    pub(super) predicate: Predicate,
 }
 
 impl Converter {
     pub(super) fn new(format: &Format<'_>, members: Vec<Member>) -> Self {
-        Self { members, capacity: format.table.columns.len(), has_plain_times: format.spec.kind != Kind::Parquet }
+        Self {
+            members,
+            capacity: format.table.columns.len(),
+            has_plain_times: format.spec.kind != Kind::Parquet,
+            predicate: Predicate::Unknown,
+        }
     }
 
     /// The rows of a file. A column that it lacks is null, so that a table can gain columns.
@@ -40,6 +47,7 @@ impl Converter {
         if !columns.is_empty() && !names.is_empty() && matches.iter().all(Option::is_none) {
             return Err(RowError::from(Problem::NoColumn(excerpt(&columns.join(", ")))).for_whole_file());
         }
+        let declared: Vec<String> = names.into_iter().map(str::to_owned).collect();
         for (member, column) in self.members.iter_mut().zip(matches) {
             if let Some(&name) = column.and_then(|column| columns.get(column)) {
                 member.name = name.to_owned();
@@ -47,7 +55,25 @@ impl Converter {
         }
         let used = self.members.iter().filter(|member| member.is_used());
         file.select(&used.map(|member| member.name.as_str()).collect::<Vec<_>>());
+        for (member, declared) in self.members.iter().zip(declared) {
+            let Node::Scalar(ty) = &member.node else { continue };
+            file.prune(&member.name, &|min, max| match (self.bound(min, ty), self.bound(max, ty)) {
+                (Some(min), Some(max)) => min <= max && !self.predicate.may_hold(&declared, &min, &max),
+                _ => false,
+            });
+        }
         Ok(Box::new(std::iter::from_fn(move || Some(file.next_row().transpose()?.and_then(|row| Ok(self.row(row)?))))))
+    }
+
+    /// Converts a bound of a column's values, if the conversion preserves their order.
+    fn bound(&self, input: Input<'_>, ty: &DataType) -> Option<Value> {
+        let preserves_order = match input {
+            Input::Integer(_) => ty.is_integer(),
+            Input::Text(_) => *ty == DataType::String,
+            Input::Logical(_) => ty.is_timestamp() || matches!(ty, DataType::Date | DataType::Decimal(..)),
+            _ => false,
+        };
+        self.scalar(input, ty).ok().filter(|_| preserves_order)
     }
 
     /// The row of a message, whose schema may be any.

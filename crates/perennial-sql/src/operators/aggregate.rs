@@ -1,7 +1,7 @@
 //! `GROUP BY` without a window, and the accumulators that windows and `OVER` share with it.
 
 mod accumulator;
-mod combine;
+pub(crate) mod combine;
 mod group;
 mod layout;
 #[cfg(test)]
@@ -13,6 +13,7 @@ mod tests;
 
 use perennial::{DataStream, KeyState, Record, UserError};
 use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_planner::calls::AggregateFunction;
 use perennial_sql_planner::physical::Aggregate;
 use perennial_sql_planner::table::Changes;
 
@@ -26,12 +27,17 @@ use super::{Context, key_by, lineage};
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
     let needs = Needs { retract: context.is_updating(0), merge: false };
-    let aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
+    let mut aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
     let is_combined = combine::applies(spec, context);
-    let rows = &if is_combined { combine::build(rows, &spec.keys, aggregator.clone(), context) } else { rows.clone() };
+    let rows =
+        &if is_combined { combine::build(rows, &spec.keys, None, &mut aggregator, context) } else { rows.clone() };
+    let counts_rows = calls
+        .iter()
+        .any(|call| call.function == AggregateFunction::Count && call.arguments.is_empty() && call.filter.is_none());
     let function = GroupBy {
+        omits_old_rows: context.omits_old_rows,
+        counts_rows,
         aggregator,
-        is_combined,
         key_count: spec.keys.len(),
         repeats_results: context.refreshes_state() && context.step.changes != Changes::InsertOnly,
     };
@@ -47,39 +53,38 @@ struct GroupState {
 
 struct GroupBy {
     aggregator: Aggregator,
-    /// Its input has partial rows.
-    is_combined: bool,
+    omits_old_rows: bool,
+    /// With `COUNT(*)`, each insert changes the result.
+    counts_rows: bool,
     key_count: usize,
     /// Emits unchanged results too, so that they do not expire downstream while their group is active.
     repeats_results: bool,
 }
 
 impl RowFunction<GroupState> for GroupBy {
-    fn on_row(&self, mut row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
         let is_new = state.group.rows() == 0;
-        if is_new && row.kind.is_retraction() {
+        if is_new && self.aggregator.net_rows(&row) <= 0 {
             return Ok(());
         }
         let aggregator = &self.aggregator;
-        let partial = if self.is_combined { combine::take_partial(&mut row)? } else { None };
-        let apply = |group: &mut Group, sets: &mut Multisets| match &partial {
-            Some(partial) => aggregator.merge(group, partial, sets),
-            None => aggregator.apply(group, &row, sets),
-        };
         let GroupState { group, sets } = &mut **state;
         aggregator.remove_unused([&*group], sets);
         if is_new {
             *group = aggregator.group();
-            apply(group, sets);
+        }
+        let ignores_old_result = is_new || (self.omits_old_rows && self.counts_rows);
+        if ignores_old_result {
+            aggregator.apply(group, &row, sets);
         }
         let mut current = Vec::with_capacity(self.key_count + aggregator.width());
         call.key.key().0.append_values(&mut current)?;
         aggregator.append_results(group, sets, &mut current);
-        if is_new {
-            call.out.push(Row::insert(current));
+        if ignores_old_result {
+            call.out.push(Row::new(if is_new { RowKind::Insert } else { RowKind::UpdateAfter }, current));
             return Ok(());
         }
-        apply(group, sets);
+        aggregator.apply(group, &row, sets);
         if group.rows() == 0 {
             call.out.push(Row::new(RowKind::Delete, current));
             state.clear();
@@ -91,7 +96,10 @@ impl RowFunction<GroupState> for GroupBy {
         updated.extend(current.iter().take(self.key_count).cloned());
         aggregator.append_results(group, sets, &mut updated);
         if self.repeats_results || updated.get(self.key_count..) != current.get(self.key_count..) {
-            call.out.extend([Row::new(RowKind::UpdateBefore, current), Row::new(RowKind::UpdateAfter, updated)]);
+            if !self.omits_old_rows {
+                call.out.push(Row::new(RowKind::UpdateBefore, current));
+            }
+            call.out.push(Row::new(RowKind::UpdateAfter, updated));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ pub(crate) mod consolidate;
 use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN};
 use perennial_sql_planner::table::Changes;
 
-use crate::connect::{is_upsert_table, shows_every_change};
+use crate::connect::{is_blackhole, is_upsert_table, shows_every_change};
 
 /// Smaller batches say little about their stream.
 const SAMPLE_ROWS_MIN: usize = 64;
@@ -24,11 +24,13 @@ pub(crate) struct Demands {
     is_versioned: bool,
     /// A topic of upserts gets them, which another job may read as a versioned table.
     is_logged: bool,
+    /// Some consumer uses the old row of an update.
+    needs_old_rows: bool,
 }
 
 impl Demands {
-    /// For each step.
-    pub(crate) fn of(plan: &Plan) -> Vec<Self> {
+    /// For each step. A chaos test replaces sinks by ones that check every change.
+    pub(crate) fn of(plan: &Plan, is_chaos_test: bool) -> Vec<Self> {
         let mut all = vec![Self::default(); plan.steps.len()];
         for (index, step) in plan.steps.iter().enumerate().rev() {
             let mut own = all.get(index).copied().unwrap_or_default();
@@ -40,9 +42,16 @@ impl Demands {
                 own = Self { is_shown: true, is_shown_directly: true, ..own };
             }
             own.is_logged |= matches!(&step.operator, Operator::Sink(table) if is_upsert_table(table));
+            let needs_old_rows = match &step.operator {
+                Operator::DropUpdateBefore => false,
+                Operator::Sink(table) => is_chaos_test || !is_blackhole(table),
+                Operator::Calc(calc) => own.needs_old_rows || calc.filter.is_some(),
+                _ => true,
+            };
             let strategy = if let Operator::Join(join) = &step.operator { Some(&join.strategy) } else { None };
             for (side, input) in step.inputs.iter().enumerate() {
                 let Some(input) = all.get_mut(*input) else { continue };
+                input.needs_old_rows |= needs_old_rows;
                 input.is_shown |= own.is_shown;
                 input.is_logged |= own.is_logged;
                 input.is_shown_directly |=
@@ -58,6 +67,14 @@ impl Demands {
     pub(crate) fn may_skip_results(self, step: &Step) -> bool {
         let emits_versions = matches!(step.operator, Operator::Deduplicate(_) | Operator::TopN(TopN { last: 1, .. }));
         !(self.is_shown_directly || self.is_versioned || (self.is_logged && emits_versions))
+    }
+
+    /// Whether the step emits no `-U`, because nobody would read it. Such a step never deletes a row either.
+    pub(crate) fn omits_old_rows(self, step: &Step, steps: &[Step]) -> bool {
+        let takes_inserts = |input: &usize| steps.get(*input).is_some_and(|input| input.changes == Changes::InsertOnly);
+        !self.needs_old_rows
+            && matches!(step.operator, Operator::Aggregate(_) | Operator::TopN(TopN { with_rank: true, .. }))
+            && step.inputs.iter().all(takes_inserts)
     }
 
     /// Whether rows that are retracted within their batch need not reach the step.
@@ -80,6 +97,8 @@ impl Demands {
 pub(crate) enum Identity {
     /// Each key has at most one row, and each `-U` is directly followed by its `+U`.
     Key(Vec<usize>),
+    /// The same key, of a step that [emits no retractions](Demands::omits_old_rows).
+    UpsertKey(Vec<usize>),
     /// All its values.
     Values,
 }
@@ -153,7 +172,7 @@ mod tests {
         ] {
             let plan = only_insert(&mut Session::new(), "test.sql", &format!("{TABLES}{script}")).unwrap().plan;
             let (step, demands) =
-                plan.steps.iter().zip(Demands::of(&plan)).find(|(step, _)| identity(step).is_some()).unwrap();
+                plan.steps.iter().zip(Demands::of(&plan, false)).find(|(step, _)| identity(step).is_some()).unwrap();
             assert_eq!(demands.may_skip_results(step), is_consolidated, "{script}");
         }
     }

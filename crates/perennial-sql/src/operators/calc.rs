@@ -4,7 +4,7 @@ use std::mem::take;
 
 use perennial::operator::{Operator, OperatorSetup};
 use perennial::{Collector, DataStream, OutputTag, ProcessFunction, UserError};
-use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, Value, Zone};
+use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, Scope, Value, Zone};
 use perennial_sql_planner::physical::Calc;
 
 use super::Context;
@@ -47,7 +47,8 @@ struct Calcs {
 }
 
 impl ProcessFunction<Row, Row> for Calcs {
-    fn process_element(&mut self, row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+    #[inline]
+    fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
         let watermark = self.watermark;
         // The last program that accepts the row may consume it.
         let mut last = None;
@@ -55,16 +56,18 @@ impl ProcessFunction<Row, Row> for Calcs {
             if program.accepts(&row, watermark)?
                 && let Some((earlier, tag)) = last.replace((program, &*tag))
             {
-                out.output(tag, earlier.project_copy(&row, watermark)?);
+                out.output(tag, earlier.project_copy(&row)?);
             }
         }
         if self.main.accepts(&row, watermark)? {
             if let Some((earlier, tag)) = last {
-                out.output(tag, earlier.project_copy(&row, watermark)?);
+                out.output(tag, earlier.project_copy(&row)?);
             }
-            out.collect(self.main.project(row, watermark)?);
+            out.collect(self.main.project(row)?);
         } else if let Some((program, tag)) = last {
-            out.output(tag, program.project(row, watermark)?);
+            out.output(tag, program.project(row)?);
+        } else {
+            Value::clear_all(&mut row.values);
         }
         Ok(())
     }
@@ -79,6 +82,7 @@ impl Operator<Row> for Calcs {
 
 #[derive(Clone)]
 struct Program {
+    scope: Scope,
     filter: Option<Evaluator>,
     outputs: Vec<Output>,
     /// The outputs are the first columns of the input.
@@ -96,51 +100,58 @@ struct Output {
 
 impl Program {
     fn new(calc: &Calc, zone: &Zone) -> Self {
+        let scope = Scope::new(calc.filter.iter().chain(&calc.projection));
         let mut read_later = Reads::default();
         let mut outputs = Vec::new();
         for expr in calc.projection.iter().rev() {
             let moved_from = path(expr).filter(|path| !read_later.overlaps(path));
-            outputs.push(Output { evaluator: Evaluator::new(expr, zone), moved_from });
+            outputs.push(Output { evaluator: scope.compile(expr, zone), moved_from });
             read_later.add(expr);
         }
         outputs.reverse();
         Self {
-            filter: calc.filter.as_ref().map(|filter| Evaluator::new(filter, zone)),
+            filter: calc.filter.as_ref().map(|filter| scope.compile(filter, zone)),
+            scope,
             outputs,
             is_prefix: calc.projection.iter().enumerate().all(|(index, expr)| expr.as_column() == Some(index)),
             spare: Vec::new(),
         }
     }
 
-    #[inline]
-    fn accepts(&self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
+    /// Begins a row, so it precedes each projection.
+    #[inline(always)]
+    fn accepts(&mut self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
+        self.scope.next_row(watermark);
         let Some(filter) = &self.filter else { return Ok(true) };
-        Ok(matches!(filter.eval_at(&row.values, watermark)?, Value::Bool(true)))
+        self.scope.is_true(filter, &row.values)
     }
 
-    fn project_copy(&self, row: &Row, watermark: i64) -> Result<Row, EvalError> {
+    fn project_copy(&self, row: &Row) -> Result<Row, EvalError> {
         let mut values = Vec::with_capacity(self.outputs.len());
         for output in &self.outputs {
-            values.push(output.evaluator.eval_at(&row.values, watermark)?);
+            values.push(self.scope.eval(&output.evaluator, &row.values)?);
         }
         Ok(Row::new(row.kind, values))
     }
 
-    #[inline]
-    fn project(&mut self, mut row: Row, watermark: i64) -> Result<Row, EvalError> {
-        if self.is_prefix {
-            row.values.truncate(self.outputs.len());
+    #[inline(always)]
+    fn project(&mut self, mut row: Row) -> Result<Row, EvalError> {
+        let width = self.outputs.len();
+        // Rows wait in exchanges, and sparse ones would push each other out of the caches.
+        let fits = |values: &Vec<Value>| (width..=width + 2).contains(&values.capacity());
+        if self.is_prefix && fits(&row.values) {
+            row.values.truncate(width);
             return Ok(row);
         }
-        let width = self.outputs.len();
-        let mut values = if self.spare.capacity() >= width { take(&mut self.spare) } else { Vec::with_capacity(width) };
-        for output in &self.outputs {
-            values.push(match &output.moved_from {
-                Some(path) => take_at(&mut row.values, path),
-                None => output.evaluator.eval_at(&row.values, watermark)?,
-            });
+        let mut values = if fits(&self.spare) { take(&mut self.spare) } else { Vec::with_capacity(width) };
+        values.extend((0..width).map(|_| Value::Null));
+        for (output, slot) in self.outputs.iter().zip(&mut values) {
+            match &output.moved_from {
+                Some(path) => slot.fill(take_at(&mut row.values, path)),
+                None => slot.fill(self.scope.eval(&output.evaluator, &row.values)?),
+            }
         }
-        row.values.clear();
+        Value::clear_all(&mut row.values);
         self.spare = row.values;
         Ok(Row::new(row.kind, values))
     }
@@ -165,7 +176,7 @@ mod tests {
             let mut program = Program::new(&Calc { filter: None, projection }, &Zone::default());
             for nested in [Value::Null, Value::List(vec![Value::Int(2), Value::Int(4)])] {
                 let row = Row::insert(vec![Value::Int(1), nested]);
-                assert_eq!(program.project_copy(&row, 0).unwrap(), program.project(row, 0).unwrap());
+                assert_eq!(program.project_copy(&row).unwrap(), program.project(row).unwrap());
             }
         }
     }

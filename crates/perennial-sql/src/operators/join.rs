@@ -267,14 +267,10 @@ impl Matcher {
     }
 
     fn pair(&self, side: Side, row: &Row, other: Vec<Value>) -> Row {
-        let mut values = Vec::with_capacity(self.width);
-        if side == Side::Left {
-            values.extend_from_slice(&row.values);
-            values.extend(other);
-        } else {
-            values.extend(other);
-            values.extend_from_slice(&row.values);
-        }
+        let mut values = other;
+        values.reserve_exact(row.values.len());
+        values.extend_from_slice(&row.values);
+        values.rotate_right(side.pick(row.values.len(), 0));
         Row::new(row.kind, values)
     }
 }

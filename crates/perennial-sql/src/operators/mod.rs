@@ -48,6 +48,8 @@ pub(crate) struct Context<'a> {
     pub(crate) definition: Option<&'a Definition>,
     /// See [`batch::Demands::may_skip_results`].
     pub(crate) may_skip_results: bool,
+    /// See [`batch::Demands::omits_old_rows`].
+    pub(crate) omits_old_rows: bool,
 }
 
 impl Context<'_> {
@@ -180,14 +182,34 @@ impl Key for StateKey {
     }
 }
 
+/// Finds the [`StateKey`] in these columns of a row.
+#[derive(Clone)]
+pub(crate) struct KeyColumns(Vec<usize>);
+
+impl KeySelector<Row> for KeyColumns {
+    type Key = StateKey;
+    type Ref<'a> = StateKey;
+
+    const IS_CHEAP: bool = true;
+
+    #[inline(always)]
+    fn key(&self, row: &Row) -> StateKey {
+        StateKey(RowKey::new(&row.values, &self.0))
+    }
+
+    #[inline]
+    fn into_key(key: StateKey) -> StateKey {
+        key
+    }
+}
+
 /// Partitions rows by some columns. With a `ttl`, the next operator's state for a key expires after its last write.
 pub(crate) fn key_by(
     rows: &DataStream<Row>,
     columns: &[usize],
     ttl: Option<StateTtlConfig>,
-) -> KeyedStream<Row, impl KeySelector<Row, Key = StateKey> + Clone + Sync + use<>> {
-    let columns = columns.to_vec();
-    let keyed = rows.key_by(move |row| StateKey(RowKey::new(&row.values, &columns)));
+) -> KeyedStream<Row, KeyColumns> {
+    let keyed = rows.key_by_selector(KeyColumns(columns.to_vec()));
     match ttl {
         Some(ttl) => keyed.with_state_ttl(ttl),
         None => keyed,

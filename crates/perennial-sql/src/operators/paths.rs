@@ -15,11 +15,14 @@ pub(super) fn path(expr: &Expr) -> Option<Path> {
 }
 
 /// Moves a value out of a row, and leaves null.
-pub(super) fn take_at(values: &mut [Value], path: &[usize]) -> Value {
-    match path.split_first().and_then(|(index, rest)| Some((values.get_mut(*index)?, rest))) {
-        Some((value, [])) => std::mem::take(value),
-        Some((Value::List(fields), rest)) => take_at(fields, rest),
-        _ => Value::Null,
+#[inline(always)]
+pub(super) fn take_at(mut values: &mut [Value], mut path: &[usize]) -> Value {
+    loop {
+        match path.split_off_first().and_then(|index| values.get_mut(*index)) {
+            Some(value) if path.is_empty() => return std::mem::take(value),
+            Some(Value::List(fields)) => values = fields,
+            _ => return Value::Null,
+        }
     }
 }
 

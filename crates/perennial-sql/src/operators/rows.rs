@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::ops::{ControlFlow, RangeBounds, RangeInclusive};
 
-use perennial::{DecodeError, Key, MapState, Record};
+use perennial::{DecodeError, MapState, Record};
 use perennial_sql_expr::{Row, RowKey, RowKind, Value};
 
 /// A [`RowMap`] with more entries becomes a tree.
-const FEW_MAX: usize = if cfg!(test) { 3 } else { 16 };
+const FEW_MAX: usize = if cfg!(test) { 3 } else { 32 };
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -31,6 +31,11 @@ impl StoredRow {
         Row::decode(&mut self.0.as_slice())
     }
 
+    /// The values, with capacity for `spare` more.
+    pub(super) fn values(&self, spare: usize) -> Result<Vec<Value>, DecodeError> {
+        Ok(Row::decode_with_spare(&mut self.0.as_slice(), spare)?.values)
+    }
+
     pub(super) fn with_kind(&self, kind: RowKind) -> Result<Row, DecodeError> {
         Ok(Row { kind, ..self.row()? })
     }
@@ -46,7 +51,7 @@ pub(super) fn slots(first: i64, last: i64) -> RangeInclusive<Slot> {
 
 /// Equal rows have equal hashes. Maps are keyed by it because whole rows would inflate the page index, which stays in memory.
 pub(super) fn hash(values: &[Value]) -> i64 {
-    let hash = RowKey::from_values(values).key_hash();
+    let hash = RowKey::hash_of(values);
     // Tests need collisions.
     i64::from(if cfg!(test) { hash & 0xf000_0000 } else { hash })
 }
@@ -102,7 +107,10 @@ impl<K: Ord + Record, V: Record> RowMap<K, V> {
     /// Adds a key that the map does not have.
     pub(super) fn insert(&mut self, key: K, value: V) {
         if self.many.is_empty() && self.few.len() < FEW_MAX {
-            self.few.reserve_exact(1);
+            if self.few.len() == self.few.capacity() {
+                // A vector would start with four entries.
+                self.few.reserve_exact(self.few.len().max(1));
+            }
             self.few.insert(self.few.partition_point(|(other, _)| *other < key), (key, value));
             return;
         }

@@ -1,5 +1,6 @@
 //! Operators that keep the rows of a key in order: top-N, updating `OVER`, the sort by time, and the upsert materializer.
 
+mod local_top_n;
 pub(crate) mod materialize;
 pub(crate) mod over;
 pub(crate) mod results;

@@ -111,8 +111,16 @@ impl Setup {
         let steps = &[input, step];
         let settings = &Settings::default();
         let (inputs, name) = (vec![&steps[0]; count], "Tested".to_owned());
-        let context =
-            Context { step: &steps[1], inputs, steps, settings, name, definition: None, may_skip_results: false };
+        let context = Context {
+            step: &steps[1],
+            inputs,
+            steps,
+            settings,
+            name,
+            definition: None,
+            may_skip_results: false,
+            omits_old_rows: false,
+        };
         let input = |index| {
             batches
                 .flat_map(move |batch, out| out.extend(batch.into_iter().filter(|row| row.0 == index).map(|row| row.1)))

@@ -6,6 +6,7 @@ mod panes;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use perennial::operator::{Operator, OperatorSetup};
@@ -14,13 +15,13 @@ use perennial::{
     Timer, UserError,
 };
 use perennial_sql_expr::{DataType, Row, Zone};
-use perennial_sql_planner::calls::{Window, WindowKind};
+use perennial_sql_planner::calls::{AggregateFunction, Window, WindowKind};
 use perennial_sql_planner::physical::{self, Aggregate, AssignWindows, Time, WindowAggregate, Windowing};
 
 use self::geometry::Bounds;
 pub(super) use self::geometry::{TimeError, event_time};
 use self::panes::{Late, Panes, Windows};
-use super::aggregate::{Aggregator, Needs, setup};
+use super::aggregate::{Aggregator, Needs, combine, setup};
 use super::sorted::settle;
 use super::{Context, StateKey, key_by, lineage};
 
@@ -54,10 +55,30 @@ pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context:
     let needs = Needs { retract: context.is_updating(0) && settled.is_none(), merge };
     let rows = settled.as_ref().unwrap_or(rows);
     let setup = setup(context, keys, calls, needs, &format!("{signature} in {}", zone.name()));
-    let windows = Windows::new(Aggregator::new(calls, context.input_columns(0), needs), window, zone);
+    let mut aggregator = Aggregator::new(calls, context.input_columns(0), needs);
+    let rows = &match pane_of(spec, &zone).filter(|_| !context.is_updating(0)) {
+        None => rows.clone(),
+        pane_of => combine::build(rows, keys, pane_of, &mut aggregator, context),
+    };
+    let windows = Windows::new(aggregator, window, zone);
     let operator =
         WindowOperator { windows, windowing: spec.windowing.clone(), retracts: needs.retract, now: i64::MIN };
     context.identify(&key_by(rows, keys, None).transform(setup, operator))
+}
+
+/// What rows must share to be combined before the shuffle, if they may be. That reorders the rows of different panes.
+fn pane_of(spec: &WindowAggregate, zone: &Zone) -> Option<combine::PaneOf> {
+    use AggregateFunction::{Avg, Count, Max, Min, Sum};
+    let Windowing::Assign(window, Time::Event(column)) = spec.windowing.clone() else { return None };
+    let ignores_order = spec.aggregate.calls.iter().all(|call| match call.function {
+        Count | Min | Max => true,
+        Sum | Avg => !matches!(call.ty, DataType::Float | DataType::Double),
+        _ => false,
+    });
+    let may_combine = window.kind == WindowKind::Tumble || (window.kind != WindowKind::Session && ignores_order);
+    geometry::check(&window).ok().filter(|()| may_combine)?;
+    let (zone, size) = (zone.clone(), geometry::pane_size(&window));
+    Some(Arc::new(move |row| Some(geometry::pane(&window, size, zone.to_local(event_time(row.get(column)).ok()?)).end)))
 }
 
 /// Windows over instants follow the session's clock.
@@ -182,7 +203,7 @@ impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
             }
         };
         if added.is_err() {
-            ctx.count_late_record();
+            (0..self.windows.aggregator.net_rows(&row).abs()).for_each(|_| ctx.count_late_record());
         }
         match panes.next_end {
             None => panes.clear(),

@@ -7,6 +7,7 @@ mod mysql;
 mod options;
 mod postgres;
 mod postgres_cdc;
+mod pruning;
 
 use std::time::{Duration, Instant};
 
@@ -47,7 +48,7 @@ fn assert_round_trip(options: &str) {
 
 /// The rows that the last query of a script leaves, sorted. It may retract only rows that it has emitted.
 #[track_caller]
-fn table(script: &str) -> Vec<String> {
+pub(crate) fn table(script: &str) -> Vec<String> {
     let Some(result) = run_script(script).unwrap_or_else(|error| panic!("{error}")).pop() else { return Vec::new() };
     let mut lines = Vec::new();
     for row in &result.rows {

@@ -40,7 +40,7 @@ fn seeds(default_count: u64) -> Range<u64> {
 }
 
 /// The options of a table in the server.
-fn jdbc(server: &Server, table: &str) -> String {
+pub(crate) fn jdbc(server: &Server, table: &str) -> String {
     let url = format!("jdbc:postgresql://{}", server.address().split_once('@').unwrap().1);
     format!(
         "'connector' = 'jdbc', 'url' = '{url}', 'table-name' = '{table}', 'username' = 'postgres', 'password' = 'secret'"

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 
+mod batches;
 mod cases;
 mod connectors;
 mod differential;

@@ -1,6 +1,6 @@
 //! Reads JSON into values, in one pass and without a tree in between.
 
-use perennial_sql_expr::{DataType, Value};
+use perennial_sql_expr::{DataType, Value, decimal, text};
 use perennial_sql_planner::SqlError;
 
 use super::scanner::Scanner;
@@ -82,12 +82,10 @@ impl Decoder {
         let mut values = node::nulls(members.len(), capacity);
         let mut next = 0;
         json.items(b'}', |json| {
-            json.peek();
             let found = match members.get(next) {
-                Some(member) if json.eat(&member.quoted) => Some((next, member)),
-                _ => node::find(members, &json.string()?, next),
+                Some(member) if json.eat_key(&member.key) => Some((next, member)),
+                _ => other_key(json, members, next)?,
             };
-            json.colon()?;
             let Some((index, member)) = found else { return json.skip() };
             next = index + 1;
             match values.get_mut(index).filter(|_| member.is_used()) {
@@ -103,8 +101,48 @@ impl Decoder {
     }
 
     /// Writes to `slot`, because returning the value would copy it at each level.
-    #[inline]
+    #[inline(always)]
     fn value(&self, json: &mut Scanner<'_>, node: &Node, slot: &mut Value) -> Result<(), RowError> {
+        let mut ahead = *json;
+        if let Node::Scalar(ty) = node
+            && self.plain_value(&mut ahead, ty, slot).is_some()
+        {
+            json.advance_to(ahead);
+            return Ok(());
+        }
+        self.any_value(json, node, slot)
+    }
+
+    /// The fast path for the usual spelling of the common types.
+    #[inline(always)]
+    fn plain_value(&self, json: &mut Scanner<'_>, ty: &DataType, slot: &mut Value) -> Option<()> {
+        if json.peek()? == b'"' {
+            let separator = if self.is_iso { b'T' } else { b' ' };
+            match (ty, json.plain_string()?) {
+                (DataType::String, text) => slot.fill(Value::String(text.into())),
+                (DataType::Timestamp(digits), text) if text.as_bytes().get(scalar::DATE_BYTES) == Some(&separator) => {
+                    slot.fill(Value::Timestamp(text::parse_padded_timestamp(text.as_bytes())?.truncate(*digits)));
+                }
+                _ => return None,
+            }
+            return Some(());
+        }
+        match (ty, json.plain_number()?) {
+            (DataType::BigInt, (number, 0)) => slot.fill(Value::Int(number)),
+            (DataType::Decimal(precision, to_scale), (number, scale)) => {
+                slot.fill(Value::Decimal(decimal::rescale(number.into(), scale, *precision, *to_scale)?));
+            }
+            (DataType::Double, (number, scale)) if number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS => {
+                slot.fill(Value::Float(decimal::to_f64(number.into(), scale)));
+            }
+            (_, (number, 0)) if scalar::is_integral(ty) && ty.wrap(number) == number => slot.fill(Value::Int(number)),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    #[inline(never)]
+    fn any_value(&self, json: &mut Scanner<'_>, node: &Node, slot: &mut Value) -> Result<(), RowError> {
         let first = json.peek();
         if json.eat("null") {
             *slot = Value::Null;
@@ -115,18 +153,9 @@ impl Decoder {
             (Node::Scalar(DataType::String), _) => *slot = Value::String(json.compact()?.into()),
             (Node::Scalar(ty), Some(b'"')) => *slot = self.tolerate(self.quoted(&json.string()?, ty), node)?,
             (Node::Scalar(ty), _) if !matches!(ty, DataType::Bytes) => {
-                let mut ahead = *json;
-                if scalar::is_integral(ty)
-                    && let Some(number) = ahead.short_integer()
-                    && ty.wrap(number) == number
-                {
-                    *json = ahead;
-                    *slot = Value::Int(number);
-                } else {
-                    *slot = self.tolerate(scalar::parse(json.raw()?, ty), node)?;
-                }
+                *slot = self.tolerate(scalar::parse(json.raw()?, ty), node)?;
             }
-            (Node::Row(members), Some(b'{')) => *slot = Value::List(self.object(json, members, 0)?),
+            (Node::Row(members), Some(b'{')) => slot.fill(Value::List(self.object(json, members, 0)?)),
             (Node::Array(element), Some(b'[')) => *slot = self.array(json, element)?,
             (Node::Map(_, value), Some(b'{')) => *slot = self.map(json, value)?,
             _ => *slot = self.tolerate(Err(RowError::invalid(json.raw()?, node)), node)?,
@@ -168,6 +197,26 @@ impl Decoder {
         })?;
         Ok(Value::map(entries))
     }
+}
+
+/// Passes a key that is long, unknown, out of order or after white space, and its colon.
+#[inline(never)]
+fn other_key<'m>(
+    json: &mut Scanner<'_>,
+    members: &'m [Member],
+    next: usize,
+) -> Result<Option<(usize, &'m Member)>, RowError> {
+    /// Writers often leave out the fields that are null.
+    const LOOKAHEAD: usize = 4;
+    json.peek();
+    if let Some(found) =
+        members.iter().enumerate().skip(next).take(LOOKAHEAD).find(|(_, member)| json.eat_key(&member.key))
+    {
+        return Ok(Some(found));
+    }
+    let found = node::find(members, &json.string()?, next);
+    json.colon()?;
+    Ok(found)
 }
 
 /// Scans an object again if it has nulls, to tell explicit ones from missing fields.

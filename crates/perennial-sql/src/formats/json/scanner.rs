@@ -5,10 +5,38 @@
 
 use std::borrow::Cow;
 
+use wide::u8x16;
+
 use crate::formats::error::{Problem, RowError};
 
 /// The deepest nesting within a value that is skipped. It bounds the recursion.
 const DEPTH_MAX: u32 = 256;
+
+/// The most digits that always fit an `i64`.
+const DIGITS_MAX: usize = 18;
+
+/// A quoted name and its colon, which one SIMD comparison finds.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::formats) struct KeyPattern {
+    bytes: u8x16,
+    /// A pattern that is longer than `bytes` never matches.
+    length: usize,
+}
+
+impl KeyPattern {
+    pub(in crate::formats) fn new(quoted: &str) -> Self {
+        let bytes = std::array::from_fn(|at| quoted.as_bytes().get(at).copied().unwrap_or(b':'));
+        Self { bytes: u8x16::from_array(bytes), length: quoted.len() + 1 }
+    }
+}
+
+/// The next `N` bytes near the end of the text, padded with zeros.
+#[inline(never)]
+fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
+    let mut bytes = [0; N];
+    bytes.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
+    bytes
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Scanner<'a> {
@@ -31,7 +59,59 @@ impl<'a> Scanner<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    #[inline]
+    #[inline(always)]
+    fn ahead<const N: usize>(&self) -> [u8; N] {
+        self.rest().first_chunk().map_or_else(|| padded(self.rest()), |bytes| *bytes)
+    }
+
+    /// Continues where a copy has stopped.
+    #[inline(always)]
+    pub(super) fn advance_to(&mut self, copy: Self) {
+        self.at = copy.at;
+    }
+
+    /// Consumes the key and its colon if they come next, without white space.
+    #[inline(always)]
+    pub(super) fn eat_key(&mut self, key: &KeyPattern) -> bool {
+        let is_next =
+            u8x16::from_array(self.ahead()).simd_eq(key.bytes).to_bitmask().trailing_ones() as usize >= key.length;
+        if is_next {
+            self.at += key.length;
+        }
+        is_next
+    }
+
+    /// Advances to the next quote or backslash, and returns it. Most strings are too short to pay for a call of `memchr`.
+    #[inline(always)]
+    fn find_quote(&mut self) -> Option<u8> {
+        let matches = |bytes: [u8; 16]| {
+            let bytes = u8x16::from_array(bytes);
+            (bytes.simd_eq(u8x16::splat(b'"')) | bytes.simd_eq(u8x16::splat(b'\\'))).to_bitmask()
+        };
+        let mut rest = self.rest();
+        let found = loop {
+            match (rest.split_first_chunk(), self.text.as_bytes().last_chunk()) {
+                (Some((bytes, later)), _) if matches(*bytes) == 0 => rest = later,
+                (Some((bytes, _)), _) => break matches(*bytes),
+                (None, Some(last)) => break matches(*last) >> (16 - rest.len()),
+                (None, None) => break matches(padded(rest)),
+            }
+        };
+        self.at = self.text.len() - rest.len() + found.trailing_zeros() as usize;
+        self.byte()
+    }
+
+    /// The fast path for the string whose quote was peeked: it has no escapes. Consumes nothing if it does not apply.
+    #[inline(always)]
+    pub(super) fn plain_string(&mut self) -> Option<&'a str> {
+        let mut end = Self { at: self.at + 1, ..*self };
+        end.find_quote().filter(|byte| *byte == b'"')?;
+        let text = end.since(self.at + 1);
+        self.at = end.at + 1;
+        Some(text)
+    }
+
+    #[inline(always)]
     fn since(&self, start: usize) -> &'a str {
         self.text.get(start..self.at).unwrap_or_default()
     }
@@ -49,7 +129,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes `token` if it comes next, without white space before it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn eat(&mut self, token: &str) -> bool {
         let is_next = self.rest().starts_with(token.as_bytes());
         if is_next {
@@ -60,7 +140,7 @@ impl<'a> Scanner<'a> {
 
     #[inline]
     fn eat_byte(&mut self, byte: u8) -> bool {
-        let is_next = self.peek() == Some(byte);
+        let is_next = self.byte() == Some(byte) || self.peek() == Some(byte);
         if is_next {
             self.at += 1;
         }
@@ -104,8 +184,7 @@ impl<'a> Scanner<'a> {
             return Err(self.error("a string"));
         }
         let mut has_escapes = false;
-        while let Some(length) = memchr::memchr2(b'"', b'\\', self.rest()) {
-            self.at += length;
+        while self.find_quote().is_some() {
             if self.eat("\"") {
                 return Ok(has_escapes);
             }
@@ -128,32 +207,49 @@ impl<'a> Scanner<'a> {
         Ok(text.into())
     }
 
-    /// The fast path for integers: up to 17 digits and nothing else. Consumes nothing if it does not apply.
-    #[inline]
-    pub(super) fn short_integer(&mut self) -> Option<i64> {
-        let mut number = 0;
-        for (count, &byte) in self.rest().iter().enumerate().take(18) {
-            match byte {
-                b'0'..=b'9' => number = number * 10 + i64::from(byte - b'0'),
-                b',' | b'}' | b']' if count == 1 || count > 1 && self.byte() != Some(b'0') => {
-                    self.at += count;
-                    return Some(number);
-                }
-                _ => break,
+    /// Passes digits, eight at a time, appends them to `number`, and returns their count.
+    #[inline(always)]
+    fn append_digits(&mut self, number: &mut u64) -> usize {
+        const ONES: u64 = u64::MAX / 0xff;
+        const POWERS: [u64; 9] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
+        let start = self.at;
+        loop {
+            let digits = u64::from_le_bytes(self.ahead()) ^ (ONES * 0x30);
+            // A byte above 9 gets its highest bit. A carry reaches only bytes after the first of those.
+            let count = ((digits.wrapping_add(ONES * 0x76) | digits) & (ONES * 0x80)).trailing_zeros() / 8;
+            let digits = digits.unbounded_shl(64 - 8 * count);
+            let pairs = (digits.wrapping_mul(10 << 8 | 1) >> 8) & 0x00ff_00ff_00ff_00ff;
+            let quads = (pairs.wrapping_mul(100 << 16 | 1) >> 16) & 0x0000_ffff_0000_ffff;
+            let power = POWERS.get(count as usize).copied().unwrap_or_default();
+            *number = number.wrapping_mul(power).wrapping_add(quads.wrapping_mul(10_000 << 32 | 1) >> 32);
+            self.at += count as usize;
+            if count < 8 {
+                return self.at - start;
             }
         }
-        None
+    }
+
+    /// The fast path for numbers: few digits, no exponent, and not a negative zero. Returns the number without its point, and its scale.
+    /// If it does not apply, the position is undefined.
+    #[inline(always)]
+    pub(super) fn plain_number(&mut self) -> Option<(i64, u8)> {
+        let is_negative = self.eat("-");
+        let starts_with_zero = self.byte() == Some(b'0');
+        let mut number = 0;
+        let whole = self.append_digits(&mut number);
+        let scale = if self.eat(".") { Some(self.append_digits(&mut number)).filter(|count| *count > 0)? } else { 0 };
+        let is_valid = whole > 0 && !(starts_with_zero && whole > 1) && !matches!(self.byte(), Some(b'e' | b'E'));
+        (is_valid && whole + scale <= DIGITS_MAX && !(is_negative && number == 0))
+            .then(|| (if is_negative { -number.cast_signed() } else { number.cast_signed() }, scale as u8))
     }
 
     /// Passes one or more digits.
-    #[inline]
+    #[inline(always)]
     fn digits(&mut self) -> bool {
-        let count = self.rest().iter().take_while(|byte| byte.is_ascii_digit()).count();
-        self.at += count;
-        count > 0
+        self.append_digits(&mut 0) > 0
     }
 
-    #[inline]
+    #[inline(always)]
     fn number(&mut self) -> bool {
         self.eat("-");
         if !(self.eat("0") || self.digits()) || self.eat(".") && !self.digits() {
@@ -175,9 +271,15 @@ impl<'a> Scanner<'a> {
         Ok(self.since(start))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn skip(&mut self) -> Result<(), RowError> {
-        self.skip_nested(0)
+        let mut ahead = *self;
+        let is_plain = if ahead.peek() == Some(b'"') { ahead.plain_string().is_some() } else { ahead.number() };
+        if !is_plain {
+            return self.skip_nested(0);
+        }
+        self.advance_to(ahead);
+        Ok(())
     }
 
     fn skip_nested(&mut self, depth: u32) -> Result<(), RowError> {

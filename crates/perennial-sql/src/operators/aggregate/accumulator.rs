@@ -1,5 +1,7 @@
 //! One aggregate function: how values are added to its accumulator, retracted from it and merged.
 
+mod partial;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -7,6 +9,7 @@ use perennial::Record;
 use perennial_sql_expr::{DataType, Field, Value};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction as Function};
 
+pub(super) use self::partial::PARTIAL_WIDTH;
 use super::multisets::Multisets;
 use super::numeric::{self, Moments};
 
@@ -86,6 +89,8 @@ pub(super) struct Call {
     retracts: bool,
     /// Of a decimal argument.
     scale: u8,
+    /// Whether accumulators of any parts of the rows can be merged, with the same result and without their values.
+    pub(super) is_associative: bool,
 }
 
 impl Call {
@@ -101,11 +106,18 @@ impl Call {
         let argument = spec.arguments.first().and_then(|column| input.get(*column));
         let scale = if let Some(Field { ty: DataType::Decimal(_, scale), .. }) = argument { *scale } else { 0 };
         let distinct = spec.distinct && !matches!(spec.function, Function::Min | Function::Max);
-        Self { spec: spec.clone(), storage, distinct, retracts: needs.retract, scale }
+        let is_float = argument.is_some_and(|field| matches!(field.ty, DataType::Float | DataType::Double));
+        let is_associative = match spec.function {
+            _ if distinct || storage != Storage::Folded => false,
+            Function::Min | Function::Max | Function::Count => true,
+            Function::Sum | Function::Avg => !is_float,
+            _ => false,
+        };
+        Self { spec: spec.clone(), storage, distinct, retracts: needs.retract, scale, is_associative }
     }
 
     /// The value that a row contributes, if any.
-    #[inline]
+    #[inline(always)]
     fn argument<'a>(&self, row: &'a [Value]) -> Option<Cow<'a, Value>> {
         let is_filtered = self.spec.filter.is_some_and(|column| !matches!(Value::at(row, column), Value::Bool(true)));
         let arguments = self.spec.arguments.iter().map(|column| Value::at(row, *column));
@@ -126,10 +138,15 @@ impl Call {
 
     #[inline]
     pub(super) fn add_row(&self, acc: &mut Accumulator, row: &[Value], arrival: i64, sets: &mut Multisets) {
-        if let Some(value) = self.argument(row)
-            && (!self.distinct || self.mark_seen(acc, &value, 1, sets))
-        {
-            self.add(acc, &value, 1, arrival, sets);
+        if let Some(value) = &self.argument(row) {
+            self.add_value(acc, value, arrival, sets);
+        }
+    }
+
+    #[inline(always)]
+    fn add_value(&self, acc: &mut Accumulator, value: &Value, arrival: i64, sets: &mut Multisets) {
+        if !self.distinct || self.mark_seen(acc, value, 1, sets) {
+            self.add(acc, value, 1, arrival, sets);
         }
     }
 
@@ -140,7 +157,7 @@ impl Call {
     }
 
     /// Adds a value that stands for `count` arguments: a repeated one, or that of another accumulator.
-    #[inline]
+    #[inline(always)]
     fn add(&self, acc: &mut Accumulator, value: &Value, count: i64, arrival: i64, sets: &mut Multisets) {
         if self.storage != Storage::Folded {
             self.store(acc, value, count, arrival, sets);
@@ -148,6 +165,7 @@ impl Call {
         let is_first = acc.count == 0;
         acc.count += count;
         let replaces = match &self.spec.function {
+            Function::Count => return,
             Function::Min => is_first || *value < acc.value,
             Function::Max => is_first || *value > acc.value,
             _ if self.storage != Storage::Folded => false,

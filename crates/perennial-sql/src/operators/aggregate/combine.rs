@@ -1,84 +1,103 @@
-//! Aggregates the rows of each batch before the shuffle, so that a hot key does not load one subtask.
+//! Aggregates the changes of each batch before the shuffle, so that a hot key does not load one subtask.
 //!
-//! Several rows with one key become a *partial* row: the first of them, as a `+U`, with the encoded accumulators as a further value.
+//! Several changes with one key become a *partial row*: the first of them as a `+U`, followed by the accumulators and the net number of
+//! rows. All other changes pass as `+I` or `-D`.
 
-use foldhash::HashMap;
+use std::sync::Arc;
+
+use foldhash::{HashMap, HashSet};
 use perennial::operator::{Operator, OperatorSetup};
-use perennial::{Collector, DataStream, DecodeError, ProcessFunction, Record, UserError};
-use perennial_sql_expr::{DataType, Row, RowKey, RowKind, Value};
-use perennial_sql_planner::calls::{AggregateCall, AggregateFunction};
-use perennial_sql_planner::physical::Aggregate;
+use perennial::{Collector, DataStream, ProcessFunction, UserError};
+use perennial_sql_expr::{Row, RowKey, RowKind, Value};
+use perennial_sql_planner::physical::{self, Aggregate};
+use perennial_sql_planner::table::Changes;
 
-use super::{Aggregator, Group, Multisets};
+use super::accumulator::{Accumulator, Call, PARTIAL_WIDTH};
+use super::{Aggregator, Multisets, Needs};
 use crate::operators::Context;
 use crate::operators::batch::Bypass;
 
-/// Whether the results are the same wherever batches end. Floating-point sums would be rounded differently.
-pub(super) fn applies(spec: &Aggregate, context: &Context) -> bool {
-    let is_float = |column: &usize| {
-        context.input_columns(0).get(*column).is_none_or(|field| matches!(field.ty, DataType::Float | DataType::Double))
+/// Gives equal results for rows that belong to the same windows.
+pub(crate) type PaneOf = Arc<dyn Fn(&Row) -> Option<i64> + Send + Sync>;
+
+/// Whether a `GROUP BY` without a window combines its input.
+///
+/// An aggregate ignores the retraction of a row that it never had, and a partial row would hide such a retraction. They come from expired
+/// state, and from changelogs that are not read from their start.
+pub(crate) fn applies(spec: &Aggregate, context: &Context) -> bool {
+    let is_changelog = |step: &physical::Step| {
+        matches!(step.operator, physical::Operator::Source(_)) && step.changes == Changes::Retract
     };
-    let can_merge = |call: &AggregateCall| match call.function {
-        AggregateFunction::Min | AggregateFunction::Max => true,
-        AggregateFunction::Count => !call.distinct,
-        AggregateFunction::Sum | AggregateFunction::Avg => !call.distinct && !call.arguments.iter().any(is_float),
-        _ => false,
-    };
-    context.may_skip_results && !context.is_updating(0) && spec.calls.iter().all(can_merge)
+    let are_retractions_exact = !context.refreshes_state() && !context.steps.iter().any(is_changelog);
+    let needs = Needs { retract: true, merge: false };
+    let is_invertible = spec.calls.iter().all(|call| Call::new(call, context.input_columns(0), needs).is_associative);
+    context.may_skip_results && (!context.is_updating(0) || (are_retractions_exact && is_invertible))
 }
 
-pub(super) fn build(
+/// Adds the operator, and has `aggregator` take its output.
+pub(crate) fn build(
     rows: &DataStream<Row>,
     keys: &[usize],
-    aggregator: Aggregator,
+    pane_of: Option<PaneOf>,
+    aggregator: &mut Aggregator,
     context: &Context,
 ) -> DataStream<Row> {
-    let (groups, positions, sets, bypass) = Default::default();
-    let combine = Combine { keys: keys.to_vec(), aggregator, groups, positions, sets, bypass };
+    aggregator.takes_partials = true;
+    let combine = Combine { keys: keys.to_vec(), pane_of, calls: aggregator.calls.clone(), ..Combine::default() };
     rows.transform(OperatorSetup::new("LocalAggregate").stateless(), combine)
         .uid(&format!("{}/local", context.step.uid))
 }
 
-/// Takes the accumulators out of a row that [`build`] has emitted, if it is partial.
-pub(super) fn take_partial(row: &mut Row) -> Result<Option<Group>, DecodeError> {
-    match row.values.pop_if(|_| row.kind == RowKind::UpdateAfter) {
-        Some(Value::Bytes(bytes)) => Group::decode(&mut bytes.as_slice()).map(Some),
-        Some(_) => Err(DecodeError::Invalid("partial aggregate")),
-        None => Ok(None),
-    }
-}
-
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Combine {
     keys: Vec<usize>,
-    aggregator: Aggregator,
-    /// The first row of each key, and the accumulators if there are more.
-    groups: Vec<(Row, Option<Group>)>,
-    positions: HashMap<RowKey, usize>,
-    /// Stays empty: these aggregates keep no values.
+    pane_of: Option<PaneOf>,
+    calls: Vec<Call>,
+    /// The first change of each key, and the sum of all its changes if there are more.
+    groups: Vec<(Row, Option<Partial>)>,
+    positions: HashMap<(RowKey, Option<i64>), usize>,
+    /// Those of all groups.
+    accumulators: Vec<Accumulator>,
+    /// The arguments of `DISTINCT`, with the index of their accumulator.
+    seen: HashSet<(usize, RowKey)>,
     sets: Multisets,
     bypass: Bypass,
 }
 
+#[derive(Clone)]
+struct Partial {
+    rows: i64,
+    first_accumulator: usize,
+}
+
 impl ProcessFunction<Row, Row> for Combine {
     fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        let Self { keys, aggregator, groups, positions, sets, bypass } = self;
-        row.kind = RowKind::Insert;
+        let Self { keys, pane_of, calls, groups, positions, accumulators, seen, sets, bypass } = self;
+        row.kind = if row.kind.is_retraction() { RowKind::Delete } else { RowKind::Insert };
         if bypass.skips_row() {
             out.collect(row);
             return Ok(());
         }
-        let position = *positions.entry(RowKey::new(&row.values, keys)).or_insert(groups.len());
-        let Some((first, group)) = groups.get_mut(position) else {
+        let pane = pane_of.as_ref().and_then(|pane_of| pane_of(&row));
+        let position = *positions.entry((RowKey::new(&row.values, keys), pane)).or_insert(groups.len());
+        let Some((first, partial)) = groups.get_mut(position) else {
             groups.push((row, None));
             return Ok(());
         };
-        let group = group.get_or_insert_with(|| {
-            let mut group = aggregator.group();
-            aggregator.add(&mut group, &first.values, sets);
-            group
+        let changes = if partial.is_none() { &[&*first, &row][..] } else { &[&row] };
+        let partial = partial.get_or_insert_with(|| {
+            let first_accumulator = accumulators.len();
+            accumulators.resize_with(first_accumulator + calls.len(), Accumulator::default);
+            Partial { rows: 0, first_accumulator }
         });
-        aggregator.add(group, &row.values, sets);
+        let own = accumulators.get_mut(partial.first_accumulator..).unwrap_or_default();
+        for change in changes {
+            partial.rows += if change.kind.is_retraction() { -1 } else { 1 };
+            for ((call, acc), index) in calls.iter().zip(&mut *own).zip(partial.first_accumulator..) {
+                call.add_to_partial(acc, change, sets, |value| seen.insert((index, RowKey::from_values([value]))));
+            }
+        }
+        Value::clear_all(&mut row.values);
         Ok(())
     }
 }
@@ -86,16 +105,20 @@ impl ProcessFunction<Row, Row> for Combine {
 impl Operator<Row> for Combine {
     fn on_batch_end(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
         self.bypass.end_batch(self.groups.len());
-        self.positions.clear();
-        for (mut row, group) in self.groups.drain(..) {
-            if let Some(group) = group {
-                let mut bytes = Vec::new();
-                group.encode(&mut bytes);
-                row.values.push(Value::Bytes(bytes));
+        for (mut row, partial) in self.groups.drain(..) {
+            if let Some(Partial { rows, first_accumulator }) = partial {
+                row.values.reserve_exact(PARTIAL_WIDTH * self.calls.len() + 1);
+                for acc in self.accumulators.iter_mut().skip(first_accumulator).take(self.calls.len()) {
+                    row.values.extend(std::mem::take(acc).into_partial());
+                }
+                row.values.push(Value::Int(rows));
                 row.kind = RowKind::UpdateAfter;
             }
             out.collect(row);
         }
+        self.positions.clear();
+        self.accumulators.clear();
+        self.seen.clear();
         Ok(())
     }
 }

@@ -2,10 +2,10 @@
 
 use perennial::operator::DynamicRecord;
 use perennial::{DecodeError, Key, Record, Shape, Types};
-use perennial_sql_expr::{Field, Row, Value};
+use perennial_sql_expr::{Field, Row, RowKind, Value};
 use perennial_sql_planner::calls::AggregateCall;
 
-use super::accumulator::{Accumulator, Call, Needs};
+use super::accumulator::{Accumulator, Call, Needs, PARTIAL_WIDTH};
 use super::layout::GROUP;
 use super::multisets::Multisets;
 
@@ -64,15 +64,17 @@ impl Record for Group {
 /// Updates [`Group`]s and computes their results.
 #[derive(Clone, Debug)]
 pub(crate) struct Aggregator {
-    calls: Vec<Call>,
+    pub(super) calls: Vec<Call>,
     /// A hash of the calls' identities.
     query: u32,
+    /// Whether each `+U` of the input is a [partial row](super::combine).
+    pub(super) takes_partials: bool,
 }
 
 impl Aggregator {
     pub(crate) fn new(calls: &[AggregateCall], input: &[Field], needs: Needs) -> Self {
         let query = calls.iter().map(|call| call.identity.as_str()).collect::<String>().key_hash();
-        Self { calls: calls.iter().map(|call| Call::new(call, input, needs)).collect(), query }
+        Self { calls: calls.iter().map(|call| Call::new(call, input, needs)).collect(), query, takes_partials: false }
     }
 
     /// The number of results.
@@ -87,15 +89,33 @@ impl Aggregator {
 
     /// A group without rows.
     pub(crate) fn group(&self) -> Group {
-        Group { rows: 0, accumulators: vec![Accumulator::default(); self.width()] }
+        Group { rows: 0, accumulators: self.calls.iter().map(|_| Accumulator::default()).collect() }
     }
 
     fn each<'a>(&'a self, group: &'a mut Group) -> impl Iterator<Item = (&'a Call, &'a mut Accumulator)> {
         self.calls.iter().zip(&mut group.accumulators)
     }
 
+    /// The number of rows and the accumulators at the end of a partial row.
+    #[inline]
+    fn partial<'a>(&self, change: &'a Row) -> Option<(i64, &'a [[Value; PARTIAL_WIDTH]])> {
+        let (rows, rest) =
+            change.values.split_last().filter(|_| self.takes_partials && change.kind == RowKind::UpdateAfter)?;
+        let accumulators = rest.get(rest.len().checked_sub(PARTIAL_WIDTH * self.width())?..)?;
+        Some((rows.as_int()?, accumulators.as_chunks().0))
+    }
+
+    /// The rows that a change adds, minus those that it retracts.
+    #[inline]
+    pub(crate) fn net_rows(&self, change: &Row) -> i64 {
+        self.partial(change).map_or(if change.kind.is_retraction() { -1 } else { 1 }, |(rows, _)| rows)
+    }
+
     pub(crate) fn apply(&self, group: &mut Group, change: &Row, sets: &mut Multisets) {
-        if change.kind.is_retraction() {
+        if let Some((rows, partials)) = self.partial(change) {
+            group.rows = (group.rows + rows).max(0);
+            self.each(group).zip(partials).for_each(|((call, acc), partial)| call.merge_partial(acc, partial, sets));
+        } else if change.kind.is_retraction() {
             self.retract(group, &change.values, sets);
         } else {
             self.add(group, &change.values, sets);

@@ -59,6 +59,7 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
             name: step.uid.clone(),
             definition: None,
             may_skip_results: false,
+            omits_old_rows: false,
         };
         match &step.operator {
             Operator::Collect => rows,

@@ -21,7 +21,10 @@ pub(super) fn add(sum: &mut Accumulator, number: &Value, sign: i64) {
     let term = if sign < 0 { term.wrapping_neg() } else { term };
     let before = if let Value::Decimal(before) = sum.value { before } else { 0 };
     let (total, overflowed) = before.overflowing_add(term);
-    sum.value = Value::Decimal(total);
+    match &mut sum.value {
+        Value::Decimal(stored) => *stored = total,
+        other => *other = Value::Decimal(total),
+    }
     if overflowed {
         sum.extra += term.signum() as i64;
     }

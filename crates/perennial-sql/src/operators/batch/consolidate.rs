@@ -36,6 +36,7 @@ impl Consolidate {
 
     fn add(&mut self, row: Row) {
         let key = match (&self.identity, row.kind) {
+            (Identity::UpsertKey(columns), _) => return self.add_upsert(RowKey::new(&row.values, columns), row),
             (Identity::Key(_), RowKind::UpdateBefore) => return self.update_before = Some(row),
             // Its `-U` was in the previous batch, and must be followed by a `+U`.
             (Identity::Key(_), RowKind::UpdateAfter) if self.update_before.is_none() => {
@@ -61,6 +62,13 @@ impl Consolidate {
             }
         }
         self.changes.push(change);
+    }
+
+    fn add_upsert(&mut self, key: RowKey, mut row: Row) {
+        let earlier =
+            self.positions.insert(key, self.changes.len()).and_then(|at| self.changes.get_mut(at)?.new.take());
+        row.kind = earlier.map_or(row.kind, |earlier| earlier.kind);
+        self.changes.push(Change { old: None, new: Some(row) });
     }
 
     fn flush(&mut self, out: &mut Vec<Row>) {

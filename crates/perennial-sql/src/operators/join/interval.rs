@@ -68,7 +68,7 @@ impl RowFunction<JoinState> for IntervalJoin {
         let (first, last) = self.match_times(side, time);
         let mut matches = 0;
         state.side(side.other()).scan_mut::<(), UserError>(slots(first, last), |_, entry| {
-            let other = entry.row.row()?.values;
+            let other = entry.row.values(row.values.len())?;
             if self.matcher.matches(side, &row.values, &other)? {
                 call.out.push(self.matcher.pair(side, &row, other));
                 matches = 1;

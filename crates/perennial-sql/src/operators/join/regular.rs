@@ -131,7 +131,7 @@ impl RegularJoin {
                 probe.copies_done = 0;
                 return Ok(Continue(()));
             }
-            let mut other = entry.row.row()?.values;
+            let mut other = entry.row.values(probe.row.values.len())?;
             if probe.copies_done == 0 && !matcher.matches(probe.side, &probe.row.values, &other)? {
                 return Ok(Continue(()));
             }

@@ -7,7 +7,7 @@ use perennial::{DataStream, DecodeError, KeyState, Timer, UpdateType, UserError}
 use perennial_sql_expr::{Row, RowKind, Value, Zone};
 use perennial_sql_planner::physical::{TopN, WindowEnd};
 
-use super::{Order, Position, Rows, Sorted};
+use super::{Order, Position, Rows, Sorted, local_top_n};
 use crate::operators::keyed::{Call, Keyed, RowFunction};
 use crate::operators::rows::StoredRow;
 use crate::operators::window::upstream_windows;
@@ -19,7 +19,8 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
     let is_limit = order.fields.is_empty() && !order.later_wins && !order.takes_retractions;
     let signature = format!("ranks {} to {} in {}", spec.first, spec.last, order.signature(context));
     let offset = spec.first.saturating_sub(1);
-    let ranking = Ranking { order, offset, size: spec.last.saturating_sub(offset), with_rank: spec.with_rank };
+    let (size, omits_old_rows) = (spec.last.saturating_sub(offset), context.omits_old_rows);
+    let ranking = Ranking { order, offset, size, with_rank: spec.with_rank, omits_old_rows };
     let (operator, ttl, signature) = match spec.window {
         Some(end) => {
             let zone = context.settings.zone.clone();
@@ -36,7 +37,8 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
         None => (Keyed::new(ranking), context.ttl().map(|ttl| ttl.update_type(UpdateType::OnReadAndWrite)), signature),
     };
     let setup = context.keyed_setup(&spec.partition, &signature);
-    context.identify(&key_by(rows, &spec.partition, ttl).transform(setup, operator))
+    let rows = local_top_n::build(rows, spec, context);
+    context.identify(&key_by(&rows, &spec.partition, ttl).transform(setup, operator))
 }
 
 struct Ranking {
@@ -45,6 +47,7 @@ struct Ranking {
     offset: u64,
     size: u64,
     with_rank: bool,
+    omits_old_rows: bool,
 }
 
 /// What one change does to the rows of the result.
@@ -102,12 +105,33 @@ impl Ranking {
     fn emit_ranks(&self, swap: Swap, rows: &mut Rows, out: &mut Vec<Row>) -> Result<(), DecodeError> {
         let entering = swap.enters.as_ref().map(|(position, _)| position);
         let Some(start) = swap.leaves.iter().chain(entering).min().cloned() else { return Ok(()) };
+        if self.omits_old_rows {
+            return self.emit_upserts(swap, &start, rows, out);
+        }
         let mut old = decode(rows, &start..)?.into_iter();
         let first_rank = self.offset + rows.len() - old.len() as u64 + 1;
         swap.apply(rows);
         let mut new = decode(rows, &start..)?.into_iter();
         for rank in (first_rank..).take(old.len().max(new.len())) {
             emit_replacement(old.next(), new.next(), Some(rank), out);
+        }
+        Ok(())
+    }
+
+    /// Emits the new row of each rank from `start` on.
+    fn emit_upserts(
+        &self,
+        swap: Swap,
+        start: &Position,
+        rows: &mut Rows,
+        out: &mut Vec<Row>,
+    ) -> Result<(), DecodeError> {
+        let last_rank_before = self.offset + rows.len();
+        swap.apply(rows);
+        let new = decode(rows, start..)?;
+        for (rank, values) in (self.offset + rows.len() - new.len() as u64 + 1..).zip(new) {
+            let kind = if rank > last_rank_before { RowKind::Insert } else { RowKind::UpdateAfter };
+            out.push(ranked(kind, values, Some(rank)));
         }
         Ok(())
     }
@@ -139,7 +163,7 @@ impl Swap {
 fn decode(rows: &Rows, range: impl RangeBounds<Position>) -> Result<Vec<Vec<Value>>, DecodeError> {
     let mut decoded = Vec::new();
     rows.scan::<(), DecodeError>(range, |_, row| {
-        decoded.push(row.row()?.values);
+        decoded.push(row.values(1)?);
         Ok(Continue(()))
     })?;
     Ok(decoded)

@@ -43,7 +43,7 @@ impl Panes {
 /// Adds rows to [`Panes`] and fires their windows.
 #[derive(Clone, Debug)]
 pub(super) struct Windows {
-    aggregator: Aggregator,
+    pub(super) aggregator: Aggregator,
     /// `None` if rows carry their windows.
     window: Option<Window>,
     pane_size: i64,
@@ -102,7 +102,7 @@ impl Windows {
     fn update_or_create(&self, panes: &mut Panes, bounds: Bounds, first_window: Bounds, row: &Row) {
         if !self.update(panes, bounds, row) && !row.kind.is_retraction() {
             let mut group = self.aggregator.group();
-            self.aggregator.add(&mut group, &row.values, &mut panes.sets);
+            self.aggregator.apply(&mut group, row, &mut panes.sets);
             panes.groups.put(bounds, group);
             panes.schedule(first_window);
         }

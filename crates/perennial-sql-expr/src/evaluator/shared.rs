@@ -1,0 +1,98 @@
+//! Subexpressions that occur several times are computed once for each row, when they are first needed.
+
+use std::sync::{Arc, OnceLock};
+
+use super::{Evaluator, Input, Node};
+use crate::{DataType, EvalError, Expr, ExprKind, Value, Zone, functions};
+
+/// Bounds the comparisons for huge expressions.
+const CANDIDATES_MAX: usize = 256;
+
+/// Evaluates a group of expressions for one row after the other.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    shared: Arc<[Expr]>,
+    /// Those of the current row.
+    values: Vec<OnceLock<Value>>,
+    watermark: i64,
+}
+
+impl Scope {
+    /// Finds what the expressions have in common.
+    pub fn new<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Self {
+        let (mut open, mut seen, mut shared) = (Vec::from_iter(exprs), Vec::new(), Vec::new());
+        while let Some(expr) = open.pop() {
+            // Conditions are cheap, and pass their results on without a value.
+            let is_candidate = matches!(expr.kind, ExprKind::Call(..)) && expr.ty != DataType::Boolean;
+            if is_candidate && seen.contains(&expr) && is_shareable(expr) {
+                shared.extend((!shared.contains(expr)).then(|| expr.clone()));
+            } else {
+                seen.extend((is_candidate && seen.len() < CANDIDATES_MAX).then_some(expr));
+                open.extend(expr.operands());
+            }
+        }
+        Self { values: vec![OnceLock::new(); shared.len()], shared: shared.into(), watermark: i64::MIN }
+    }
+
+    /// Compiles one of the expressions.
+    pub fn compile(&self, expr: &Expr, zone: &Zone) -> Evaluator {
+        Evaluator(Arc::new(Node::compile_sharing(expr, zone, &self.shared)))
+    }
+
+    /// Begins a row. A watermark of `i64::MIN` means that there is none yet.
+    #[inline]
+    pub fn next_row(&mut self, watermark: i64) {
+        self.watermark = watermark;
+        self.values.fill_with(OnceLock::new);
+    }
+
+    /// The value for the current row.
+    #[inline(always)]
+    pub fn eval(&self, evaluator: &Evaluator, row: &[Value]) -> Result<Value, EvalError> {
+        evaluator.0.owned(&self.input(row))
+    }
+
+    /// Whether that value is true.
+    #[inline(always)]
+    pub fn is_true(&self, evaluator: &Evaluator, row: &[Value]) -> Result<bool, EvalError> {
+        Ok(evaluator.0.truth(&self.input(row))? == Some(true))
+    }
+
+    #[inline(always)]
+    fn input<'a>(&'a self, row: &'a [Value]) -> Input<'a> {
+        Input { left: row, right: &[], watermark: self.watermark, shared: &self.values }
+    }
+}
+
+/// Constants are folded anyway. Expressions with `0.0` and with `-0.0` are equal, but their values may differ.
+fn is_shareable(expr: &Expr) -> bool {
+    let (mut reads_row, mut has_zero) = (false, false);
+    expr.visit(&mut |part| {
+        reads_row |= part.as_column().is_some();
+        has_zero |= matches!(part.kind, ExprKind::Literal(Value::Float(0.0)));
+    });
+    reads_row && !has_zero && functions::is_deterministic(expr)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_part_is_computed_for_each_row_but_not_past_its_guard() {
+        let call =
+            |name, arguments: &[&Expr]| functions::call(name, arguments.iter().copied().cloned().collect()).unwrap();
+        let [zero, twelve] = [0, 12].map(|number| Expr::literal(Value::Int(number), DataType::Int));
+        let x = Expr::column(0, DataType::Int);
+        let quotient = call("/", &[&twelve, &x]);
+        let guarded = call("CASE", &[&call("=", &[&x, &zero]), &zero, &call("+", &[&quotient, &quotient])]);
+        let random = call("RAND_INTEGER", &[&x]);
+        let mut scope = Scope::new([&guarded, &random, &random]);
+        assert_eq!(*scope.shared, [quotient]);
+        let evaluator = scope.compile(&guarded, &Zone::default());
+        for (x, expected) in [(3, 8), (0, 0), (4, 6)] {
+            scope.next_row(i64::MIN);
+            assert_eq!(scope.eval(&evaluator, &[Value::Int(x)]), Ok(Value::Int(expected)));
+        }
+    }
+}
