@@ -1,4 +1,4 @@
-<!-- What `kafka engines`, `nexmark`, `large_state` and `back_pressure` fetch: Flink with its connector for Kafka, its format for JSON, RocksDB and SQL. -->
+<!-- What `kafka engines`, `nexmark`, `large_state` and `back_pressure` fetch: Flink with its connectors for Kafka and PostgreSQL, its format for JSON, RocksDB and SQL. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>perennial</groupId>
@@ -45,6 +45,16 @@
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-table-runtime</artifactId>
       <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-connector-jdbc-postgres</artifactId>
+      <version>4.0.0-2.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
+      <version>42.7.15</version>
     </dependency>
   </dependencies>
 </project>

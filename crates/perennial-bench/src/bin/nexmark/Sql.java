@@ -14,11 +14,16 @@ import org.apache.flink.table.api.bridge.java.StreamTableEnvironment;
 /** Runs a script of `sql.rs`. */
 final class Sql {
     /** Returns the job's CPU seconds, without planning. What it prints goes to the file `printed`. */
-    static double run(StreamExecutionEnvironment env, Path script, String printed) throws Exception {
+    static double run(StreamExecutionEnvironment env, Path script, String printed, boolean miniBatches) throws Exception {
         env.configure(new Configuration().set(CheckpointingOptions.CHECKPOINTS_DIRECTORY, "file://" + script.getParent()));
         env.enableCheckpointing(60_000);
         StreamTableEnvironment tables = StreamTableEnvironment.create(env);
         tables.getConfig().setLocalTimeZone(ZoneId.of("UTC"));
+        if (miniBatches) {
+            // The settings of Nexmark's own configuration for Flink.
+            tables.getConfig().set("table.exec.mini-batch.enabled", "true")
+                    .set("table.exec.mini-batch.allow-latency", "2s").set("table.exec.mini-batch.size", "50000");
+        }
         for (String statement : Files.readString(script).strip().split(";")) {
             if (statement.strip().startsWith("INSERT")) {
                 tables.createStatementSet().addInsertSql(statement).attachAsDataStream();

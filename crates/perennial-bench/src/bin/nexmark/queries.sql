@@ -8,6 +8,8 @@ CREATE TABLE events (
   WATERMARK FOR ts AS ts - INTERVAL '4' SECOND
 ) WITH ('connector' = 'kafka', 'topic' = '{topic}', 'properties.bootstrap.servers' = '{brokers}', 'format' = 'json',
   'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset');
+CREATE TABLE side_input (id BIGINT, label STRING) WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://{database}', 'table-name' = 'side_input',
+  'username' = 'postgres', 'password' = 'secret', 'lookup.cache' = 'PARTIAL', 'lookup.partial-cache.max-rows' = '20000');
 CREATE VIEW persons AS SELECT person.id, person.name, person.city, person.state, ts FROM events WHERE person.id IS NOT NULL;
 CREATE VIEW auctions AS SELECT auction.id, auction.item_name, auction.description, auction.reserve, auction.date_time, auction.expires,
   auction.seller, auction.category, auction.extra, ts FROM events WHERE auction.id IS NOT NULL;
@@ -39,6 +41,12 @@ WITH counts AS (
 SELECT auction, n FROM counts c JOIN (SELECT MAX(n) AS most, window_start, window_end FROM counts GROUP BY window_start, window_end) m
 ON c.window_start = m.window_start AND c.window_end = m.window_end AND n >= most;
 
+-- q6: BIGINT BIGINT
+SELECT seller, AVG(price) OVER (PARTITION BY seller ORDER BY date_time ROWS BETWEEN 10 PRECEDING AND CURRENT ROW) FROM (
+  SELECT seller, price, b.date_time, ROW_NUMBER() OVER (PARTITION BY id, seller ORDER BY price DESC) AS place
+  FROM auctions a JOIN bids b ON id = auction AND b.date_time BETWEEN a.date_time AND expires)
+WHERE place = 1;
+
 -- q7: BIGINT BIGINT BIGINT BIGINT STRING
 SELECT auction, price, bidder, date_time, extra FROM bids JOIN (
   SELECT MAX(price) AS highest, window_time FROM TABLE(TUMBLE(TABLE bids, DESCRIPTOR(ts), INTERVAL '10' SECOND))
@@ -67,6 +75,15 @@ SELECT auction, bidder, price, extra, DATE_FORMAT(ts, 'yyyy-MM-dd'), DATE_FORMAT
 -- q11: BIGINT BIGINT TIMESTAMP(3) TIMESTAMP(3)
 SELECT bidder, COUNT(*), SESSION_START(ts, INTERVAL '10' SECOND), SESSION_END(ts, INTERVAL '10' SECOND)
 FROM bids GROUP BY bidder, SESSION(ts, INTERVAL '10' SECOND);
+
+-- q12: BIGINT BIGINT TIMESTAMP(3) TIMESTAMP(3)
+WITH arrivals AS (SELECT bidder, PROCTIME() AS arrival FROM bids)
+SELECT bidder, COUNT(*), window_start, window_end FROM TABLE(TUMBLE(TABLE arrivals, DESCRIPTOR(arrival), INTERVAL '10' SECOND))
+GROUP BY bidder, window_start, window_end;
+
+-- q13: BIGINT BIGINT BIGINT BIGINT STRING
+SELECT auction, bidder, price, date_time, label FROM (SELECT *, PROCTIME() AS arrival FROM bids) b
+JOIN side_input FOR SYSTEM_TIME AS OF b.arrival AS s ON MOD(auction, 10000) = s.id;
 
 -- q14: BIGINT BIGINT DECIMAL(23,3) STRING STRING INT
 SELECT auction, bidder, price * 0.908, CASE WHEN HOUR(ts) BETWEEN 8 AND 18 THEN 'day' WHEN HOUR(ts) NOT BETWEEN 7 AND 19 THEN 'off' END,

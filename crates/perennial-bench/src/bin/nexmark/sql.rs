@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use perennial_bench::processor::children_seconds;
 use perennial_bench::stats::{geometric_mean, median};
+use perennial_test_servers::postgres::Server;
 use perennial_tests::{KafkaBroker, Report};
 
 use crate::kafka::{CHECKED_TOPIC, MEASURED_TOPIC, fill_topics};
@@ -17,7 +18,14 @@ use crate::peer::Peer;
 const QUERIES: &str = include_str!("queries.sql");
 
 /// The geometric mean of events per CPU-second, as a multiple of Flink's.
-const MEAN_MIN: f64 = 3.0;
+const MEAN_MIN: f64 = 6.0;
+const EACH_MIN: f64 = 3.0;
+
+/// Flink refuses a `ROWS` frame over changes.
+const NOT_IN_FLINK: &str = "q6";
+
+/// Its results depend on the clock.
+const NOT_COMPARABLE: &str = "q12";
 
 struct Query {
     name: &'static str,
@@ -34,9 +42,13 @@ impl Query {
         })
     }
 
-    fn script(&self, brokers: &str, topic: &str, connector: &str) -> String {
-        let tables =
-            QUERIES.split("\n\n").next().unwrap_or_default().replace("{brokers}", brokers).replace("{topic}", topic);
+    /// Mini-batches affect only operators with state.
+    fn has_state(&self) -> bool {
+        ["GROUP BY", "JOIN", "OVER"].iter().any(|clause| self.select.contains(clause))
+    }
+
+    fn script(&self, tables: &str, topic: &str, connector: &str) -> String {
+        let tables = tables.replace("{topic}", topic);
         let columns: Vec<String> = self.types.split(' ').enumerate().map(|(at, ty)| format!("c{at} {ty}")).collect();
         let sink = format!("CREATE TABLE results ({}) WITH ('connector' = '{connector}');", columns.join(", "));
         format!("{tables}\n{sink}\nINSERT INTO results {}\n", self.select)
@@ -48,6 +60,11 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
     let dir = tempfile::tempdir()?;
     let broker = KafkaBroker::start(&dir.path().join("kafka"))?;
     fill_topics(broker.address(), options.events)?;
+    let mut database = Server::start();
+    let address = database.listen_with_tls();
+    database.sql("CREATE TABLE side_input (id BIGINT PRIMARY KEY, label TEXT); INSERT INTO side_input SELECT n, n FROM generate_series(0, 9999) n");
+    let tables = QUERIES.split("\n\n").next().unwrap_or_default().replace("{brokers}", broker.address());
+    let tables = tables.replace("{database}", address.rsplit('@').next().unwrap_or_default());
     // One JVM for all: Flink generates the classes of each query, and the rest stays warm.
     let mut flink = jobs.as_ref().map(Peer::start).transpose()?;
     let script = dir.path().join("query.sql");
@@ -55,10 +72,17 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
     let mut report = Report::default();
     let mut ratios = Vec::new();
     for query in Query::all().filter(|query| options.includes(query.name)) {
-        if let Some(flink) = &mut flink {
-            fs::write(&script, query.script(broker.address(), CHECKED_TOPIC, "print"))?;
+        let mut flink = flink.as_mut();
+        if let Some(flink) = flink.take_if(|_| query.name == NOT_IN_FLINK) {
+            fs::write(&script, query.script(&tables, CHECKED_TOPIC, "blackhole"))?;
+            let refusal = run_flink(flink, &script, &printed, false).err().context("Flink runs q6 now: compare it")?;
+            report.information(format!("{}: Flink", query.name), refusal.to_string());
+        }
+        if let Some(flink) = flink.as_mut().filter(|_| query.name != NOT_COMPARABLE) {
+            fs::write(&script, query.script(&tables, CHECKED_TOPIC, "print"))?;
             let ours = run_ours(&script, &printed).and_then(|_| final_table(&printed)).context(query.name)?;
-            let theirs = run_flink(flink, &script, &printed).and_then(|_| final_table(&printed)).context(query.name)?;
+            let theirs =
+                run_flink(flink, &script, &printed, false).and_then(|_| final_table(&printed)).context(query.name)?;
             let seen = format!("{} distinct rows, Flink {}", ours.len(), theirs.len());
             report.row(
                 format!("{}: results", query.name),
@@ -67,20 +91,28 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
                 !ours.is_empty() && ours == theirs,
             );
         }
-        fs::write(&script, query.script(broker.address(), MEASURED_TOPIC, "blackhole"))?;
+        fs::write(&script, query.script(&tables, MEASURED_TOPIC, "blackhole"))?;
         let mut our_rates = Vec::new();
         let mut their_rates = Vec::new();
         for _ in 0..options.rounds {
             our_rates.push(options.rate(run_ours(&script, &printed).context(query.name)?));
             if let Some(flink) = &mut flink {
-                their_rates.push(options.rate(run_flink(flink, &script, &printed).context(query.name)?));
+                for mini_batches in query.has_state().then_some(true).into_iter().chain([false]) {
+                    their_rates
+                        .push(options.rate(run_flink(flink, &script, &printed, mini_batches).context(query.name)?));
+                }
             }
         }
         let ours = median(our_rates);
         let what = format!("{}: events per CPU-second", query.name);
         if let Some(theirs) = their_rates.into_iter().reduce(f64::max) {
             let ratio = ours / theirs;
-            report.row(what, "≥ Flink's", format!("{ratio:.1} times ({ours:.2} M, Flink {theirs:.2} M)"), ratio >= 1.0);
+            report.row(
+                what,
+                format!("≥ {EACH_MIN} times"),
+                format!("{ratio:.1} times ({ours:.2} M, Flink {theirs:.2} M)"),
+                ratio >= EACH_MIN,
+            );
             ratios.push(ratio);
         } else {
             report.information(what, format!("{ours:.2} M"));
@@ -110,8 +142,8 @@ fn run_ours(script: &Path, printed: &Path) -> Result<f64> {
     Ok(children_seconds()? - before)
 }
 
-fn run_flink(flink: &mut Peer, script: &Path, printed: &Path) -> Result<f64> {
-    Ok(flink.run(&format!("sql {} {}", script.display(), printed.display()))?.parse()?)
+fn run_flink(flink: &mut Peer, script: &Path, printed: &Path, mini_batches: bool) -> Result<f64> {
+    Ok(flink.run(&format!("sql {} {} {mini_batches}", script.display(), printed.display()))?.parse()?)
 }
 
 /// The rows that remain after the printed changes, with their counts.
