@@ -60,7 +60,7 @@ impl Graph<'_> {
             settings: &plan.settings,
             name: plan.describe(index),
             definition: self.definitions.get(index).and_then(Option::as_ref),
-            may_skip_results: demands.may_skip_results(step),
+            may_group_input: demands.may_group_input(step),
             omits_old_rows: demands.omits_old_rows(step, &plan.steps),
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
@@ -94,7 +94,7 @@ impl Graph<'_> {
             (Operator::Calc(calc), [rows]) => self.add_calcs(index, calc, rows, &context),
             _ => {
                 let mut rows = operator(self.env, &inputs, &context)?;
-                if let Some(identity) = batch::identity(step).filter(|_| context.may_skip_results) {
+                if let Some(identity) = batch::identity(step).filter(|_| demands.may_skip_results(step)) {
                     let identity = match identity {
                         Identity::Key(key) if context.omits_old_rows => Identity::UpsertKey(key),
                         identity => identity,

@@ -2,9 +2,13 @@
 
 pub(crate) mod consolidate;
 
-use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN};
+use perennial::DataStream;
+use perennial_sql_expr::Row;
+use perennial_sql_planner::calls::AggregateFunction;
+use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN, WindowAggregate};
 use perennial_sql_planner::table::Changes;
 
+use super::Context;
 use crate::connect::{is_blackhole, is_upsert_table, shows_every_change};
 
 /// Smaller batches say little about their stream.
@@ -26,6 +30,8 @@ pub(crate) struct Demands {
     is_logged: bool,
     /// Some consumer uses the old row of an update.
     needs_old_rows: bool,
+    /// A result depends on the order in which the changes of different keys arrive.
+    needs_order: bool,
 }
 
 impl Demands {
@@ -52,6 +58,7 @@ impl Demands {
             for (side, input) in step.inputs.iter().enumerate() {
                 let Some(input) = all.get_mut(*input) else { continue };
                 input.needs_old_rows |= needs_old_rows;
+                input.needs_order |= own.needs_order || depends_on_order(step);
                 input.is_shown |= own.is_shown;
                 input.is_logged |= own.is_logged;
                 input.is_shown_directly |=
@@ -67,6 +74,11 @@ impl Demands {
     pub(crate) fn may_skip_results(self, step: &Step) -> bool {
         let emits_versions = matches!(step.operator, Operator::Deduplicate(_) | Operator::TopN(TopN { last: 1, .. }));
         !(self.is_shown_directly || self.is_versioned || (self.is_logged && emits_versions))
+    }
+
+    /// Whether each batch of the step's input may be grouped by key before the shuffle.
+    pub(crate) fn may_group_input(self, step: &Step) -> bool {
+        self.may_skip_results(step) && !self.needs_order
     }
 
     /// Whether the step emits no `-U`, because nobody would read it. Such a step never deletes a row either.
@@ -89,6 +101,29 @@ impl Demands {
         let has_changes = input.changes == Changes::Retract && identity(origin).is_none();
         let is_join = matches!(step.operator, Operator::Join(_));
         is_worthwhile && has_changes && !self.is_shown && self.may_skip_results(step) && !(self.is_logged && is_join)
+    }
+}
+
+fn depends_on_order(step: &Step) -> bool {
+    use AggregateFunction::{ArrayAgg, FirstValue, LastValue, ListAgg};
+    match &step.operator {
+        Operator::Aggregate(aggregate) | Operator::WindowAggregate(WindowAggregate { aggregate, .. }) => {
+            aggregate.calls.iter().any(|call| matches!(call.function, FirstValue | LastValue | ListAgg(_) | ArrayAgg))
+        }
+        Operator::TopN(top) => top.later_wins || top.order.is_empty(),
+        Operator::Materialize(_) | Operator::Deduplicate(_) => true,
+        _ => false,
+    }
+}
+
+/// Whether an operator with the job's parallelism gets the rows in their order. Inserts would otherwise be rebalanced.
+pub(super) fn keeps_order(rows: &DataStream<Row>, context: &Context<'_>) -> bool {
+    let has_own_parallelism = |step: &Step| matches!(&step.operator, Operator::Source(source) if source.table.option("scan.parallelism").is_some());
+    match rows.parallelism() {
+        _ if context.is_updating(0) => true,
+        Some(parallelism) => parallelism == rows.environment().parallelism(),
+        // The branches of a union are not known here.
+        None => !context.steps.iter().any(has_own_parallelism),
     }
 }
 

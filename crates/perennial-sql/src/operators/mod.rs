@@ -46,8 +46,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: String,
     /// What the step computes, unless it is stateless.
     pub(crate) definition: Option<&'a Definition>,
-    /// See [`batch::Demands::may_skip_results`].
-    pub(crate) may_skip_results: bool,
+    /// See [`batch::Demands::may_group_input`].
+    pub(crate) may_group_input: bool,
     /// See [`batch::Demands::omits_old_rows`].
     pub(crate) omits_old_rows: bool,
 }

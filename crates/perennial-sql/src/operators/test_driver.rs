@@ -118,7 +118,7 @@ impl Setup {
             settings,
             name,
             definition: None,
-            may_skip_results: false,
+            may_group_input: false,
             omits_old_rows: false,
         };
         let input = |index| {

@@ -39,6 +39,7 @@ fn merged_changes_are_fewer_and_add_up_to_the_same_table() {
     for query in [
         &format!("SELECT k, {EXACT}, {ORDERED} FROM t GROUP BY k"),
         "SELECT c, COUNT(*), COUNT(s), SUM(s), AVG(s) FROM (SELECT COUNT(*) AS c, NULLIF(SUM(n), 1) AS s FROM t GROUP BY MOD(id * id, 601)) GROUP BY c",
+        "SELECT LAST_VALUE(m) FROM (SELECT MAX(id) AS m FROM t GROUP BY k, MOD(id, 3))",
         "SELECT SUM(s) FROM (SELECT SUM(n) AS s FROM t GROUP BY k)",
         &format!("SELECT * FROM {RANKED} WHERE r <= 20"),
         &format!("SELECT k, id FROM {RANKED} WHERE r BETWEEN 3 AND 15"),
@@ -48,6 +49,19 @@ fn merged_changes_are_fewer_and_add_up_to_the_same_table() {
         let [each, merged] = [each, merged].map(|script| run_script(&script).unwrap()[0].rows.len());
         assert!(merged < each, "{merged} of {each} changes: {query}");
     }
+}
+
+#[test]
+fn rows_of_a_source_with_its_own_parallelism_keep_their_order() {
+    let (_file, ddl) = input();
+    let source = ddl.split_once("WITH (").unwrap().1;
+    let ddl =
+        format!("CREATE TABLE t (id INT, k INT, n INT, f DOUBLE, ms BIGINT) WITH ('scan.parallelism' = '1', {source}");
+    let query = "SELECT k, ARRAY_AGG(id), MAX(n), SUM(f), MAX(ms) FROM t GROUP BY k";
+    assert_eq!(
+        table(&format!("{ddl} {MERGED} SET 'parallelism.default' = '4'; {query}")),
+        table(&format!("{ddl} {MERGED} {query}"))
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! Several changes with one key become a *partial row*: the first of them as a `+U`, followed by the accumulators and the net number of
 //! rows. All other changes pass as `+I` or `-D`.
 
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
@@ -15,7 +16,7 @@ use perennial_sql_planner::table::Changes;
 use super::accumulator::{Accumulator, Call, PARTIAL_WIDTH};
 use super::{Aggregator, Multisets, Needs};
 use crate::operators::Context;
-use crate::operators::batch::Bypass;
+use crate::operators::batch::{Bypass, keeps_order};
 
 /// Gives equal results for rows that belong to the same windows.
 pub(crate) type PaneOf = Arc<dyn Fn(&Row) -> Option<i64> + Send + Sync>;
@@ -31,10 +32,10 @@ pub(crate) fn applies(spec: &Aggregate, context: &Context) -> bool {
     let are_retractions_exact = !context.refreshes_state() && !context.steps.iter().any(is_changelog);
     let needs = Needs { retract: true, merge: false };
     let is_invertible = spec.calls.iter().all(|call| Call::new(call, context.input_columns(0), needs).is_associative);
-    context.may_skip_results && (!context.is_updating(0) || (are_retractions_exact && is_invertible))
+    context.may_group_input && (!context.is_updating(0) || (are_retractions_exact && is_invertible))
 }
 
-/// Adds the operator, and has `aggregator` take its output.
+/// Adds the operator unless that would reorder the rows, and has `aggregator` take its output.
 pub(crate) fn build(
     rows: &DataStream<Row>,
     keys: &[usize],
@@ -42,6 +43,9 @@ pub(crate) fn build(
     aggregator: &mut Aggregator,
     context: &Context,
 ) -> DataStream<Row> {
+    if !keeps_order(rows, context) {
+        return rows.clone();
+    }
     aggregator.takes_partials = true;
     let combine = Combine { keys: keys.to_vec(), pane_of, calls: aggregator.calls.clone(), ..Combine::default() };
     rows.transform(OperatorSetup::new("LocalAggregate").stateless(), combine)
@@ -79,7 +83,14 @@ impl ProcessFunction<Row, Row> for Combine {
             return Ok(());
         }
         let pane = pane_of.as_ref().and_then(|pane_of| pane_of(&row));
-        let position = *positions.entry((RowKey::new(&row.values, keys), pane)).or_insert(groups.len());
+        let position = match positions.entry((RowKey::new(&row.values, keys), pane)) {
+            // A group that expired under an earlier TTL ignores this retraction, and the rows after it create the group again.
+            Entry::Vacant(_) if row.kind.is_retraction() => {
+                out.collect(row);
+                return Ok(());
+            }
+            entry => *entry.or_insert(groups.len()),
+        };
         let Some((first, partial)) = groups.get_mut(position) else {
             groups.push((row, None));
             return Ok(());

@@ -58,7 +58,7 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
             settings,
             name: step.uid.clone(),
             definition: None,
-            may_skip_results: false,
+            may_group_input: false,
             omits_old_rows: false,
         };
         match &step.operator {

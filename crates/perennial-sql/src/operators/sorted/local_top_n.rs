@@ -9,11 +9,12 @@ use perennial_sql_expr::{Row, RowKey, SortKey};
 use perennial_sql_planner::physical::TopN;
 
 use crate::operators::Context;
-use crate::operators::batch::Bypass;
+use crate::operators::batch::{Bypass, keeps_order};
 
 /// Returns `rows` if their order of arrival matters beyond ties, or if late ones have to be counted.
 pub(super) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) -> DataStream<Row> {
-    if !context.may_skip_results
+    if !context.may_group_input
+        || !keeps_order(rows, context)
         || context.is_updating(0)
         || spec.order.is_empty()
         || spec.later_wins
