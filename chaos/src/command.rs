@@ -64,7 +64,7 @@ pub fn run(mut command: ChaosCommand, global: &Global, plan_script: PlanScript) 
 
 /// Says what `--compose` is going to test, and asks if a copy may have effects outside itself.
 fn find_project(options: &mut ChaosRun) -> Result<(), Failure> {
-    let Some(choice) = Compose::choose(options).map_err(usage)? else { return Ok(()) };
+    let Some(choice) = Compose::choose(options).map_err(bad_file)? else { return Ok(()) };
     eprintln!("testing {}", choice.description);
     // `job-recovery` is written for three JobManagers.
     if options.scenarios.is_empty() && choice.jobmanagers != 3 {
@@ -98,6 +98,10 @@ fn usage(error: anyhow::Error) -> Failure {
     Failure::new(Exit::Usage, error)
 }
 
+fn bad_file(error: anyhow::Error) -> Failure {
+    Failure::of_file(Exit::Usage, error)
+}
+
 fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
     let found = words.iter().map(|word| scenario::find(word)).collect::<Result<Vec<_>>>();
     Ok(found
@@ -108,13 +112,13 @@ fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
 }
 
 fn judge_again(runs: &[PathBuf], is_written: bool, format: Format) -> Result<Exit, Failure> {
-    let reports = runs.iter().map(|run| Report::of(run, is_written)).collect::<Result<Vec<_>>>().map_err(usage)?;
+    let reports = runs.iter().map(|run| Report::of(run, is_written)).collect::<Result<Vec<_>>>().map_err(bad_file)?;
     reports.iter().filter(|_| reports.len() > 1).for_each(|report| announce(format, &report.headline()));
     conclude(&reports, format)
 }
 
 fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
-    let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(usage)?;
+    let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(bad_file)?;
     let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
         .ok_or_else(|| usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))))?;
     find_project(&mut options)?;
@@ -166,7 +170,7 @@ fn check_planted_bug() -> Result<(), Failure> {
 /// Processes and scripts have working directories of their own.
 fn resolve_paths(options: &mut ChaosRun) -> Result<(), Failure> {
     for path in [&mut options.workload.job, &mut options.released, &mut options.driver].into_iter().flatten() {
-        *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(usage)?;
+        *path = path.canonicalize().with_context(|| format!("cannot find {}", path.display())).map_err(bad_file)?;
     }
     Ok(())
 }

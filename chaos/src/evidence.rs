@@ -227,7 +227,7 @@ impl Evidence {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             read => read.map(Some).with_context(|| format!("cannot read {name}")),
         };
-        let file = |name: &str| optional(name)?.with_context(|| format!("there is no {name}"));
+        let file = |name: &str| fs::read_to_string(directory.join(name)).with_context(|| format!("cannot read {name}"));
         let read = || -> Result<Self> {
             let run: Run = serde_json::from_str(&file(RUN)?).context(RUN)?;
             Ok(Self {

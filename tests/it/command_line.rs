@@ -180,6 +180,10 @@ fn a_missing_file_has_one_exit_code() -> Result<()> {
         "snapshot inspect missing",
         "backup verify missing",
         "tls renew --dir missing",
+        "chaos run --job missing",
+        "chaos run --compose missing",
+        "chaos check missing",
+        "chaos replay missing",
     ] {
         // The variable is no error for the commands that do not use it.
         let mut command = Command::new(BINARY);
