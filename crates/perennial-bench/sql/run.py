@@ -62,7 +62,9 @@ def generate(rows: int) -> None:
     for table, template in ("orders", ORDERS), ("customers", CUSTOMERS):
         select = template.format(rows=rows, customers=rows // 20)
         columns = {name: kind for name, kind, *_ in duckdb.sql(f"DESCRIBE {select}").fetchall()}
-        duckdb.sql(f"COPY ({select}) TO '{table}.json'; CREATE OR REPLACE VIEW {table} AS FROM read_ndjson('{table}.json', columns={columns})")
+        duckdb.sql(
+            f"COPY ({select}) TO '{table}.json'; CREATE OR REPLACE VIEW {table} AS FROM read_ndjson('{table}.json', columns={columns})"
+        )
 
 
 def command(program: Path, statements: str) -> list[str]:

@@ -12,6 +12,9 @@ const MAX_DEPTH: usize = 256;
 
 pub(crate) const INVALID: DecodeError = DecodeError::Invalid("SQL value");
 
+/// Up to eight bytes, padded with zeros, and their count.
+type Word = ([u8; 8], usize);
+
 /// The continuation bits of eight bytes of LEB128.
 const CONTINUED: u64 = 0x8080_8080_8080_8080;
 
@@ -20,9 +23,9 @@ fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
 
-/// A tag and a number in one word, and the count of their bytes, if they fit. No branch depends on that count.
+/// A tag and a number in one word, if they fit. No branch depends on their length.
 #[inline(always)]
-fn tagged_word(tag: u8, number: u64) -> Option<([u8; 8], usize)> {
+fn tagged_word(tag: u8, number: u64) -> Option<Word> {
     let last = (number | 1).ilog2() / 7;
     let word = (number & 0x0fff_ffff) | (number >> 28) << 32;
     let word = (word & 0x0000_3fff_0000_3fff) | (word & 0x0fff_c000_0fff_c000) << 2;
@@ -34,13 +37,13 @@ fn tagged_word(tag: u8, number: u64) -> Option<([u8; 8], usize)> {
 }
 
 #[inline(always)]
-pub(crate) fn short_integer(number: i64) -> Option<([u8; 8], usize)> {
+pub(crate) fn short_integer(number: i64) -> Option<Word> {
     tagged_word(tag::INT, zigzag(number))
 }
 
-/// The encoding of the most common values: a zero-padded word, the count of its bytes, and the bytes that follow those.
+/// The encoding of the most common values: a word, and the bytes that follow it.
 #[inline(always)]
-pub(crate) fn short_form(value: &Value) -> Option<(([u8; 8], usize), &[u8])> {
+pub(crate) fn short_form(value: &Value) -> Option<(Word, &[u8])> {
     Some(match value {
         Value::Int(number) => (short_integer(*number)?, &[]),
         Value::String(text) if text.len() < 0x80 => {
