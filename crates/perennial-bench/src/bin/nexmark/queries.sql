@@ -8,7 +8,7 @@ CREATE TABLE events (
   WATERMARK FOR ts AS ts - INTERVAL '4' SECOND
 ) WITH ('connector' = 'kafka', 'topic' = '{topic}', 'properties.bootstrap.servers' = '{brokers}', 'format' = 'json',
   'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset');
-CREATE TABLE side_input (id BIGINT, label STRING) WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://{database}', 'table-name' = 'side_input',
+CREATE TABLE side_input (id BIGINT, label STRING) WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://{database}?sslmode=disable', 'table-name' = 'side_input',
   'username' = 'postgres', 'password' = 'secret', 'lookup.cache' = 'PARTIAL', 'lookup.partial-cache.max-rows' = '20000');
 CREATE VIEW persons AS SELECT person.id, person.name, person.city, person.state, ts FROM events WHERE person.id IS NOT NULL;
 CREATE VIEW auctions AS SELECT auction.id, auction.item_name, auction.description, auction.reserve, auction.date_time, auction.expires,
