@@ -392,7 +392,9 @@ impl<'a> Play<'a> {
         self.wait("the job to process a record", |play, now| {
             // A user's job or a window may have no result until its input ends.
             let has_rare_results = play.plan.options.workload.job.is_some() || play.load.graph.is_some();
-            (now.prepared_bytes > 0 || (now.has_records && has_rare_results)).then_some(()).context("there is none")
+            (now.prepared_bytes > 0 || (now.has_records && has_rare_results))
+                .then_some(())
+                .context("no record was processed")
         })?;
         self.journal.record(What::Phase(Phase::Baseline));
         let begun = Instant::now();

@@ -46,7 +46,7 @@ impl Exercised {
     pub(super) fn notes(self, evidence: &Evidence) -> Vec<String> {
         let has_sink = evidence.sink.is_some();
         let advice = if evidence.scenario.file.expect.recovery {
-            "the interrupted checkpoints had no results, so use more input"
+            "the interrupted checkpoints contained no output records, so use more input"
         } else {
             "run job-recovery"
         };

@@ -62,7 +62,7 @@ pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String
 /// Faults that hit no task cannot change a result.
 fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
     match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
-        Some(fault) => format!("the last fault on a task before it: {}, at {}", fault.text, at(fault.from_us)),
+        Some(fault) => format!("the preceding fault on a task: {}, at {}", fault.text, at(fault.from_us)),
         None => "no fault had hit a task before it".to_owned(),
     }
 }

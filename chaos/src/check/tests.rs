@@ -292,7 +292,7 @@ fn a_failure_names_the_fault_the_likely_cause_and_the_exception() {
     add(&mut evidence, 1310, What::Exception("map: old".into()));
     add(&mut evidence, 1320, What::Exception("sink: no\nfile".into()));
     let [fault, cause, exception] = judged(&evidence).notes.try_into().unwrap();
-    assert_eq!(fault, "the last fault on a task before it: kill tm-1, at 1.000 s");
+    assert_eq!(fault, "the preceding fault on a task: kill tm-1, at 1.000 s");
     assert!(cause.starts_with("likely cause: state outside checkpoints"), "{cause}");
     assert_eq!(exception, "the job's last exception, at 1.320 s: sink: no file");
     evidence.prepared = passing().prepared;

@@ -223,7 +223,7 @@ impl Play<'_> {
             self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` failed: {said:#}")))?;
         let told = json_in(&said);
         let location = told.as_ref().and_then(|told| told.get("location")?.as_str());
-        Ok(location.with_context(|| format!("no location in: {said}"))?.to_owned())
+        Ok(location.with_context(|| format!("the command's output has no location: {said}"))?.to_owned())
     }
 
     pub(super) fn resubmit(&mut self, parallelism: u32) -> Result<(), Stop> {

@@ -50,7 +50,7 @@ impl Play<'_> {
         self.rollout = Rollout { revision: 1, deployed, previous: None, ..self.rollout };
         let job = answer.get("job").and_then(|job| job.as_str()?.parse().ok());
         let mut now = self.journal.now();
-        now.job = Some(job.with_context(|| format!("no job in: {answer}"))?);
+        now.job = Some(job.with_context(|| format!("the response has no job ID: {answer}"))?);
         now.seen = None;
         Ok(())
     }

@@ -42,7 +42,7 @@ impl Play<'_> {
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause
             .map(describe)
-            .with_context(|| format!("the verdict has {:?}", Vec::from_iter(reasons.iter().map(describe))))
+            .with_context(|| format!("the health verdict reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
     }
 
     /// Waits until the verdict has nothing against the JobManagers, their files and the TaskManagers.

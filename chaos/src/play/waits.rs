@@ -126,7 +126,11 @@ impl Play<'_> {
             self.wait("a checkpoint to be committed", |_, now| {
                 let new = now.transactions.len() - first;
                 let committed = now.checkpoints_committed_from(first) as u64;
-                ensure!(committed >= wanted, "{} prepared, but too few committed", counted(new, "transaction"));
+                ensure!(
+                    committed >= wanted,
+                    "{} prepared by the sink, but too few committed",
+                    counted(new, "transaction")
+                );
                 Ok(())
             })
         })

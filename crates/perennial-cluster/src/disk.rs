@@ -32,7 +32,7 @@ impl Disk {
             return Some("loop devices need root".to_owned());
         }
         let tried = Disk::create(root, "trial", 16).and_then(|disk| disk.remove());
-        tried.err().map(|error| format!("no disk can be made from an image here: {error:#}"))
+        tried.err().map(|error| format!("cannot create a loop device from a disk image: {error:#}"))
     }
 
     /// Makes an image of `megabytes` (sparse) with an empty ext4 and mounts it at `root/name`.
@@ -99,7 +99,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         let Err(error) = self.detach() else { return };
         // A process that is just ending may still hold it; detached, it goes with its last user.
-        eprintln!("{}: {error:#}; it goes when its last user does", self.mount.display());
+        eprintln!("{}: {error:#}; it is released when no process uses it", self.mount.display());
         let lazily = run("umount", &["-l"], &[&self.mount]);
         let freed = self.device.take().map_or(Ok(String::new()), |device| run("losetup", &["-d", &device], &[]));
         for error in [lazily, freed].into_iter().filter_map(Result::err) {
@@ -112,7 +112,7 @@ impl Drop for Disk {
 /// them while it is copied.
 pub fn stand_still(processes: &[&Process]) -> Result<()> {
     processes.iter().try_for_each(|process| process.signal(Signal::STOP))?;
-    wait_for("all threads to stand still", STANDSTILL_LIMIT, || {
+    wait_for("all threads to be stopped", STANDSTILL_LIMIT, || {
         for process in processes {
             for task in std::fs::read_dir(format!("/proc/{}/task", process.pid()))? {
                 let stat = std::fs::read_to_string(task?.path().join("stat"))?;

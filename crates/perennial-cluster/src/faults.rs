@@ -67,7 +67,7 @@ impl Cluster {
                 let view = self.member_view(*index, Duration::from_millis(500)).ok()?;
                 (view.leader == Some(*index)).then_some((*index, view.epoch))
             });
-            views.max_by_key(|(_, epoch)| *epoch).context("none of them says that it leads")
+            views.max_by_key(|(_, epoch)| *epoch).context("no JobManager reports that it is the leader")
         })
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
 
 /// How often a job was restarted, in any answer that describes it.
 pub fn restarts_in(job: &Value) -> Result<u64> {
-    job.get("restarts").and_then(Value::as_u64).context("a job counts its restarts")
+    job.get("restarts").and_then(Value::as_u64).context("the response has no restart count")
 }
 
 /// Every subtask in the answer to `/v1/cluster/jobs/:id`, in order.

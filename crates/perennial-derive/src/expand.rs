@@ -87,7 +87,7 @@ fn refuse_borrowing(generics: &Generics, what: &str) -> Result<()> {
     match generics.params.iter().find(|parameter| matches!(parameter, GenericParam::Lifetime(_))) {
         Some(lifetime) => Err(Error::new(
             lifetime.span(),
-            format!("`{what}` cannot be derived for a type that borrows: it outlives its task; own the data instead"),
+            format!("`{what}` cannot be derived for a type that borrows: records must own their data"),
         )),
         None => Ok(()),
     }

@@ -41,7 +41,7 @@ pub(crate) fn timestamp(fields: &Fields) -> Result<TokenStream> {
             continue;
         }
         if !timestamp.is_empty() {
-            return Err(Error::new(field.span(), "another field is the timestamp already"));
+            return Err(Error::new(field.span(), "another field is already marked as the timestamp"));
         }
         timestamp = quote_spanned! {ty.span()=>
             const TIMESTAMP: ::core::option::Option<fn(&Self) -> i64> = ::core::option::Option::Some(|record| record.#member);

@@ -56,9 +56,9 @@ impl KeyedProcessFunction<u64, u64, MapState<i64, u64>, (u64, i64, u64)> for Cou
         counts: &mut KeyState<'_, MapState<i64, u64>>,
         _out: &mut Collector<'_, (u64, i64, u64)>,
     ) -> Result<(), UserError> {
-        let time = ctx.timestamp().ok_or("the numbers have no timestamps")?;
+        let time = ctx.timestamp().ok_or("the records have no timestamps")?;
         if time <= ctx.current_watermark() {
-            return Err(format!("number {time} comes behind the watermark {}", ctx.current_watermark()).into());
+            return Err(format!("record {time} arrived after the watermark {}", ctx.current_watermark()).into());
         }
         *counts.get_or_insert_with(time / 1000, || 0) += 1;
         ctx.register_event_time_timer(time / 1000 * 1000 + 999);
@@ -73,7 +73,7 @@ impl KeyedProcessFunction<u64, u64, MapState<i64, u64>, (u64, i64, u64)> for Cou
         out: &mut Collector<'_, (u64, i64, u64)>,
     ) -> Result<(), UserError> {
         let second = timer.timestamp / 1000;
-        let count = counts.remove(&second).ok_or("a timer of a second without records")?;
+        let count = counts.remove(&second).ok_or("a timer fired for a second that has no records")?;
         out.collect((*ctx.key(), second, count));
         if counts.is_empty() {
             counts.clear();

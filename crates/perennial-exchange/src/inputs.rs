@@ -137,7 +137,9 @@ impl InChannel {
     fn use_credit(&self, credits: u32) -> io::Result<&(Arc<Gate>, usize)> {
         let has_credit = self.expected.fetch_sub(i64::from(credits), Ordering::SeqCst) > 0;
         let consumer = self.consumer.get().filter(|_| has_credit);
-        consumer.ok_or_else(|| invalid(format!("more data on channel {} than it had credit for", self.number)))
+        consumer.ok_or_else(|| {
+            invalid(format!("channel {} received more data than its flow-control credit allows", self.number))
+        })
     }
 
     /// Queues a batch. Returns the gate to wake.

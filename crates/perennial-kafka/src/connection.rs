@@ -120,7 +120,7 @@ impl Connection {
         self.next_correlation = correlation.wrapping_add(1);
         self.request.begin(shared);
         self.encode(request, version, correlation).map_err(|error| self.malformed::<R>(&error.to_string()))?;
-        self.request.end().ok_or_else(|| self.malformed::<R>("it is too long"))?;
+        self.request.end().ok_or_else(|| self.malformed::<R>("the request is too long"))?;
         let sent = self.stream.send(&mut self.request.parts());
         // The memory of batches is used again, which needs that nobody else has it.
         self.request.begin(Vec::new());

@@ -120,7 +120,10 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
     match member.lag {
         Some(lag) if lag <= PROMOTION_LAG_MAX => Ok(()),
         lag => {
-            let lag = lag.map_or_else(|| "lacks all entries".to_owned(), |lag| format!("is {lag} log entries behind"));
+            let lag = lag.map_or_else(
+                || "has replicated no log entries".to_owned(),
+                |lag| format!("is {lag} log entries behind"),
+            );
             Err(GroupError::Refused(format!(
                 "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
                  perennial member list shows less"
@@ -309,7 +312,7 @@ impl MetaStore {
                 let next = may_lead(&seen, None)?;
                 let (leader, _) = self.hand_over_to(next.id).await?;
                 let reason = match leader == member.id {
-                    true => format!("{} did not take over", next.name),
+                    true => format!("{} did not take over the leadership", next.name),
                     false => format!("it handed over to {}", self.inner.identity.name(leader)),
                 };
                 return Err(Unavailable::NoLeader { reason }.into());
@@ -450,8 +453,9 @@ impl MetaStore {
         raft.trigger().transfer_leader(next.0).await.map_err(|_| stopped())?;
         let led = tokio::time::timeout(TRANSFER_DEADLINE, self.leader_after(term)).await;
         let next = self.inner.identity.name(next);
-        let nobody =
-            || Unavailable::NoLeader { reason: format!("{next} did not take over, and neither did another member") };
+        let nobody = || Unavailable::NoLeader {
+            reason: format!("{next} did not take over the leadership, and neither did another member"),
+        };
         led.map_err(|_| nobody())?.ok_or_else(stopped)
     }
 

@@ -151,7 +151,7 @@ impl Machine {
     /// Passes a result on; a failed state is rebuilt at the next start.
     fn or_rebuild<T>(&self, result: Result<T, io::Error>) -> Result<T, io::Error> {
         if let Err(error) = &result {
-            tracing::error!(%error, "the metadata state failed");
+            tracing::error!(%error, "the metadata state machine failed");
             self.state.mark_for_rebuild();
         }
         result

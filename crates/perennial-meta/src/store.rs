@@ -800,7 +800,7 @@ impl Joining {
         let marker = self.marker.clone();
         let noted = ground::spawn_blocking(move || marker.update(|marker| marker.admitted = true));
         let noted = noted.await.map_err(|error| error.to_string())?;
-        noted.map_err(|error| format!("could not write the marker: {error}"))?;
+        noted.map_err(|error| format!("could not write the data directory's marker file: {error}"))?;
         self.gate.send_replace(Gate::Open);
         self.raft.runtime_config().elect(true);
         let founded = self.raft.is_initialized().await.map_err(|error| error.to_string())?;

@@ -38,7 +38,7 @@ pub(crate) fn records<'a, T: Record>(
                 decoded
             } else {
                 batch.downcast_mut::<Vec<T>>().ok_or_else(|| TaskError::WrongJob {
-                    reason: format!("input {input} carries records of another type than its reader's"),
+                    reason: format!("the record type of input {input} differs from the type that its operator reads"),
                 })?
             };
             let delivered = Delivered::of(batch.len(), size_of_val(batch.as_slice()));

@@ -79,7 +79,8 @@ impl StateMemory {
         let size = |bytes: u64| ByteSize(bytes >> 20 << 20);
         let short = format!("the job has {} of memory, and its slots have {}", size(resident), size(limit));
         if state < resident / BLAMED_PART {
-            let warning = format!("{short}: only {} of it is keyed state, so the disk cannot help", size(state));
+            let warning =
+                format!("{short}: only {} of it is keyed state, so spilling to disk cannot help", size(state));
             return (!std::mem::replace(&mut self.has_warned, true)).then_some(warning);
         }
         self.lowered = Some(now);
@@ -127,6 +128,11 @@ mod tests {
         memory.of(SlotIndex(0));
         let warnings = [89, 95, 85, 96, 70, 97].map(|mib| memory.keep_below_limit(mib << 20, Instant::now()));
         assert_eq!(warnings.each_ref().map(Option::is_some), [false, true, false, false, false, true]);
-        assert!(warnings.into_iter().flatten().all(|text| text.ends_with("is keyed state, so the disk cannot help")));
+        assert!(
+            warnings
+                .into_iter()
+                .flatten()
+                .all(|text| text.ends_with("is keyed state, so spilling to disk cannot help"))
+        );
     }
 }

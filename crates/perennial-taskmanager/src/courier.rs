@@ -315,7 +315,7 @@ impl Courier {
     ) -> Result<(), Declined> {
         let (subject, lease) = match purpose {
             Purpose::Checkpoint(checkpoint) => (format!("checkpoint {checkpoint}"), KEEP),
-            Purpose::Compaction { lease } => ("a compacted run".to_owned(), lease),
+            Purpose::Compaction { lease } => ("a compacted state file".to_owned(), lease),
         };
         let mut reasons = Vec::new();
         for jobmanager in self.silent_last(jobmanagers) {

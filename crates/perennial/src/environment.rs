@@ -225,7 +225,7 @@ impl StreamExecutionEnvironment {
         if self.builder.borrow().origin == EnvironmentOrigin::Registry {
             return Err(JobError::job(
                 "`execute` was called in a registered job",
-                "return from the builder instead: its caller runs the job",
+                "return from the job's builder function instead: Perennial then runs the job",
             ));
         }
         self.set_job_name(job_name);
@@ -383,7 +383,11 @@ impl StreamExecutionEnvironment {
         }
         if let Some(other) = other_type {
             let problem = format!("side output `{tag}` is read as {record_type} and as {other}");
-            builder.errors.push(JobError::operator(&name, problem, "use one `OutputTag` for it"));
+            builder.errors.push(JobError::operator(
+                &name,
+                problem,
+                "use the same `OutputTag` for every read of this side output",
+            ));
             return None;
         }
         if let Some(outputs) = builder.code.outputs.get_mut(node)

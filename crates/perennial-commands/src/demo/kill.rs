@@ -221,6 +221,8 @@ where
     }
     match tokio::time::timeout(LIMIT, probes.join_next()).await {
         Ok(Some(Ok(answer))) => Ok(answer),
-        _ => Err(anyhow::anyhow!("the survivors had no working leader within {} s", LIMIT.as_secs()).into()),
+        _ => {
+            Err(anyhow::anyhow!("the remaining JobManagers had no working leader within {} s", LIMIT.as_secs()).into())
+        }
     }
 }

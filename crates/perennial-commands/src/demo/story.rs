@@ -136,7 +136,7 @@ async fn act(stage: &mut Stage<'_>, job: JobId, live: &mut Live) -> Result<Verdi
         (next, phases.known),
         ("first write accepted".to_owned(), phases.written),
         (attached, phases.attached),
-        ("job RUNNING under it, all tasks adopted".to_owned(), phases.running),
+        ("job RUNNING under the new leader, all tasks adopted".to_owned(), phases.running),
     ];
     for (what, after) in lines {
         output::line(format_args!("         {:>7} ms  {what}", after.as_millis()))?;

@@ -53,7 +53,7 @@ impl Output<'_> {
     pub(super) fn lost(&self, records: Option<u64>, answer: EndError) -> String {
         let (count, uncounted) = counted(records);
         let lost = KafkaError::Lost { topic: self.topic.to_owned(), source: Box::new(answer) };
-        format!("{count}{}. The records are of {self}{uncounted}", error_chain(&lost))
+        format!("{count}{}. The records belong to {self}{uncounted}", error_chain(&lost))
     }
 
     /// Nobody knows whether a transaction of the checkpoint was committed.

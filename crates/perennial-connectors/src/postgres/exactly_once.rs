@@ -184,7 +184,7 @@ impl<T> ExactlyOnceSink<T> {
     fn check_staged(&mut self) -> Result<(), UserError> {
         let count = async |request: &Transaction<'_>| staging::staged_parts(request, &self.writer, self.number).await;
         if self.parts > 0 && self.session.request(count)? != self.parts {
-            let source = "it has lost staged rows, which a restart writes again".into();
+            let source = "the database has lost staged rows; a restart writes them again".into();
             return Err(PostgresError::Unavailable { server: self.session.server(), source }.into());
         }
         Ok(())

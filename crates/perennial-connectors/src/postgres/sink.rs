@@ -146,7 +146,7 @@ impl<T> PostgresSink<T> {
         }
         let (name, declared) = match target {
             Target::Statement(_) if deletes.is_some() => {
-                return Err("a custom statement must handle deletes itself".to_owned());
+                return Err("a custom SQL statement must handle deletes itself".to_owned());
             }
             Target::Statement(statement) => {
                 let output = Output { statements: vec![statement], key: Vec::new() };

@@ -264,7 +264,7 @@ impl Decision<'_> {
             RequestState::Absent => return Step::Snapshot(job.id, self.rollout.request, SnapshotKind::Savepoint),
             _ => return Step::Wait,
         };
-        store(self.failed(&format!("{problem}; the upgrade mode last-state needs none")))
+        store(self.failed(&format!("{problem}; the upgrade mode last-state needs no savepoint")))
     }
 
     /// Before an upgrade, the fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it. After

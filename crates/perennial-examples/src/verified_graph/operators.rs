@@ -150,7 +150,7 @@ impl KeyedProcessFunction<u64, u64, MapState<i64, u64>, Line> for SumPeriods {
         sums: &mut KeyState<'_, MapState<i64, u64>>,
         out: &mut Collector<'_, Line>,
     ) -> Result<(), UserError> {
-        let sum = sums.remove(&timer.timestamp).ok_or("a timer of a period without records")?;
+        let sum = sums.remove(&timer.timestamp).ok_or("a timer fired for a period that has no records")?;
         out.collect(Operator::Timers.line(*context.key(), timer.timestamp - WINDOW as i64, sum));
         if sums.is_empty() {
             sums.clear();

@@ -86,7 +86,7 @@ impl<'a> Field<'a> {
     fn push(self, value: Scalar<'_>) -> Result<(), Misfit> {
         let column = self.columns.get_mut(self.of.columns.start).filter(|_| matches!(self.of.kind, Kind::Value));
         let pushed = column.and_then(|column| column.push(value, self.repetition));
-        pushed.ok_or_else(|| Misfit::custom(format_args!("the column `{}` cannot have {value:?}", self.of.name)))
+        pushed.ok_or_else(|| Misfit::custom(format_args!("the column `{}` cannot store {value:?}", self.of.name)))
     }
 
     /// Says in all columns of the field how much of its path is there.

@@ -156,7 +156,7 @@ fn a_record_that_does_not_fit_says_why() {
     let record = || BTreeMap::from([("n", Some(1.5))]);
     assert_eq!(write("message m { required double n; }", record()), Ok(()));
     let error = write("message m { required int32 n; }", record()).unwrap_err();
-    assert!(error.contains("the column `n` cannot have Fraction(1.5)"), "{error}");
+    assert!(error.contains("the column `n` cannot store Fraction(1.5)"), "{error}");
     let error = write("message m { required double n; }", BTreeMap::new()).unwrap_err();
     assert!(error.contains("`n` cannot be null"), "{error}");
     assert!(write("message m { required int96 n; }", record()).unwrap_err().contains("outdated"));
@@ -174,7 +174,7 @@ fn a_record_that_does_not_fit_says_why() {
     ] {
         let mut format = Parquet::new().with_schema(&format!("message m {{ required {column}; }}")).unwrap();
         let error = format.serialize(&BTreeMap::from([("n", number)]), &mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains("the column `n` cannot have"), "{column}: {error}");
+        assert!(error.to_string().contains("the column `n` cannot store"), "{column}: {error}");
     }
     assert!(read::<BTreeMap<String, f64>>(b"PAR1").is_err());
 }

@@ -74,7 +74,10 @@ impl<'a> Source<'a> {
         let lease = RequestId::random();
         match wait(transfer, cluster.group().lease_files(lease, LeaseStep::Acquire))? {
             Err(GroupError::Refused(reason)) => {
-                warn!(reason, "checkpoint files are not leased; the backup fails if checkpoints replace them too soon");
+                warn!(
+                    reason,
+                    "cannot protect checkpoint files from cleanup; the backup fails if they are deleted before it copies them"
+                );
             }
             acquired => acquired?,
         }
@@ -91,8 +94,9 @@ impl<'a> Source<'a> {
         let created_ms = unix_ms();
         let inventory =
             Inventory::read(&mut self.snapshot.as_slice()).map_err(|error| download_failed(METADATA, error))?;
-        let cluster =
-            inventory.cluster.ok_or_else(|| download_failed(METADATA, io::Error::other("it has no cluster id yet")))?;
+        let cluster = inventory
+            .cluster
+            .ok_or_else(|| download_failed(METADATA, io::Error::other("the metadata has no cluster id yet")))?;
         let mut state = BTreeMap::new();
         let mut missing = BTreeSet::new();
         for checkpoint in inventory.jobs.iter().flat_map(stored_checkpoints) {

@@ -143,7 +143,7 @@ impl<'a> Batch<'a> {
             producer_id,
             producer_epoch,
             base_sequence,
-            count: count.try_into().map_err(|_| "its count is negative")?,
+            count: count.try_into().map_err(|_| "its record count is negative")?,
             max_timestamp,
             base_timestamp,
             attributes,

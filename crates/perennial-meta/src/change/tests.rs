@@ -53,7 +53,7 @@ fn only_a_voter_that_is_reached_is_handed_the_leadership() {
 fn a_learner_that_lags_or_is_away_gets_no_vote() {
     assert_eq!(may_promote(&learner(4, HEARD, Some(PROMOTION_LAG_MAX))), Ok(()));
     assert!(reason(may_promote(&learner(4, HEARD, Some(1234)))).contains("jm-d is 1234 log entries behind"));
-    assert!(reason(may_promote(&learner(4, HEARD, None))).contains("jm-d lacks all entries"));
+    assert!(reason(may_promote(&learner(4, HEARD, None))).contains("jm-d has replicated no log entries"));
     assert!(reason(may_promote(&learner(4, LONG_AGO, Some(0)))).contains("jm-d last answered 60000 ms ago"));
     assert!(reason(may_promote(&learner(4, None, None))).contains("jm-d has never answered this leader"));
 }

@@ -130,7 +130,7 @@ impl Reading<'_> {
         // A file begins with the record that says so, and has no other of its kind.
         match matches!(record, Record::Segment { .. }) == (place.offset == 0) {
             true => Ok(Some((head, record))),
-            false => Err(self.damaged_at(place, "a record of the wrong kind")),
+            false => Err(self.damaged_at(place, "a log record has an unexpected type")),
         }
     }
 
@@ -154,7 +154,7 @@ impl Reading<'_> {
             beyond = beyond || durable_beyond(&self.read(segment)?, Place { segment, offset: 0 }, end);
         }
         match beyond || !is_torn(rest, end) {
-            true => Err(self.damaged_at(end, "the record there is damaged")),
+            true => Err(self.damaged_at(end, "the log record is damaged")),
             false => Ok(()),
         }
     }

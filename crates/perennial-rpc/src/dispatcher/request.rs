@@ -137,7 +137,7 @@ macro_rules! requests {
                 match self {
                     $(Self::$type(request) => serde_json::to_vec(request),)*
                     Self::Query(query) => query.to_json(),
-                    _ => Err(serde::ser::Error::custom("the request has a protobuf message")),
+                    _ => Err(serde::ser::Error::custom("this request is encoded as protobuf, not as JSON")),
                 }
             }
 
@@ -156,7 +156,7 @@ macro_rules! requests {
                 match self {
                     $(Self::$type(response) => serde_json::to_vec(response),)*
                     Self::Query(answer) => answer.to_json(),
-                    _ => Err(serde::ser::Error::custom("the response has a protobuf message")),
+                    _ => Err(serde::ser::Error::custom("this response is encoded as protobuf, not as JSON")),
                 }
             }
 

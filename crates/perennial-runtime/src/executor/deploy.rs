@@ -61,8 +61,11 @@ impl TaskExecutor {
                 .map_err(|error| failed(format!("cannot start the thread of {name}: {error}")))?;
             self.slots.insert(task.slot, slot);
         }
-        let signal =
-            self.slots.get(&task.slot).map(Slot::signal).ok_or_else(|| failed("the slot is gone".to_owned()))?;
+        let signal = self
+            .slots
+            .get(&task.slot)
+            .map(Slot::signal)
+            .ok_or_else(|| failed("the task's slot no longer exists".to_owned()))?;
         let meters = Arc::<TaskMeters>::default();
         let room = Arc::new(Room::new(Arc::clone(signal)));
         let input = self.wiring.input(index, attempt, placement);

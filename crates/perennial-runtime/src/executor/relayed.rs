@@ -76,5 +76,5 @@ impl ClusterFiles for Relayed {
 }
 
 fn only_ranges() -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, "an executor reads only ranges of the cluster's files")
+    io::Error::new(io::ErrorKind::Unsupported, "an executor can read files stored in the cluster only by byte range")
 }

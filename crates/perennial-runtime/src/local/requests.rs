@@ -113,7 +113,7 @@ impl JobMaster {
         });
         let attempts: Vec<ExecutionAttemptId> = attempts.collect();
         if attempts.is_empty() {
-            let _ = answer.send(Err("no such task runs".to_owned()));
+            let _ = answer.send(Err("the task is not running".to_owned()));
             return;
         }
         self.requests.failing.extend(&attempts);

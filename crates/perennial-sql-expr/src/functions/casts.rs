@@ -12,11 +12,16 @@ use crate::{DataType, Expr};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
-        compiled("CAST(x AS type)", "Converts; an invalid string fails the job.", |s| Err(s.mismatch()), cast)
-            .fallible_if(can_fail),
+        compiled(
+            "CAST(x AS type)",
+            "Converts to the type; an invalid string fails the job.",
+            |s| Err(s.mismatch()),
+            cast,
+        )
+        .fallible_if(can_fail),
         strict(
             "TRY_CAST(x AS type)",
-            "Converts; an invalid string gives null.",
+            "Converts to the type; an invalid string gives null.",
             |s| Err(s.mismatch()),
             |a| Ok(convert(a.value(0), a.ty(0), a.result, a.zone).unwrap_or_default()),
         ),

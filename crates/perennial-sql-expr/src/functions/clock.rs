@@ -29,7 +29,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("LOCALTIME", "The time in the session's zone.", |s| precise(s, DataType::Time, 0), now),
         strict(
             "UNIX_TIMESTAMP()",
-            "The current seconds since 1970.",
+            "The current Unix time in seconds.",
             |s| s.takes(&[])?.returns(DataType::BigInt),
             |_| Ok(Value::Int(millis() / SECOND)),
         )

@@ -12,41 +12,46 @@ use crate::{DataType, EvalError, Expr, ExprKind, Field, TypeError, Value};
 pub(super) fn table() -> Vec<Function> {
     vec![
         compiled("ARRAY[a, …]", "An array.", check_array, list),
-        compiled("MAP[key, value, …]", "A map. The last value of a key wins.", check_map, map),
+        compiled("MAP[key, value, …]", "Creates a map. For a duplicate key, the last value wins.", check_map, map),
         compiled("ROW(a, …)", "A row.", check_row, list),
         strict(
             "array[index], map[key]",
-            "An element, counted from 1, or a value; null if there is none.",
+            "The array element at an index (from 1), or the map value of a key; null if there is none.",
             check_item,
             item,
         )
         .named("ITEM"),
         strict("CARDINALITY(collection)", "The number of elements or entries.", check_cardinality, cardinality),
-        strict("ELEMENT(array)", "The only element, or null if there is none. More fail the job.", to_element, only)
-            .fallible(),
+        strict(
+            "ELEMENT(array)",
+            "The array's only element, or null if it is empty. Several elements fail the job.",
+            to_element,
+            only,
+        )
+        .fallible(),
         compiled(
             "ARRAY_CONTAINS(array, x)",
-            "Whether it contains `x`, which may be null.",
+            "Whether the array contains `x`, which may be null.",
             |s| with_element(s)?.returns(DataType::Boolean),
             |c| c.strict_in_first(|a| Ok(Value::Bool(a.list(0).contains(a.value(1))))),
         ),
         strict(
             "ARRAY_POSITION(array, x)",
-            "Where `x` first occurs, or 0.",
+            "The position of the first `x` in the array, or 0.",
             |s| with_element(s)?.returns(DataType::Int),
             |a| int(a.list(0).iter().position(|item| item == a.value(1)).map_or(0, |index| index + 1)),
         ),
-        compiled("ARRAY_APPEND(array, x)", "With `x` at the end.", edited, |c| {
+        compiled("ARRAY_APPEND(array, x)", "Appends `x` to the array.", edited, |c| {
             c.strict_in_first(|a| collect(a.list(0).iter().chain([a.value(1)])))
         }),
-        compiled("ARRAY_PREPEND(array, x)", "With `x` at the start.", edited, |c| {
+        compiled("ARRAY_PREPEND(array, x)", "Prepends `x` to the array.", edited, |c| {
             c.strict_in_first(|a| collect([a.value(1)].into_iter().chain(a.list(0))))
         }),
-        compiled("ARRAY_REMOVE(array, x)", "Without any `x`.", edited, |c| {
+        compiled("ARRAY_REMOVE(array, x)", "Removes every `x` from the array.", edited, |c| {
             c.strict_in_first(|a| collect(a.list(0).iter().filter(|item| *item != a.value(1))))
         }),
-        strict("ARRAY_DISTINCT(array)", "The first occurrence of each element.", unary, distinct),
-        strict("ARRAY_UNION(a, b)", "The distinct elements of both.", binary, distinct),
+        strict("ARRAY_DISTINCT(array)", "The array without duplicates, in its order.", unary, distinct),
+        strict("ARRAY_UNION(a, b)", "The distinct elements of both arrays.", binary, distinct),
         strict("ARRAY_INTERSECT(a, b)", "The distinct elements of `a` that are in `b`.", binary, |a| {
             let mut remaining = BTreeSet::from_iter(a.list(1));
             collect(a.list(0).iter().filter(|item| remaining.remove(item)))
@@ -63,19 +68,19 @@ pub(super) fn table() -> Vec<Function> {
         }),
         strict(
             "ARRAY_JOIN(strings, separator[, null_text])",
-            "Joins; nulls are left out by default.",
+            "Concatenates the elements; nulls are skipped by default.",
             check_join,
             |a| join(a.list(0).iter().filter_map(|item| item.as_str().or(a.value(2).as_str())), a.str(1)),
         ),
         strict(
             "ARRAY_SLICE(array, first[, last])",
-            "A part. Negative positions count from the end.",
+            "A slice of the array. Negative positions count from the end.",
             |s| s.takes_optional(&[Array, Integer], &[Integer])?.returns_first(),
             slice,
         ),
         strict(
             "ARRAY_SORT(array[, ascending[, nulls_first]])",
-            "Sorted. By default null is least.",
+            "The sorted array. By default null is the smallest value.",
             |s| s.takes_optional(&[Array], &[Boolean, Boolean])?.returns_first(),
             sort,
         ),
@@ -107,10 +112,15 @@ pub(super) fn table() -> Vec<Function> {
             |s| of_map(s, |_, value| value),
             |a| collect(a.entries(0).iter().map(|(_, value)| value)),
         ),
-        compiled("MAP_UNION(map, …)", "All entries. The last value of a key wins.", check_map_union, map_union),
+        compiled(
+            "MAP_UNION(map, …)",
+            "Merges the maps. For a duplicate key, the last value wins.",
+            check_map_union,
+            map_union,
+        ),
         strict(
             "MAP_FROM_ARRAYS(keys, values)",
-            "A map. Arrays of different lengths fail the job.",
+            "A map of these keys and values. Arrays of different lengths fail the job.",
             check_from_arrays,
             from_arrays,
         )
@@ -193,7 +203,7 @@ fn check_item(s: Signature) -> Checked {
     match s.ty(0).clone() {
         DataType::Array(element) => match s.constant(1) {
             Some(Value::Int(index @ ..=0)) => {
-                Err(EvalError::argument("index", &index.to_string(), "arrays start at 1").into())
+                Err(EvalError::argument("index", &index.to_string(), "array indexes start at 1").into())
             }
             _ => s.takes(&[Array, Integer])?.returns(*element),
         },

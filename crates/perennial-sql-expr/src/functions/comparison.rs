@@ -18,15 +18,22 @@ pub(super) fn table() -> Vec<Function> {
         compiled("a <= b", "Less or equal.", check, |c| compare(c, [true, true, false])).named("<="),
         compiled("a > b", "Greater.", check, |c| compare(c, [false, false, true])).named(">"),
         compiled("a >= b", "Greater or equal.", check, |c| compare(c, [false, true, true])).named(">="),
-        compiled("a IS [NOT] DISTINCT FROM b", "Compares with null as a value.", check, not_distinct)
-            .named("IS NOT DISTINCT FROM"),
+        compiled(
+            "a IS [NOT] DISTINCT FROM b",
+            "Compares two values, treating two nulls as equal.",
+            check,
+            not_distinct,
+        )
+        .named("IS NOT DISTINCT FROM"),
         compiled("x [NOT] IN (a, …)", "Whether `x` equals one of the values.", check_in, is_in).named("IN"),
         compiled("NULLIF(a, b)", "Null if `a` equals `b`, otherwise `a`.", check_null_if, null_if)
             .fallible_if(|call| matches!(call.operands(), [a, b] if a.ty == DataType::String && a.ty != b.ty)),
-        compiled("GREATEST(a, …)", "The greatest, or null if one is null.", check_extreme, |c| {
+        compiled("GREATEST(a, …)", "The greatest argument, or null if any is null.", check_extreme, |c| {
             extreme(c, Ordering::Greater)
         }),
-        compiled("LEAST(a, …)", "The least, or null if one is null.", check_extreme, |c| extreme(c, Ordering::Less)),
+        compiled("LEAST(a, …)", "The smallest argument, or null if any is null.", check_extreme, |c| {
+            extreme(c, Ordering::Less)
+        }),
         strict(
             "decimal = decimal",
             "Decimals of different scales are compared exactly.",

@@ -26,7 +26,7 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("SHA2(string, 256 | 384 | 512)", "The SHA-2 hash of this length.", check_sha2),
         strict(
             "HASH_CODE(string | integer)",
-            "Java's `hashCode`; of a string, its absolute value.",
+            "Java's `hashCode`; for a string, the absolute value of the hash.",
             |s| string_or_integer(s, DataType::Int),
             hash_code,
         ),
@@ -40,12 +40,12 @@ pub(super) fn table() -> Vec<Function> {
         strict("HEX(string | integer)", "In hexadecimal.", |s| string_or_integer(s, DataType::String), to_hex),
         strict(
             "UNHEX(string)",
-            "The bytes of hexadecimal digits, or null. As in Flink, a digit without a partner is 0.",
+            "Decodes hexadecimal digits to bytes; null if invalid. As in Flink, an unpaired digit is 0.",
             |s| s.takes(&[Text])?.returns(DataType::Bytes),
             |a| Ok(from_hex(a.bytes(0)).map_or(Value::Null, Value::Bytes)),
         ),
         strict("TO_BASE64(string)", "In Base64.", binary, to_base64),
-        strict("FROM_BASE64(string)", "The string that Base64 encodes.", binary, from_base64).fallible(),
+        strict("FROM_BASE64(string)", "Decodes a Base64 string.", binary, from_base64).fallible(),
         compiled(
             "ENCODE(string, charset)",
             "Bytes in UTF-8, UTF-16, UTF-16BE, UTF-16LE, ISO-8859-1 or US-ASCII.",
@@ -78,7 +78,7 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes(&[Integer])?.returns(DataType::String),
             |a| u32::try_from(a.int(0)).map_or(Ok(Value::Null), |number| string(Ipv4Addr::from(number).to_string())),
         ),
-        strict("URL_ENCODE(string)", "Escapes as an HTML form does.", binary, url_encode),
+        strict("URL_ENCODE(string)", "URL-encodes the string, as in HTML forms.", binary, url_encode),
         strict("URL_DECODE(string)", "The inverse of `URL_ENCODE`, or null.", binary, |a| {
             url_decode(a.bytes(0)).map_or(Ok(Value::Null), |bytes| string(String::from_utf8_lossy(&bytes)))
         }),

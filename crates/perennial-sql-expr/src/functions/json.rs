@@ -21,7 +21,7 @@ pub(super) fn table() -> Vec<Function> {
     vec![
         compiled(
             "string IS [NOT] JSON [VALUE | OBJECT | ARRAY | SCALAR]",
-            "Whether it is valid JSON of this kind. Never null.",
+            "Whether the string is valid JSON of the given kind. Never null.",
             |s| s.takes(&[Text, Keyword(&["VALUE", "OBJECT", "ARRAY", "SCALAR"])])?.returns(DataType::Boolean),
             is_json,
         )

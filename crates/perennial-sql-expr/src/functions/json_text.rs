@@ -21,7 +21,7 @@ pub(super) fn table() -> Vec<Function> {
             embed,
         )
         .fallible(),
-        strict("JSON_QUOTE(string)", "As a JSON string of ASCII characters.", unary, quote),
+        strict("JSON_QUOTE(string)", "Quotes the string as JSON, using only ASCII characters.", unary, quote),
         strict("JSON_UNQUOTE(json)", "The content of a JSON string. Any other text stays as it is.", unary, unquote),
         strict(
             "JSON_ARRAYAGG(value [NULL | ABSENT ON NULL])",

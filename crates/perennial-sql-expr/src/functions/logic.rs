@@ -7,10 +7,12 @@ use crate::{DataType, Value};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
-        compiled("a AND b", "False if one is false, else null if one is null.", check_many, |c| Ok(Node::And(c.nodes)))
-            .named("AND"),
-        compiled("a OR b", "True if one is true, else null if one is null.", check_many, or).named("OR"),
-        compiled("NOT condition", "The opposite; null stays null.", check_one, not).named("NOT"),
+        compiled("a AND b", "False if either operand is false, else null if either is null.", check_many, |c| {
+            Ok(Node::And(c.nodes))
+        })
+        .named("AND"),
+        compiled("a OR b", "True if either operand is true, else null if either is null.", check_many, or).named("OR"),
+        compiled("NOT condition", "Logical negation; null stays null.", check_one, not).named("NOT"),
         compiled("condition IS [NOT] TRUE", "Never null.", check_one, |c| is(c, true)).named("IS TRUE"),
         compiled("condition IS [NOT] FALSE", "Never null.", check_one, |c| is(c, false)).named("IS FALSE"),
         compiled("x IS [NOT] NULL", "Never null.", |s| s.takes(&[Any])?.returns(DataType::Boolean), is_null)
@@ -25,7 +27,12 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("IF(condition, a, b)", "`a` if true, otherwise `b`.", |s| {
             s.takes(&[Boolean, Any, Any])?.means("CASE")
         }),
-        compiled("COALESCE(a, …)", "The first that is not null.", |s| s.takes_many(Any)?.returns_common(), coalesce),
+        compiled(
+            "COALESCE(a, …)",
+            "The first argument that is not null.",
+            |s| s.takes_many(Any)?.returns_common(),
+            coalesce,
+        ),
         rewritten("IFNULL(a, b)", "`a`, or `b` if it is null.", |s| s.takes(&[Any, Any])?.means("COALESCE")),
     ]
 }

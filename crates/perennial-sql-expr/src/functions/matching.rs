@@ -29,7 +29,7 @@ pub(super) fn table() -> Vec<Function> {
         .named("SIMILAR TO"),
         compiled(
             "REGEXP(string, regex)",
-            "Whether a part matches.",
+            "Whether any substring matches the regular expression.",
             |s| s.takes(&[Text, Text])?.compiles_to(DataType::Boolean),
             |c| c.with_pattern(parse, |a, regex| Ok(Value::Bool(!a.str(1).is_empty() && regex.is_match(a.str(0))))),
         ),
@@ -47,7 +47,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "REGEXP_EXTRACT_ALL(string, regex[, group])",
-            "A group of every match, by default the first. Null if there is no such group.",
+            "The given capture group (default 1) of every match. Null if there is no such group.",
             |s| s.takes_optional(&[Text, Text], &[Integer])?.compiles_to(DataType::Array(Box::new(DataType::String))),
             |c| c.with_pattern(parse, extract_all),
         ),
@@ -62,7 +62,7 @@ pub(super) fn table() -> Vec<Function> {
         }),
         compiled(
             "REGEXP_REPLACE(string, regex, replacement)",
-            "Replaces every match. `$1` is plain text.",
+            "Replaces every match. Group references such as `$1` are not expanded.",
             |s| s.takes(&[Text; 3])?.compiles_to(DataType::String),
             |c| c.with_pattern(parse, replace),
         ),

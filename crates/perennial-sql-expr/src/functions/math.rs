@@ -37,7 +37,9 @@ pub(super) fn table() -> Vec<Function> {
         strict("ASIN(x)", "The arc sine.", unary, |a| double(a.float(0).asin())),
         strict("ACOS(x)", "The arc cosine.", unary, |a| double(a.float(0).acos())),
         strict("ATAN(x)", "The arc tangent.", unary, |a| double(a.float(0).atan())),
-        strict("ATAN2(y, x)", "The angle of a point.", binary, |a| double(a.float(0).atan2(a.float(1)))),
+        strict("ATAN2(y, x)", "The arc tangent of `y / x`, in the point's quadrant.", binary, |a| {
+            double(a.float(0).atan2(a.float(1)))
+        }),
         strict("SINH(x)", "The hyperbolic sine.", unary, |a| double(a.float(0).sinh())),
         strict("COSH(x)", "The hyperbolic cosine.", unary, |a| double(a.float(0).cosh())),
         strict("TANH(x)", "The hyperbolic tangent.", unary, |a| double(a.float(0).tanh())),

@@ -11,22 +11,22 @@ use crate::{DataType, EvalError, Value, Zone, text};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
-        compiled("string || string", "Concatenates; null if one is null.", many, concat).named("||"),
-        compiled("CONCAT(string, …)", "Concatenates; null if one is null.", many, concat),
+        compiled("string || string", "Concatenates the strings; null if any is null.", many, concat).named("||"),
+        compiled("CONCAT(string, …)", "Concatenates the strings; null if any is null.", many, concat),
         compiled("CONCAT_WS(separator, string, …)", "Joins the strings that are not null.", many, concat_with),
         strict("CHAR_LENGTH(string)", "The number of characters.", measure, |a| int(a.str(0).chars().count())),
         rewritten("CHARACTER_LENGTH(string)", "The same as `CHAR_LENGTH`.", |s| s.means("CHAR_LENGTH")),
-        strict("UPPER(string)", "In upper case.", unary, |a| {
+        strict("UPPER(string)", "Converts to upper case.", unary, |a| {
             change_case(a.str(0), str::make_ascii_uppercase, CompactString::from_str_to_uppercase)
         }),
-        strict("LOWER(string)", "In lower case.", unary, |a| {
+        strict("LOWER(string)", "Converts to lower case.", unary, |a| {
             change_case(a.str(0), str::make_ascii_lowercase, CompactString::from_str_to_lowercase)
         }),
         strict("INITCAP(string)", "Capitalizes each run of ASCII letters and digits.", unary, capitalize),
         strict("REVERSE(string)", "Backwards.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
         strict(
             "TRIM([[BOTH | LEADING | TRAILING] [characters] FROM] string)",
-            "Removes spaces or these characters.",
+            "Trims spaces, or the given characters.",
             check_trim,
             |a| trim(a.str(0), a.str(2), a.str(1)),
         ),
@@ -35,7 +35,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("BTRIM(string[, characters])", "Trims both ends.", trimming, |a| trim("BOTH", a.str(0), a.str(1))),
         strict(
             "SUBSTRING(string, start[, length])",
-            "A part. A negative start counts from the end.",
+            "A substring. A negative start counts from the end.",
             |s| s.takes_optional(&[Text, Integer], &[Integer])?.returns_first(),
             substring,
         ),
@@ -45,10 +45,10 @@ pub(super) fn table() -> Vec<Function> {
             string(split_at(a.str(0), a.str(0).chars().count().saturating_sub(a.count(1))).1)
         }),
         strict("REPEAT(string, n)", "`n` copies.", counted, repeat),
-        strict("LPAD(string, length, padding)", "Cuts, or pads at the start.", padding, |a| {
+        strict("LPAD(string, length, padding)", "Left-pads or truncates to the length.", padding, |a| {
             padded(a, |text, padding| padding + text)
         }),
-        strict("RPAD(string, length, padding)", "Cuts, or pads at the end.", padding, |a| {
+        strict("RPAD(string, length, padding)", "Right-pads or truncates to the length.", padding, |a| {
             padded(a, |text, padding| [text, &padding].concat())
         }),
         strict(
@@ -59,7 +59,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "OVERLAY(string PLACING new FROM start [FOR length])",
-            "Replaces a part.",
+            "Replaces a substring.",
             |s| s.takes_optional(&[Text, Text, Integer], &[Integer])?.returns_first(),
             overlay,
         ),
@@ -77,27 +77,27 @@ pub(super) fn table() -> Vec<Function> {
             occurrence,
         )
         .fallible_if(|call| call.operands().len() == 4),
-        strict("STARTSWITH(string, prefix)", "Whether it starts so.", affix, |a| {
+        strict("STARTSWITH(string, prefix)", "Whether the string has this prefix.", affix, |a| {
             Ok(Value::Bool(a.bytes(0).starts_with(a.bytes(1))))
         }),
-        strict("ENDSWITH(string, suffix)", "Whether it ends so.", affix, |a| {
+        strict("ENDSWITH(string, suffix)", "Whether the string has this suffix.", affix, |a| {
             Ok(Value::Bool(a.bytes(0).ends_with(a.bytes(1))))
         }),
         strict(
             "SPLIT(string, separator)",
-            "An array of the parts.",
+            "Splits the string into an array.",
             |s| s.takes(&[Text, Text])?.returns(DataType::Array(Box::new(DataType::String))),
             split,
         ),
         strict(
             "SPLIT_INDEX(string, separator, index)",
-            "One part, counted from 0, or null.",
+            "Splits the string and returns the part at an index (from 0), or null.",
             check_split_index,
             split_index,
         ),
         compiled(
             "TRANSLATE(string, from, to)",
-            "Replaces each character of `from` by that of `to`, or removes it.",
+            "Replaces each character in `from` with its counterpart in `to`, or removes it if it has none.",
             |s| s.takes(&[Text; 3])?.returns_first(),
             |c| c.strict_in_first(translate),
         ),
@@ -111,13 +111,13 @@ pub(super) fn table() -> Vec<Function> {
             },
             printf::compile,
         ),
-        compiled("IS_ALPHA(string)", "Whether it consists of letters. Never null.", classify, |c| {
+        compiled("IS_ALPHA(string)", "Whether the string has only letters. Never null.", classify, |c| {
             is(c, |text| text.chars().all(char::is_alphabetic))
         }),
-        compiled("IS_DIGIT(string)", "Whether it consists of the digits 0 to 9. Never null.", classify, |c| {
+        compiled("IS_DIGIT(string)", "Whether the string has only the digits 0 to 9. Never null.", classify, |c| {
             is(c, |text| text.bytes().all(|byte| byte.is_ascii_digit()))
         }),
-        compiled("IS_DECIMAL(string)", "Whether it can be cast to `DOUBLE`. Never null.", classify, |c| {
+        compiled("IS_DECIMAL(string)", "Whether the string can be cast to `DOUBLE`. Never null.", classify, |c| {
             is(c, |number| text::parse(number, &DataType::Double, &Zone::default()).is_some())
         }),
         strict("ASCII(string)", "The first code point, or 0.", measure, |a| {

@@ -16,8 +16,13 @@ const EPOCH_MILLIS: RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_
 
 pub(super) fn table() -> Vec<Function> {
     let rows = [
-        compiled("DATE_FORMAT(timestamp, pattern)", "Formats by a Java pattern.", check_format, format),
-        compiled("TO_DATE(string[, pattern])", "Reads a date, or gives null.", check_to_date, |c| {
+        compiled(
+            "DATE_FORMAT(timestamp, pattern)",
+            "Formats a timestamp with a Java date pattern.",
+            check_format,
+            format,
+        ),
+        compiled("TO_DATE(string[, pattern])", "Parses a date; null if invalid.", check_to_date, |c| {
             c.with_pattern(lenient_parser, |a, parser| {
                 Ok(parser.parse(a.str(0)).map_or(Value::Null, |time| {
                     Value::Int((time.local.saturating_sub(time.offset.unwrap_or(0))).div_euclid(DAY))
@@ -26,7 +31,7 @@ pub(super) fn table() -> Vec<Function> {
         }),
         compiled(
             "TO_TIMESTAMP(string[, pattern])",
-            "Reads the pattern or the standard form, or gives null. Ignores an offset.",
+            "Parses a timestamp in the given or the default format; null if invalid. Ignores a UTC offset.",
             |s| s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::Timestamp(3)),
             |c| {
                 c.with_pattern(strict_parser, |a, parser| {
@@ -36,7 +41,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "TO_TIMESTAMP_LTZ(number[, digits] | string[, pattern[, zone]])",
-            "Seconds (0) or milliseconds (3) since 1970, or a time in `zone` (default UTC). Ignores an offset.",
+            "Converts epoch seconds (precision 0) or milliseconds (3), or parses a time in `zone` (default UTC). Ignores a UTC offset.",
             check_to_instant,
             to_instant,
         ),
@@ -52,7 +57,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "UNIX_TIMESTAMP(string[, pattern])",
-            "Seconds since 1970 of a time in the session's zone; the least `BIGINT` if it is invalid.",
+            "Converts a time in the session's zone to epoch seconds; the minimum `BIGINT` if invalid.",
             check_to_unix,
             |c| {
                 c.with_pattern(lenient_parser, |a, parser| {

@@ -182,7 +182,7 @@ impl Block<'_> {
                         .constant(&value, "the default")
                         .map_err(|error| error.hint("use COALESCE(LAG(…) OVER (…), default)"))?;
                 }
-                _ => return Err(binder.error("the aggregate has too many arguments").hint("remove this one")),
+                _ => return Err(binder.error("the aggregate has too many arguments").hint("remove this argument")),
             }
         }
         Ok(())

@@ -261,7 +261,7 @@ impl Block<'_> {
         } else {
             self.expr(root)?
         };
-        self.binder.check(steps.len(), crate::parse::query::NESTING_MAX, "subscripts in a row")?;
+        self.binder.check(steps.len(), crate::parse::query::NESTING_MAX, "consecutive subscripts")?;
         for step in steps {
             value = match step {
                 ast::AccessExpr::Dot(Syntax::Identifier(name)) => self.binder.field(value, name)?,

@@ -182,9 +182,10 @@ impl Binder<'_> {
         let (path, options) = split_hints(path)?;
         let binder = self.at(syntax::path_position(path));
         let expand = |view| match options.first() {
-            Some(option) => {
-                Err(self.at(option.key_span).error("a view has no options").hint("put the hint on a table inside it"))
-            }
+            Some(option) => Err(self
+                .at(option.key_span)
+                .error("a view has no options")
+                .hint("put the hint on a table inside the view")),
             None => binder.copy_relation(view),
         };
         let common = self.common_tables.iter().rfind(|table| matches!(path, [name] if name.value == table.0));

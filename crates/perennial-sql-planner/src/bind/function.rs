@@ -51,7 +51,7 @@ impl Block<'_> {
         let binder = self.binder;
         let json = |value| functions::json_text(value).map_err(|error| binder.type_error(&error));
         let invalid =
-            || binder.error(format!("{name} takes one value")).hint("nest several in JSON_ARRAY or JSON_OBJECT");
+            || binder.error(format!("{name} takes one value")).hint("wrap several values in JSON_ARRAY or JSON_OBJECT");
         let (on_null, entry) = arguments.split_first().ok_or_else(invalid)?;
         let entries = self.group_aggregate(name, |block| {
             let entry = match (name, entry) {

@@ -95,7 +95,7 @@ impl Binder<'_> {
         if let Some(table) = right.tables().into_iter().find(|table| left.tables().contains(table)) {
             return Err(self
                 .error(format!("the name `{}` is used twice in FROM", table.join(".")))
-                .hint("give one an alias with AS"));
+                .hint("give one of the tables an alias with AS"));
         }
         let mut scope = Scope::default();
         let mut conditions = Vec::new();
@@ -170,7 +170,7 @@ impl Binder<'_> {
                 let error = self
                     .at_expr(argument)
                     .error(format!("UNNEST needs an ARRAY, MAP or MULTISET, but this is {other}"));
-                return Err(error.hint("SPLIT makes an array of a string"));
+                return Err(error.hint("use SPLIT to convert a string to an array"));
             }
         };
         if with_ordinality {

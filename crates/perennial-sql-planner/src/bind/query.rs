@@ -83,7 +83,7 @@ impl Binder<'_> {
             SetExpr::SetOperation { .. } => binder.nested().set_operations(body),
             SetExpr::Table(_) => Err(binder.unsupported("TABLE in this place").hint("write SELECT * FROM …")),
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => Err(binder
-                .unsupported("a change of a table inside a query")
+                .unsupported("a data-modifying statement inside a query")
                 .hint("write INSERT INTO t WITH … SELECT …")),
         }
     }

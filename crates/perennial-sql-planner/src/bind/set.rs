@@ -72,14 +72,14 @@ impl Binder<'_> {
     pub(super) fn common_columns(self, clause: &str, first: &[Field], next: &[Field]) -> Result<Vec<Field>> {
         if first.len() != next.len() {
             let error = self.error(format!("the parts of {clause} have {} and {} columns", first.len(), next.len()));
-            return Err(error.hint("give each the same number of columns"));
+            return Err(error.hint("give each query the same number of columns"));
         }
         let columns = first.iter().zip(next).map(|(first, next)| match functions::common_type(&first.ty, &next.ty) {
             Some(ty) => Ok(Field::new(&first.name, ty)),
             None => {
                 let message =
                     format!("{clause} cannot combine {} and {} in the column `{}`", first.ty, next.ty, first.name);
-                Err(self.error(message).hint("CAST one to the type of the other"))
+                Err(self.error(message).hint("CAST the columns to the same type"))
             }
         });
         columns.collect()

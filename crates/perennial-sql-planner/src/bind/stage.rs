@@ -51,9 +51,7 @@ impl<'a> Stage<'a> {
         if let Some(placeholder) = block.placeholder(part) {
             let binder = block.binder.at(placeholder.span);
             let Deferred::Subquery(subquery) = &placeholder.value else {
-                return Err(binder
-                    .error("a window function is not allowed in another")
-                    .hint("compute it in a subquery"));
+                return Err(binder.error("window functions cannot be nested").hint("compute it in a subquery"));
             };
             let result = self.subquery_value(binder, subquery)?;
             self.computed.push((part.clone(), result.clone()));

@@ -34,7 +34,7 @@ impl Block<'_> {
             return Err(self
                 .binder
                 .error("a subquery that is used as a value must have one column")
-                .hint("select only one"));
+                .hint("select only one column"));
         };
         if !has_at_most_one_row(&relation) {
             let error = self.binder.unsupported("a subquery as a value that may have several rows");

@@ -188,7 +188,7 @@ impl Binder<'_> {
         let binder = self.at_expr(size);
         let size = positive(size)?;
         let step = step.map_or(Ok(size), positive)?;
-        binder.check(usize::try_from(size / step).unwrap_or(usize::MAX), WINDOWS_PER_ROW_MAX, "windows for one row")?;
+        binder.check(usize::try_from(size / step).unwrap_or(usize::MAX), WINDOWS_PER_ROW_MAX, "windows per row")?;
         let kind = match kind {
             "TUMBLE" => WindowKind::Tumble,
             "HOP" => WindowKind::Hop(step),

@@ -46,7 +46,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         MINI_BATCH,
         "false",
-        "`print`, `debezium-json` and the shell get one change for each key and batch, as other sinks do. No row waits",
+        "Merges the changes of each key within a batch for `print`, `debezium-json` and the shell, as for other sinks. Adds no latency",
     ),
     (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
     (
@@ -127,7 +127,8 @@ impl Options {
                 _ = parse_duration(value).map_err(|_| invalid("a duration such as '30 min'"))?
             }
             (MATERIALIZE, _) => {
-                let effect = "a sink key with several rows always gets the latest one that remains, as with 'AUTO'";
+                let effect =
+                    "if several rows have the same sink key, the latest one not retracted is written, as with 'AUTO'";
                 return Ok(Some(format!("{}: {effect}", no_effect(key))));
             }
             _ if is_ignored(key) => return Ok(Some(no_effect(key))),

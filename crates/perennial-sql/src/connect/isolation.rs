@@ -99,7 +99,7 @@ impl TableCopy {
                 )
             }
             _ if original.columns.iter().any(|column| writes_topic(&column.kind)) => {
-                return Err("its rows choose their topics");
+                return Err("a metadata column selects its topics");
             }
             _ if ["format", "key.format", "value.format"].iter().any(uses_registry) => {
                 return Err("it would register a schema");

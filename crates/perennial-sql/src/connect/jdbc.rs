@@ -31,7 +31,7 @@ pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
     metadata: "",
     options: &[OPTIONS],
     unsupported: &[
-        ("scan.partition.", "remove it; one query reads the table"),
+        ("scan.partition.", "remove the option; the table is read with a single query"),
         ("lookup.partial-cache.expire-after-access", "use 'lookup.partial-cache.expire-after-write'"),
     ],
     // Another database is the first thing to report, before the options of its driver.

@@ -21,7 +21,7 @@ pub(super) enum Problem {
     FieldCount { expected: usize, found: usize },
     #[error("a quote is not closed, or text follows it")]
     Quote,
-    #[error("it has the names of the columns")]
+    #[error("the row contains the column names")]
     Header,
     #[error("the header has no column `{name}`, only `{found}`")]
     NotInHeader { name: String, found: String },

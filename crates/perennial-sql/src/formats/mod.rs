@@ -165,7 +165,7 @@ impl<'a> Format<'a> {
             (kind, Map(key, _) | Multiset(key)) if kind != Kind::Parquet && **key != DataType::String => {
                 Some("the keys of a map must be strings")
             }
-            (Kind::Parquet, Row(fields)) if fields.is_empty() => Some("a row needs a field"),
+            (Kind::Parquet, Row(fields)) if fields.is_empty() => Some("a ROW type needs at least one field"),
             (_, Array(inner) | Map(_, inner)) => self.limitation(inner, true),
             (_, Row(fields)) => fields.iter().find_map(|field| self.limitation(&field.ty, true)),
             _ => None,

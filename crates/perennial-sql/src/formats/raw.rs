@@ -32,7 +32,7 @@ impl Raw {
     pub(super) fn new(format: &Format<'_>) -> Result<Self, SqlError> {
         let [(_, column)] = format.columns.as_slice() else {
             let message = format!("the format `raw` needs exactly one physical column, not {}", format.columns.len());
-            return Err(SqlError::new(format.table.span, message).hint("derive the others as computed columns"));
+            return Err(SqlError::new(format.table.span, message).hint("define the other columns as computed columns"));
         };
         let width_bytes = match (&column.ty, format.transport) {
             (DataType::String | DataType::Bytes, _) => 0,

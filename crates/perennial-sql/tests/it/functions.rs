@@ -153,7 +153,7 @@ fn errors_name_their_cause() {
         ("TO_DATE(UUID(), 'YYYY')", "the year is `yyyy`"),
         ("CONVERT_TZ(UUID(), 'UTC', 'Nowhere')", "time zone 'Nowhere'"),
         ("JSON_VALUE(UUID(), '$..a')", "JSON path"),
-        ("ARRAY[1][0]", "arrays start at 1"),
+        ("ARRAY[1][0]", "array indexes start at 1"),
         ("1.5 / 0", "division by zero"),
         ("REPEAT('ab', 2000000000)", "larger than 64 MiB"),
     ] {

@@ -158,7 +158,7 @@ impl StateFileReader {
     fn block(&self, at: usize, mut rest: &[u8], groups: KeyGroupRange) -> Result<Block, StateFileError> {
         let (file, length) = (self.raw(), rest.len() as u64);
         let Some(row) = self.index.get(at).copied() else {
-            return Err(file.damaged(self.index_at, format!("there is no row {at}")));
+            return Err(file.damaged(self.index_at, format!("the index has no entry {at}")));
         };
         let (group, entries, size) = (
             KeyGroup(u16::from_le_bytes(take(&mut rest))),
@@ -324,7 +324,8 @@ impl Raw<'_> {
             rows = end;
         }
         if rows as usize != index.len() {
-            return Err(self.damaged(index_at, format!("the index has {} rows, the header {rows}", index.len())));
+            return Err(self
+                .damaged(index_at, format!("the index has {} entries, but the header declares {rows}", index.len())));
         }
         if index.first().map_or(index_at, |row| row.offset) != blocks_at {
             return Err(self.damaged(index_at, "the first block does not follow the header"));

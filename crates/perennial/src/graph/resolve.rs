@@ -113,7 +113,7 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
         None => MaxParallelism::default_for(node.parallelism),
         Some(count) => MaxParallelism::new(count).ok_or_else(|| {
             let problem = format!("max parallelism {count} is outside 1..={}", MaxParallelism::UPPER_BOUND);
-            JobError::operator(name, problem, "choose another with `set_max_parallelism`")
+            JobError::operator(name, problem, "choose another max parallelism with `set_max_parallelism`")
         })?,
     };
     if node.parallelism > max_parallelism.get() {

@@ -333,7 +333,7 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.max_parallelism = Some(40_000))),
-        "operator `B`: max parallelism 40000 is outside 1..=32768; choose another with `set_max_parallelism`"
+        "operator `B`: max parallelism 40000 is outside 1..=32768; choose another max parallelism with `set_max_parallelism`"
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.parallelism = 40_000)),

@@ -55,9 +55,9 @@ impl<T: Record> DataStream<T> {
 
 fn check_alignment(alignment: &AlignmentSettings, makes_watermarks: bool) -> Result<(), JobError> {
     let (problem, remedy) = if alignment.max_drift < Duration::from_millis(1) {
-        ("has a maximum drift below 1 ms", "give it a longer one, such as `Duration::from_secs(20)`")
+        ("has a maximum drift below 1 ms", "use a longer drift, such as `Duration::from_secs(20)`")
     } else if alignment.update_interval.is_zero() {
-        ("has an update interval of zero", "give it a longer one; the default is 1 s")
+        ("has an update interval of zero", "use a longer interval; the default is 1 s")
     } else if !makes_watermarks {
         (
             "has no watermarks to align",

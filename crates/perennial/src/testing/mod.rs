@@ -56,9 +56,9 @@ impl Savepoint {
 /// Why a test did not get what it has asked a job for.
 fn refused(error: ClientError) -> JobError {
     let remedy = match &error {
-        ClientError::Ended => "give it an unbounded source, or use `wait`",
+        ClientError::Ended => "give the job an unbounded source, or use `wait`",
         ClientError::TimedOut(_) => "check which of its tasks does not return from the job's code",
-        ClientError::Refused(_) => "see what it has printed",
+        ClientError::Refused(_) => "check the job's log output",
     };
     JobError::job(error.to_string(), remedy)
 }

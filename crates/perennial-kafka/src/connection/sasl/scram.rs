@@ -82,17 +82,17 @@ impl<'p> Scram<'p> {
 
     /// The second message: the answer to the broker's challenge.
     pub(super) fn prove(&mut self, challenge: &[u8]) -> Result<String, &'static str> {
-        const MALFORMED: &str = "its challenge is malformed";
+        const MALFORMED: &str = "the broker's SCRAM challenge is malformed";
         let challenge = std::str::from_utf8(challenge).map_err(|_| MALFORMED)?;
         let field = |name: &str| challenge.split(',').find_map(|field| field.strip_prefix(name)).ok_or(MALFORMED);
         let nonce = field("r=")?;
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err("its challenge does not match this client's nonce");
+            return Err("the broker's SCRAM challenge does not match this client's nonce");
         }
         let salt = BASE64_STANDARD.decode(field("s=")?).map_err(|_| MALFORMED)?;
         let rounds: u32 = field("i=")?.parse().map_err(|_| MALFORMED)?;
         let rounds = NonZeroU32::new(rounds).filter(|rounds| (ROUNDS_MIN..=ROUNDS_MAX).contains(&rounds.get()));
-        let rounds = rounds.ok_or("its challenge has too few or too many iterations")?;
+        let rounds = rounds.ok_or("the broker's SCRAM challenge has too few or too many iterations")?;
 
         let mut salted = vec![0; self.hash.digest().output_len()];
         pbkdf2::derive(self.hash.pbkdf2(), rounds, &salt, self.password.as_bytes(), &mut salted);

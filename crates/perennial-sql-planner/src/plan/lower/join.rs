@@ -90,7 +90,7 @@ impl JoinInputs {
         let columns = self.right.tree.columns.clone();
         let Some(mut key) = self.right.keys.first().cloned() else {
             return Err(refuse("has no PRIMARY KEY")
-                .hint("declare one, or join a view that keeps the last row of each key by ROW_NUMBER()"));
+                .hint("declare a PRIMARY KEY, or join a view that keeps the last row of each key by ROW_NUMBER()"));
         };
         let Some(time) = (0..columns.len()).find(|column| matches!(self.right.time(*column), Some(Time::Event(_))))
         else {

@@ -27,8 +27,8 @@ pub(super) fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink
     let metadata = written_metadata(table, &offered, zone)?;
     let names = topics.names()?;
     if names.len() > 1 && !metadata.iter().any(|(kind, _)| matches!(kind, Metadata::Topic)) {
-        let error = options.error("topic", "names several topics to write");
-        return Err(error.hint("name one, or add a column `topic` STRING METADATA that chooses among them"));
+        let error = options.error("topic", "lists several topics, so the sink cannot tell which one to write to");
+        return Err(error.hint("name one topic, or add a column `topic` STRING METADATA that selects each row's topic"));
     }
     let first = names.first().copied().unwrap_or_default();
     let writer = |part: &Part<'_>, role| {
