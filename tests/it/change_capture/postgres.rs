@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use perennial_test_servers::postgres::{Server, Session};
 use perennial_tests::{ClusterBuilder, wait_for};
 
-use super::{Database, stays_exact_under_faults};
+use super::{Database, deploy, script, stays_exact_under_faults};
+use crate::bad_input::refused;
 use crate::{LIMIT, stripped_binary};
 
 const TABLES: &str = r#"CREATE TABLE items (k varchar COLLATE "und-x-icu" PRIMARY KEY, grp int, version bigint);
@@ -44,6 +45,32 @@ fn results_stay_exact_under_faults() -> Result<()> {
     let server = Server::start_logical();
     server.sql(TABLES);
     stays_exact_under_faults(Postgres { session: None, server })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn an_upgrade_that_cannot_reach_the_database_is_rolled_back() -> Result<()> {
+    let database = Postgres { session: None, server: Server::start_logical() };
+    let server = &database.server;
+    server.sql(&format!("{TABLES} INSERT INTO items VALUES ('a', 1, 1)"));
+    let await_totals = |expected: &str| {
+        wait_for("the totals", LIMIT, || {
+            let totals = server.sql("SELECT n, total FROM totals");
+            (totals == expected).then_some(()).context(totals)
+        })
+    };
+    let cluster = ClusterBuilder::new(stripped_binary()?).jobmanagers(1).taskmanagers(1, 2).start()?;
+    let (path, script) = (cluster.dir().join("totals.sql"), script(&database, &cluster.dir().join("changes")));
+    fs::write(&path, &script)?;
+    deploy(&cluster, "first")?;
+    await_totals("1|1")?;
+
+    // The server's directory has no socket for this port. Submission accepts that, since tasks may reach what the client cannot.
+    fs::write(&path, script.replace("'hostname'", "'port' = '5433', 'hostname'"))?;
+    server.sql("INSERT INTO items VALUES ('b', 1, 2)");
+    refused(&cluster, &["deploy", "job.yaml"], &["was rolled back", "cannot capture public.items"])?;
+    server.sql("UPDATE items SET version = version + 10");
+    await_totals("2|23")
 }
 
 #[test]
@@ -94,6 +121,13 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     wait_for("the metric", LIMIT, || {
         let metrics = cluster.rest(&format!("/jobs/{job}/vertices/{vertex}/metrics"))?.to_string();
         metrics.find("retainedWalBytes").context(metrics)
+    })?;
+    wait_for("the advice on dropping the slot", LIMIT, || {
+        cluster
+            .processes()
+            .find(|it| it.log().contains("pg_drop_replication_slot('items')"))
+            .map(drop)
+            .context("no log has it")
     })?;
     ensure!(!cluster.rest(&format!("/jobs/{job}/config"))?.to_string().contains("hunter2"));
     submit(verified, "submitted with JobID")?;

@@ -1,6 +1,8 @@
 //! What the source does to its slot and its server.
 
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::RwLock;
+use std::{fs, io};
 
 use super::*;
 
@@ -51,6 +53,7 @@ fn a_blocked_reader_keeps_its_slot_and_a_second_one_waits() {
     let server = &Server::start_logical();
     thread::scope(|scope| {
         scope.spawn(|| a_held_slot_is_awaited(server));
+        scope.spawn(|| a_frozen_reader_loses_its_slot(server));
         scope.spawn(|| a_blocked_snapshot_yields_to_ddl(server));
         sql(server, "t", PLAIN);
         let gate = Arc::new(RwLock::new(()));
@@ -87,9 +90,79 @@ fn a_held_slot_is_awaited(server: &Server) {
     let mut second =
         Replica::restore(&saved, source_at(&server.address().replace("postgres:", "second:"), "held", || ()));
     let log = server.directory().join("log");
-    wait_until("a retry", || std::fs::read_to_string(&log).unwrap().matches("slot_name = 'held'").count() > 1);
+    wait_until("a retry", || fs::read_to_string(&log).unwrap().matches("slot_name = 'held'").count() > 1);
     first.job.cancel().unwrap();
     second.catch_up(server, "held");
+}
+
+/// The address of a proxy that never closes a connection. To the server, a client that has ended looks frozen.
+fn proxy_that_stays_connected(server: &Server) -> String {
+    const SOCKET: &str = ".s.PGSQL.5432";
+    let (directory, target) = (server.directory().join("proxy"), server.directory().join(SOCKET));
+    fs::create_dir(&directory).unwrap();
+    let listener = UnixListener::bind(directory.join(SOCKET)).unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming() {
+            let (mut client, mut upstream) = (client.unwrap(), UnixStream::connect(&target).unwrap());
+            let (mut from, mut to) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            thread::spawn(move || {
+                io::copy(&mut upstream, &mut client).or_else(|_| io::copy(&mut upstream, &mut io::sink()))
+            });
+        }
+    });
+    format!("{}%2Fproxy/postgres", server.address().trim_end_matches("/postgres"))
+}
+
+fn a_frozen_reader_loses_its_slot(server: &Server) {
+    // Only the timeout that the source sets can end this user's connection.
+    sql(server, "frozen", &format!("{PLAIN} CREATE ROLE @ LOGIN SUPERUSER; ALTER ROLE @ SET wal_sender_timeout = 0"));
+    let address = proxy_that_stays_connected(server).replace("postgres:", "frozen:");
+    let mut first = Replica::start(source_at(&address, "frozen", || ()));
+    first.catch_up(server, "frozen");
+    wait_until("the stream", || sender_has(server, "frozen", "state = 'streaming'"));
+    let saved = first.stop();
+    server.sql("UPDATE frozen SET v = 'b'");
+    let mut second = Replica::restore(&saved, source(server, "frozen"));
+    // An earlier checkpoint would time out.
+    wait_until("the second reader", || sender_has(server, "frozen", "usename = 'postgres'"));
+    second.catch_up(server, "frozen");
+    assert!(fs::read_to_string(server.directory().join("log")).unwrap().contains("due to replication timeout"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL 18; tests/run runs it"]
+fn a_running_job_follows_a_synchronized_slot_to_the_promoted_standby() {
+    let Some(mut primary) = Server::start_logical_18() else { return };
+    // The copy is older than the source's slot, so only synchronization can give it that slot.
+    let standby = primary.disconnected_standby();
+    primary.sql(
+        "SELECT pg_create_physical_replication_slot('standby', true);
+        ALTER SYSTEM SET synchronized_standby_slots = 'standby'; SELECT pg_reload_conf()",
+    );
+    standby.sql(&format!(
+        "ALTER SYSTEM SET primary_conninfo = 'host={} user=postgres dbname=postgres'; ALTER SYSTEM SET primary_slot_name = 'standby';
+        ALTER SYSTEM SET hot_standby_feedback = on; ALTER SYSTEM SET wal_retrieve_retry_interval = 100; SELECT pg_reload_conf()",
+        primary.directory().display()
+    ));
+    sql(&primary, "t", PLAIN);
+    let both =
+        format!("{},{}", primary.address().trim_end_matches("/postgres"), standby.address().split_once('@').unwrap().1);
+    let mut replica = Replica::start(source_at(&both, "t", || ()).with_slot_failover());
+    replica.catch_up(&primary, "t");
+    standby.sql("ALTER SYSTEM SET sync_replication_slots = on; SELECT pg_reload_conf()");
+    replica.checkpoint_until("the synchronized slot", |_| {
+        // The standby keeps its copy only once the slot has advanced, which takes such records.
+        primary.sql("SELECT pg_log_standby_snapshot()");
+        slot(&standby, "t", "synced AND NOT temporary") == "t"
+    });
+    primary.sql("INSERT INTO t VALUES (2, 'b')");
+    replica.catch_up(&primary, "t");
+    // This may or may not reach the standby, but it never reaches the job alone.
+    primary.sql("INSERT INTO t SELECT generate_series(3, 400)");
+    primary.kill();
+    standby.sql("SELECT pg_promote(); UPDATE t SET v = 'promoted'");
+    replica.catch_up(&standby, "t");
 }
 
 #[test]
