@@ -53,6 +53,9 @@ pub(crate) trait Reader: Send + Sync + 'static {
     /// The table and its server, for messages. Never the password.
     fn describe(&self) -> String;
 
+    /// False if it finishes after the snapshot.
+    fn reads_log(&self) -> bool;
+
     /// Checks rights, settings and names at submission. Changes nothing in the database.
     async fn check(&self) -> Result<(), CdcError>;
 
@@ -78,6 +81,20 @@ pub(crate) fn add_source<T: Record, R: Reader>(
     reader: R,
     decode: Decode<T>,
 ) -> DataStream<T> {
+    if reader.reads_log() {
+        add_in_mode(env, name, reader, decode, LogMode::InitialOrLatestOffset)
+    } else {
+        add_in_mode(env, name, reader, decode, SnapshotMode::Snapshot)
+    }
+}
+
+fn add_in_mode<T: Record, R: Reader, M: Record + Copy>(
+    env: &StreamExecutionEnvironment,
+    name: &str,
+    reader: R,
+    decode: Decode<T>,
+    startup_mode: M,
+) -> DataStream<T> {
     let reader = Arc::new(reader);
     let checked = Arc::clone(&reader);
     env.check_at_submission(move || check(&*checked));
@@ -85,6 +102,7 @@ pub(crate) fn add_source<T: Record, R: Reader>(
         Ok::<_, UserError>(CdcSource {
             reader: Arc::clone(&reader),
             decode: Arc::clone(&decode),
+            startup_mode,
             running: None,
             state: None,
             holds_watermark: None,
@@ -159,9 +177,22 @@ fn run<R: Reader>(reader: &R, mut feed: Feed<R::State>) {
     feed.context.waker().wake();
 }
 
+#[derive(Clone, Copy, Record)]
+enum LogMode {
+    InitialOrLatestOffset,
+}
+
+#[derive(Clone, Copy, Record)]
+enum SnapshotMode {
+    Snapshot,
+}
+
 #[derive(Clone, Record)]
-struct Stored<S> {
+struct Stored<S, M> {
     version: u32,
+    /// [`LogMode`] or [`SnapshotMode`]. A finished source stores no value and is never reopened, so only the type of its state can keep
+    /// a job that expects changes from restoring it and reading nothing.
+    startup_mode: M,
     /// `None` before the first batch.
     state: Option<S>,
 }
@@ -186,9 +217,10 @@ impl<S> Running<S> {
     }
 }
 
-struct CdcSource<T, R: Reader> {
+struct CdcSource<T, R: Reader, M> {
     reader: Arc<R>,
     decode: Decode<T>,
+    startup_mode: M,
     running: Option<Running<R::State>>,
     /// After the last emitted row.
     state: Option<R::State>,
@@ -200,7 +232,7 @@ struct CdcSource<T, R: Reader> {
     committed: watch::Sender<Option<R::State>>,
 }
 
-impl<T, R: Reader> CdcSource<T, R> {
+impl<T, R: Reader, M> CdcSource<T, R, M> {
     fn stop(&mut self) {
         if let Some(Running { queue, thread, .. }) = self.running.take() {
             drop(queue);
@@ -209,13 +241,13 @@ impl<T, R: Reader> CdcSource<T, R> {
     }
 }
 
-impl<T, R: Reader> Source<T> for CdcSource<T, R> {
-    type Split = Stored<R::State>;
+impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
+    type Split = Stored<R::State, M>;
 
     fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<Self::Split>>) -> Result<(), UserError> {
         if let Some(mut restored) = restored {
             // A source that has finished stores nothing.
-            let Some(Stored { version, state }) = restored.pop() else { return Ok(()) };
+            let Some(Stored { version, state, .. }) = restored.pop() else { return Ok(()) };
             if version > STATE_VERSION {
                 let problem = format!("its state has version {version}, which needs a newer release");
                 return Err(SuppressRestarts(failure(&*self.reader, problem)).into());
@@ -275,7 +307,7 @@ impl<T, R: Reader> Source<T> for CdcSource<T, R> {
             self.pending.pop_front();
         }
         self.pending.extend(self.state.clone().map(|state| (checkpoint, state)));
-        Ok(vec![Stored { version: STATE_VERSION, state: self.state.clone() }])
+        Ok(vec![Stored { version: STATE_VERSION, startup_mode: self.startup_mode, state: self.state.clone() }])
     }
 
     fn notify_checkpoint_complete(&mut self, checkpoint: CheckpointId) -> Result<(), UserError> {
@@ -288,7 +320,7 @@ impl<T, R: Reader> Source<T> for CdcSource<T, R> {
     }
 }
 
-impl<T, R: Reader> Drop for CdcSource<T, R> {
+impl<T, R: Reader, M> Drop for CdcSource<T, R, M> {
     fn drop(&mut self) {
         self.stop();
     }

@@ -52,10 +52,6 @@ impl CdcSource {
         add_source(env, "MySQL CDC", self, decode)
     }
 
-    fn reads_log(&self) -> bool {
-        self.mode != StartupMode::Snapshot
-    }
-
     async fn connect(&self) -> Result<Connection, CdcError> {
         let mut connection = Connection::open(&self.table.address, 0).await?;
         let [version] = connection.first("SELECT VERSION()").await?;
@@ -73,6 +69,10 @@ impl Reader for CdcSource {
 
     fn describe(&self) -> String {
         format!("{} of {}", self.table.name, self.table.address)
+    }
+
+    fn reads_log(&self) -> bool {
+        self.mode != StartupMode::Snapshot
     }
 
     async fn check(&self) -> Result<(), CdcError> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::statement::{self, Watched};
 use super::value::Charset;
 use super::{CdcSource, gtid, stream};
-use crate::cdc::{CdcError, StartupMode};
+use crate::cdc::{CdcError, Reader, StartupMode};
 use crate::mysql::TableName;
 use crate::mysql::column::{Column, Kind};
 use crate::mysql::connection::Connection;

@@ -10,7 +10,7 @@ use super::gtid::{self, GtidSet};
 use super::layout::Images;
 use super::state::State;
 use super::{CdcSource, json, key};
-use crate::cdc::{CdcError, ChangeKind, Feed};
+use crate::cdc::{CdcError, ChangeKind, Feed, Reader};
 use crate::mysql::column::Kind;
 use crate::mysql::connection::{Connection, cell, wait};
 use crate::mysql::error::Failure;
@@ -39,7 +39,6 @@ pub(super) async fn read(
         state.passed.get_or_insert_with(|| position.clone());
         position
     } else {
-        state.passed = None;
         GtidSet::default()
     };
     let id = connection.client.id();

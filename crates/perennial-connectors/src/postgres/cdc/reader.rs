@@ -65,10 +65,6 @@ impl Capture<'_> {
 }
 
 impl PostgresReader {
-    fn reads_log(&self) -> bool {
-        self.settings.mode != StartupMode::Snapshot
-    }
-
     /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
     async fn find_server(&self) -> Result<(Config, Connection), CdcError> {
         let mut failure = CdcError::unavailable("the server is a standby, but changes are read from the primary");
@@ -174,12 +170,6 @@ impl PostgresReader {
     }
 
     async fn read_only_snapshot(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
-        if state.as_ref().is_some_and(|state| state.log.is_some()) {
-            return Err(CdcError::setup(
-                "the job's state is of another startup mode",
-                "keep that mode, or start without state",
-            ));
-        }
         let (host, control) = self.find_server().await?;
         let mut connection = connect(&host, Purpose::Queries).await?;
         let table = Table::load(&mut connection, &self.settings, state.as_ref().map(|state| &state.table)).await?;
@@ -201,6 +191,10 @@ impl Reader for PostgresReader {
             self.settings.table,
             address::describe(&self.config)
         )
+    }
+
+    fn reads_log(&self) -> bool {
+        self.settings.mode != StartupMode::Snapshot
     }
 
     async fn check(&self) -> Result<(), CdcError> {

@@ -100,7 +100,7 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
 
     let saved = Replica::of_new(server, "skipped", PARTITIONED).stop();
     let bounded = source(server, "skipped").with_startup_mode(perennial_connectors::StartupMode::Snapshot);
-    Replica::restore(&saved, bounded).assert_fails("another startup mode");
+    Replica::restore(&saved, bounded).assert_fails("no variant `InitialOrLatestOffset`");
     sql(server, "skipped", &format!("TRUNCATE @; DROP TABLE @_1; {}", new_partition("")));
     let mut replica = Replica::restore(&saved, source(server, "skipped").skip_truncates());
     replica.checkpoint_until("the old and the new row", |rows| rows.keys().eq(["1", "2"]));
@@ -125,4 +125,25 @@ fn a_promoted_standby_continues_only_if_it_has_all_that_was_read() {
         format!("{},{}", primary.address().trim_end_matches("/postgres"), standby.address().split_once('@').unwrap().1);
     Replica::restore(&before_fork, source_at(&both, "t", || ())).catch_up(&standby, "t");
     Replica::restore(&before_fork, source(&Server::start_logical(), "t")).assert_fails("another database cluster");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_finished_snapshot_is_not_restored_as_a_source_of_changes() {
+    let server = &Server::start_logical();
+    sql(server, "t", PLAIN);
+    let plan = |source: Source| {
+        let env = env();
+        // Keeps the job running after the snapshot.
+        env.generate(|number| number).rate(10.0).uid("endless").discard();
+        let changes = env.read_postgres_changes(source).uid("source").collect();
+        (env, changes)
+    };
+    let (first, changes) = plan(source(server, "t").with_startup_mode(perennial_connectors::StartupMode::Snapshot));
+    let mut replica = Replica { job: TestJob::start(&first).unwrap(), changes, rows: Rows::new() };
+    replica.catch_up(server, "t");
+    let (savepoint, rows) = replica.stop();
+    let (second, changes) = plan(source(server, "t"));
+    let job = TestJob::start_from(&savepoint, &second).unwrap();
+    Replica { job, changes, rows }.assert_fails("no variant `Snapshot`");
 }
