@@ -5,12 +5,14 @@
 
 mod error;
 mod feed;
+mod pacer;
 mod ranges;
 mod row;
 mod source;
 
 pub(crate) use error::CdcError;
 pub(crate) use feed::Feed;
+pub(crate) use pacer::Pacer;
 pub(crate) use ranges::{Filter, Ranges, update_kinds};
 pub use row::{CapturedRow, ChangeKind};
 pub(crate) use source::{Decode, Reader, add_source};

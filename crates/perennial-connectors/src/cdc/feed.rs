@@ -1,6 +1,5 @@
 //! The reader's end of the queue to the task.
 
-use std::mem;
 use std::sync::mpsc::SyncSender;
 
 use perennial::{RuntimeContext, UserError};
@@ -55,7 +54,7 @@ impl<S: Clone> Feed<S> {
             _ = resumed.try_send(());
         }
         self.sent = Some(state.clone());
-        permit.send(Message::Batch(mem::take(&mut self.rows), state.clone()));
+        permit.send(Message::Batch(self.rows.take(), state.clone()));
         self.context.waker().wake();
     }
 }

@@ -1,6 +1,7 @@
 //! Captured rows, in the database's text form.
 
 use std::fmt::Display;
+use std::mem;
 use std::ops::Range;
 use std::str::FromStr;
 
@@ -99,6 +100,16 @@ impl Rows {
             Some(start..self.bytes.len())
         }));
         self.headers.push(Header { kind, commit_ms, values: first..self.values.len() });
+    }
+
+    /// Leaves buffers for a batch of the same size, which then need not grow step by step.
+    pub(super) fn take(&mut self) -> Self {
+        let next = Self {
+            headers: Vec::with_capacity(self.headers.len()),
+            values: Vec::with_capacity(self.values.len()),
+            bytes: Vec::with_capacity(self.bytes.len().min(Self::BYTES_MAX).next_power_of_two()),
+        };
+        mem::replace(self, next)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -127,7 +127,7 @@ impl Decoder {
     }
 
     pub(super) fn decode(&self, row: CapturedRow<'_>) -> Result<Row, UserError> {
-        let mut values = vec![Value::Null; self.width];
+        let mut values = Vec::from_iter((0..self.width).map(|_| Value::Null));
         for (position, (index, name, ty)) in self.columns.iter().enumerate() {
             let Some(bytes) = row.bytes(position) else { continue };
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {

@@ -111,9 +111,11 @@ impl Layout {
             images.add_row();
             let nulls: &[u8] = input.parse(self.0.len().div_ceil(8)).map_err(unreadable)?;
             for (_, (encoding, target)) in self.0.iter().enumerate().filter(|(index, _)| !has_bit(nulls, *index)) {
-                let value = encoding.read(&mut input).map_err(unreadable)?;
-                if let Some(column) = *target {
-                    images.set(column, |out| encoding.write(value, out)).map_err(unreadable)?;
+                match *target {
+                    Some(column) => {
+                        images.set(column, |out| encoding.read_text(&mut input, out)).map_err(unreadable)?
+                    }
+                    None => _ = encoding.read(&mut input).map_err(unreadable)?,
                 }
             }
         }

@@ -14,7 +14,7 @@ use super::layout::{Images, Layout};
 use super::state::{State, Transaction};
 use super::statement::Effect;
 use super::{CdcSource, key, unreadable};
-use crate::cdc::{CdcError, ChangeKind, Feed, Filter, update_kinds};
+use crate::cdc::{CdcError, ChangeKind, Feed, Filter, Pacer, update_kinds};
 use crate::mysql::connection::{ANSWER_TIMEOUT, Connection, wait};
 use crate::mysql::error::Failure;
 
@@ -54,7 +54,7 @@ pub(super) async fn read(
         images,
         comparer: None,
     };
-    let mut sent = Instant::now();
+    let (mut sent, mut pacer) = (Instant::now(), Pacer::new(Pacer::TCP_INTERVAL));
     loop {
         let ready = events.try_next().now_or_never();
         if ready.is_none() || feed.is_full() || sent.elapsed() > SEND_INTERVAL {
@@ -63,7 +63,10 @@ pub(super) async fn read(
         }
         let event = match ready {
             Some(event) => event.map_err(Failure::from),
-            None => wait(ANSWER_TIMEOUT, events.try_next()).await,
+            None => {
+                pacer.pause();
+                wait(ANSWER_TIMEOUT, events.try_next()).await
+            }
         };
         match event {
             Ok(Some(event)) => log.apply(&event, feed).await?,

@@ -1,7 +1,7 @@
 //! Turns a value of the log into the text that the snapshot has for it.
 
 use std::fmt::Write;
-use std::io;
+use std::{io, iter, mem};
 
 use mysql_async::Value;
 use mysql_async::binlog::value::BinlogValue;
@@ -62,12 +62,54 @@ impl Encoding {
         })
     }
 
+    /// Consumes a value and appends its text. Common types bypass the library, which allocates for each value.
+    pub(super) fn read_text<'a>(&'a self, input: &mut ParseBuf<'a>, out: &mut String) -> io::Result<()> {
+        match self.ty {
+            MYSQL_TYPE_NEWDECIMAL => self.read_decimal(input, out),
+            MYSQL_TYPE_VARCHAR => {
+                // The length has a second byte if the column's maximum has one.
+                let length = take(input, if self.metadata[1] == 0 { 1 } else { 2 })?;
+                let length = length.iter().rfold(0_usize, |number, byte| number << 8 | usize::from(*byte));
+                take(input, length).map(|bytes| self.write_bytes(bytes, out))
+            }
+            _ => self.write(self.read(input)?, out),
+        }
+    }
+
+    /// Digits are stored in groups of nine, counted from the point. The first bit is set, and a negative number has all bits inverted.
+    fn read_decimal(&self, input: &mut ParseBuf<'_>, out: &mut String) -> io::Result<()> {
+        const GROUP: usize = 9;
+        let [precision, scale] = self.metadata.map(usize::from);
+        let is_negative = input.0.first().is_some_and(|byte| *byte < 0x80);
+        let (mask, mut first_bit) = (if is_negative { u8::MAX } else { 0 }, 0x80_u8);
+        let mut group = |digits: usize| -> io::Result<u32> {
+            let bytes = take(input, digits.div_ceil(2).min(4))?.iter();
+            Ok(bytes.fold(0_u32, |number, byte| number << 8 | u32::from(*byte ^ mask ^ mem::take(&mut first_bit))))
+        };
+        out.extend(is_negative.then_some('-'));
+        let (start, whole) = (out.len(), precision.saturating_sub(scale));
+        for digits in iter::once(whole % GROUP).chain(iter::repeat_n(GROUP, whole / GROUP)) {
+            match group(digits)? {
+                number if out.len() > start => write_digits("", number, digits, out),
+                0 => {}
+                number => write_digits("", number, 1, out),
+            }
+        }
+        out.extend((out.len() == start).then_some('0'));
+        out.extend((scale > 0).then_some('.'));
+        for written in (0..scale).step_by(GROUP) {
+            let digits = GROUP.min(scale - written);
+            write_digits("", group(digits)?, digits, out);
+        }
+        Ok(())
+    }
+
     pub(super) fn read<'a>(&'a self, input: &mut ParseBuf<'a>) -> io::Result<BinlogValue<'a>> {
         let value = match self.ty {
             // The library overflows on negative times with one or two fractional digits.
             MYSQL_TYPE_TIME2 => {
                 let bits = self.fraction_bytes() * 8;
-                let stored = big_endian(input.parse(3 + self.fraction_bytes() as usize)?);
+                let stored = big_endian(take(input, 3 + self.fraction_bytes() as usize)?);
                 let time = stored.abs_diff(1 << (23 + bits));
                 let (clock, micros) = (time >> bits, self.micros(time % (1 << bits)));
                 let (hours, is_negative) = (clock as u32 >> 12, stored >> (23 + bits) == 0);
@@ -82,8 +124,8 @@ impl Encoding {
             }
             // The library gives the seconds since 1970 as text.
             MYSQL_TYPE_TIMESTAMP2 => {
-                let seconds = big_endian(input.parse(4)?);
-                let micros = self.micros(big_endian(input.parse(self.fraction_bytes() as usize)?));
+                let seconds = big_endian(take(input, 4)?);
+                let micros = self.micros(big_endian(take(input, self.fraction_bytes() as usize)?));
                 let (year, month, day) = if seconds == 0 { (0, 0, 0) } else { civil(seconds as i64 / 86_400) };
                 let [hour, minute, second] = [seconds / 3600 % 24, seconds / 60 % 60, seconds % 60].map(|it| it as u8);
                 Value::Date(year as u16, month as u8, day as u8, hour, minute, second, micros)
@@ -101,7 +143,7 @@ impl Encoding {
         fraction as u32 * 100_u32.pow(3 - self.fraction_bytes())
     }
 
-    pub(super) fn write(&self, value: BinlogValue<'_>, out: &mut String) -> io::Result<()> {
+    fn write(&self, value: BinlogValue<'_>, out: &mut String) -> io::Result<()> {
         match value {
             BinlogValue::Value(value) => self.write_scalar(value, out),
             BinlogValue::Jsonb(document) => json::write_logged(document.parse()?, out),
@@ -133,9 +175,7 @@ impl Encoding {
             (Value::Double(number), _) => _ = write!(out, "{:?}", number + 0.0),
             (Value::Bytes(bits), MYSQL_TYPE_BIT) => _ = write!(out, "{}", big_endian(&bits)),
             (Value::Bytes(year), MYSQL_TYPE_YEAR) if year == b"1900" => out.push('0'),
-            (Value::Bytes(digits), MYSQL_TYPE_YEAR | MYSQL_TYPE_NEWDECIMAL) => {
-                out.push_str(&String::from_utf8_lossy(&digits))
-            }
+            (Value::Bytes(digits), MYSQL_TYPE_YEAR) => out.push_str(&String::from_utf8_lossy(&digits)),
             // The log omits the padding of `BINARY`.
             (Value::Bytes(mut bytes), MYSQL_TYPE_STRING) if self.charset == Some(Charset::Binary) => {
                 bytes.resize(self.metadata[1].into(), 0);
@@ -179,10 +219,21 @@ impl Encoding {
     }
 }
 
+fn take<'a>(input: &mut ParseBuf<'a>, count: usize) -> io::Result<&'a [u8]> {
+    input.0.split_off(..count).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
+#[inline(always)]
 fn write_digits(prefix: &str, number: u32, width: usize, out: &mut String) {
+    out.push_str(prefix);
+    // Most fields of dates and times.
+    if let (Ok(number @ 0..100), 2) = (u8::try_from(number), width) {
+        out.push(char::from(b'0' + number / 10));
+        out.push(char::from(b'0' + number % 10));
+        return;
+    }
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(number);
-    out.push_str(prefix);
     out.extend((digits.len()..width).map(|_| '0'));
     out.push_str(digits);
 }

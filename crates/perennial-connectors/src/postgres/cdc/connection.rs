@@ -16,7 +16,8 @@ use crate::postgres::error::passes;
 /// Longer than the session's `lock_timeout`, so that the server can report that cause first.
 const SILENCE_MAX: Duration = Duration::from_secs(65);
 
-const READ_BYTES: usize = 128 << 10;
+/// Each read has at least this much room.
+pub(super) const READ_BYTES: usize = 128 << 10;
 
 /// A tag and a length.
 const HEADER_BYTES: usize = 5;

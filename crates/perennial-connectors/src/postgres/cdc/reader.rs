@@ -246,7 +246,7 @@ impl Reader for PostgresReader {
                 capture.send(feed).await;
             }
             snapshot::read(&capture, &mut replication, &control, feed).await?;
-            stream::read(&capture, replication, &control, &name, feed).await.map_err(|mut error| {
+            stream::read(&capture, &host, replication, &control, &name, feed).await.map_err(|mut error| {
                 // Without a snapshot, a new job would start at the slot's position and meet the same change.
                 if let (CdcError::Gap(problem) | CdcError::Truncated(problem), StartupMode::LatestOffset) =
                     (&mut error, settings.mode)

@@ -1,31 +1,33 @@
 //! Reads changes from the slot, and tells the server which part of the log it may release.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
-use std::{mem, thread};
 
 use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::frontend::CopyData;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
+use tokio_postgres::Config;
+use tokio_postgres::config::Host;
 
-use super::connection::{Connection, Input, Output, Tuple, malformed, text};
+use super::connection::{Connection, Input, Output, READ_BYTES, Tuple, malformed, text};
 use super::pgoutput::{self, Message, Relation};
 use super::reader::Capture;
 use super::slot::Slot;
 use super::state::{Column, Lsn, Partition, Position, State};
-use crate::cdc::{CdcError, ChangeKind, Feed, Filter, update_kinds};
+use crate::cdc::{CdcError, ChangeKind, Feed, Filter, Pacer, update_kinds};
 
 /// Far below the session's `wal_sender_timeout`.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The server sends each change separately. A pause after a short read saves a wake-up and a batch for each of them.
-const LINGER: Duration = Duration::from_millis(1);
-const SHORT_READ_BYTES: usize = 16 << 10;
+/// A Unix socket holds only a few hundred changes, so a longer pause would stall the server.
+const UNIX_READ_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Returns only with an error.
 pub(super) async fn read(
     capture: &Capture<'_>,
+    host: &Config,
     mut replication: Connection,
     control: &Mutex<Connection>,
     slot: &str,
@@ -48,8 +50,10 @@ pub(super) async fn read(
         follows_root: false,
         partitions_without_old_rows: BTreeMap::new(),
     };
+    let is_tcp = matches!(host.get_hosts(), [] | [Host::Tcp(_)]);
+    let pacer = Pacer::new(if is_tcp { Pacer::TCP_INTERVAL } else { UNIX_READ_INTERVAL });
     tokio::select! {
-        result = stream.run(replication.input) => result,
+        result = stream.run(replication.input, pacer) => result,
         result = report_status(capture, replication.output, committed) => result,
     }
 }
@@ -100,8 +104,8 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    async fn run(&mut self, mut input: Input) -> Result<(), CdcError> {
-        let mut received_bytes = 0;
+    async fn run(&mut self, mut input: Input, mut pacer: Pacer) -> Result<(), CdcError> {
+        let mut is_drained = false;
         loop {
             while let Some((tag, body)) = input.buffered()? {
                 match tag {
@@ -114,11 +118,10 @@ impl Stream<'_> {
                 }
             }
             self.capture.send(self.feed).await;
-            if received_bytes < SHORT_READ_BYTES {
-                // An asynchronous sleep would still wake this thread for each packet.
-                thread::sleep(LINGER);
+            if is_drained {
+                pacer.pause();
             }
-            received_bytes = input.receive().await?;
+            is_drained = input.receive().await? < READ_BYTES;
         }
     }
 

@@ -71,12 +71,8 @@ pub(crate) fn read_text(text: &str, ty: &DataType, zone: &Zone) -> Option<Value>
             text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect::<Option<_>>().map(Value::Bytes)
         }
         DataType::Timestamp(digits) | DataType::TimestampLtz(digits) => {
-            let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
-            let (clock, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
-            let Value::Timestamp(local) = text::parse(&format!("{date} {clock}"), &DataType::Timestamp(*digits), zone)?
-            else {
-                return None;
-            };
+            let (local, offset) = split_timestamp(text)?;
+            let local = local.truncate(*digits);
             let millis = match (offset, ty) {
                 ("", DataType::Timestamp(_)) => local.millis,
                 ("", _) => zone.to_instant(local.millis),
@@ -94,6 +90,20 @@ pub(crate) fn read_text(text: &str, ty: &DataType, zone: &Zone) -> Option<Value>
         // A cast makes null of a decimal that does not fit.
         _ => text::parse(text, ty, zone).filter(|value| !value.is_null()),
     }
+}
+
+/// The local time, and the offset after it, which may be empty.
+fn split_timestamp(text: &str) -> Option<(Timestamp, &str)> {
+    // Change capture reads in UTC, so nearly all of its values have this form.
+    let (local, offset) = text.strip_suffix("+00").map_or((text, ""), |local| (local, "+00"));
+    if matches!(local.as_bytes().get(10), Some(b' ' | b'T'))
+        && let Some(local) = text::parse_padded_timestamp(local.as_bytes())
+    {
+        return Some((local, offset));
+    }
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
+    let (clock, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+    Some((text::parse_timestamp(format!("{date} {clock}").trim_ascii())?, offset))
 }
 
 /// Parses `+HH[:MM[:SS]]`.

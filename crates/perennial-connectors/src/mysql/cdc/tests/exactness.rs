@@ -128,6 +128,9 @@ const VALUES: &[[&str; 3]] = &[
         "JSON_ARRAY(1.50, 0.00, 12345678901234567890.10, CAST(REPEAT('x', 99) AS BINARY))",
         "JSON_ARRAY(DATE '2025-01-02', TIME '-01:02:03', TIMESTAMP '2025-01-02 03:04:05.6')",
     ],
+    ["decimal(18, 7)", "-99999999999.9999999", "1000000000.0000001"],
+    ["decimal(4, 0)", "-0.1", "9999"],
+    ["varchar(300)", "'a'", "REPEAT('é', 300)"],
     ["int AS (id + 1) VIRTUAL", "DEFAULT", "DEFAULT"],
 ];
 
