@@ -380,6 +380,11 @@
 # Takes `true` or `false`.
 # pipeline.operator-chaining.enabled: true
 
+# JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` can
+# list the job.
+# Takes a string.
+# pipeline.sql.connections: ~
+
 # Statements of a SQL job without their passwords, for the web UI. The job sets it itself.
 # Takes a string.
 # pipeline.sql.script: ~
@@ -579,6 +584,27 @@
 # Takes a whole number.
 # slotmanager.number-of-slots.min: 0
 
+# A `SELECT` of the SQL gateway is cancelled if its result is not read for this long. With 0, it lasts as long as its
+# session.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# sql-gateway.query.idle-timeout: 2 min
+
+# `SELECT` statements of the SQL gateway that run in the cluster at a time. Further ones are refused.
+# Takes a whole number.
+# sql-gateway.query.max-num: 16
+
+# A `SELECT` of the SQL gateway fails if it gets no slots within this time.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# sql-gateway.query.slot-timeout: 15 s
+
+# A session of the SQL gateway is closed after this long without a request. With 0, it stays open.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# sql-gateway.session.idle-timeout: 10 min
+
+# Open sessions of the SQL gateway in the cluster. Viewers get a session only while fewer than half are open.
+# Takes a whole number.
+# sql-gateway.session.max-num: 100
+
 # Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there with it. 0
 # allows any time. A job may have its own value.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
@@ -674,6 +700,7 @@
 # Takes a whole number, at least 1.
 # web.exception-history-size: 16
 
-# If false, REST refuses to upload and run artifacts. `perennial run` may always submit jobs.
+# If false, REST refuses to upload and run artifacts, and the SQL gateway only lists and describes. `perennial run` may
+# always submit jobs.
 # Takes `true` or `false`.
 # web.submit.enable: true

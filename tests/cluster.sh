@@ -70,3 +70,24 @@ submit() {
   shift
   "$binary" run -d --job-classname "$job" "$dir/perennial" "$@" | grep -o '[0-9a-f]\{32\}'
 }
+
+free_port() { python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])'; }
+
+# Starts nginx with these directives in its `http` block.
+start_nginx() {
+  mkdir "$dir/nginx"
+  cat >"$dir/nginx/nginx.conf" <<END
+user root;
+daemon off;
+pid nginx.pid;
+events {}
+http {
+  access_log off;
+  client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+  $1
+}
+END
+  nginx -p "$dir/nginx" -c nginx.conf -e stderr >"$dir/nginx.log" 2>&1 &
+  processes+=($!)
+  disown
+}

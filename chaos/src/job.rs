@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use perennial::testing::wire::REFERENCE;
 use perennial_commands::args::ChaosRun;
 use perennial_examples::verified_sums::Sums;
-use perennial_types::attach_files;
+use perennial_types::{ArtifactManifest, attach_files};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -28,6 +28,9 @@ use crate::store::Store;
 
 /// Time for a run without faults.
 const REFERENCE_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Time for an executable to list its jobs or functions.
+const DESCRIBE_LIMIT: Duration = Duration::from_secs(30);
 
 /// A job with a verifiable source and sink.
 #[derive(Debug, Clone)]
@@ -48,21 +51,40 @@ impl Job {
             return Ok(Self { artifact, name, args: None, sql: None });
         };
         if is_script(path) {
-            return Self::of_script(path, Sql::new(plan_script(path)?, options)?, options);
+            return Self::of_script(
+                &std::env::current_exe()?,
+                path,
+                Sql::new(plan_script(path, None)?, options)?,
+                options,
+            );
         }
         let artifact = if path.is_dir() { compile(path)? } else { path.clone() };
+        if let Some(functions) = sql_functions(&artifact) {
+            let name = match options.workload.args.as_slice() {
+                [] => "job.sql",
+                [flag, name] if flag == "--file" => name,
+                _ => bail!("a SQL program takes only the arguments `--file SCRIPT`"),
+            };
+            let script = if path.is_dir() { path.join(name) } else { name.into() };
+            return Self::of_script(
+                &artifact,
+                &script,
+                Sql::new(plan_script(&script, Some(&functions))?, options)?,
+                options,
+            );
+        }
         Ok(Self { artifact, name: options.workload.name.clone(), args: Some(options.workload.args.clone()), sql: None })
     }
 
-    /// This executable with the script attached, so that the script reaches every machine.
-    fn of_script(path: &Path, sql: Sql, options: &ChaosRun) -> Result<Self> {
+    /// The executable with the script attached, so that the script reaches every machine.
+    fn of_script(executable: &Path, path: &Path, sql: Sql, options: &ChaosRun) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let script = directory.path().join(&name);
         fs::copy(path, &script).with_context(|| format!("cannot read {}", path.display()))?;
         let artifact = directory.path().join("perennial");
         let mut file = File::options().write(true).create_new(true).mode(0o700).open(&artifact)?;
-        attach_files(File::open(std::env::current_exe()?)?, [(name.clone(), File::open(script)?)], &mut file)?;
+        attach_files(File::open(executable)?, [(name.clone(), File::open(script)?)], &mut file)?;
         Ok(Self {
             artifact,
             name: perennial_commands::sql::JOB.to_owned(),
@@ -160,6 +182,16 @@ impl Job {
         let lines = fs::read_to_string(directory.path().join(PREPARED))?;
         Ok(if self.sql.is_some() { final_rows(&lines) } else { lines })
     }
+}
+
+/// The signatures of an executable's functions, if it is a `SqlProgram`.
+fn sql_functions(artifact: &Path) -> Option<String> {
+    let ask = |role| {
+        let mut program = Program::start_with_separate_errors(Command::new(artifact).arg(role)).ok()?;
+        Some(program.wait(DESCRIBE_LIMIT, console::is_interrupted).ok()?.lines().last()?.to_owned())
+    };
+    let manifest: ArtifactManifest = serde_json::from_str(&ask("describe")?).ok()?;
+    (manifest.jobs == [perennial_commands::sql::JOB]).then(|| ask("functions"))?
 }
 
 fn reference_argument() -> String {

@@ -13,8 +13,8 @@ use crate::wording::counted;
 /// Fewer rows would run out during the faults, even at one row per second.
 const INPUT_ROWS_MIN: u64 = 100;
 
-/// Plans the script in a file. It fails if a source is unbounded.
-pub type PlanScript = fn(&Path) -> Result<Box<dyn SqlScript>>;
+/// Plans the script in a file, with the signatures that a program with functions has printed. It fails if a source is unbounded.
+pub type PlanScript = fn(&Path, Option<&str>) -> Result<Box<dyn SqlScript>>;
 
 /// A planned script.
 pub trait SqlScript: Debug + Send + Sync {

@@ -17,9 +17,10 @@ use flate2::write::GzEncoder;
 const COMMIT_DIGITS: usize = 12;
 
 /// The crates that a job is compiled from. `perennial new` writes them into the directory `perennial` of the job.
-const OF_JOBS: [&str; 13] = [
+const OF_JOBS: [&str; 17] = [
     "perennial",
     "perennial-base",
+    "perennial-config",
     "perennial-connectors",
     "perennial-coordination",
     "perennial-derive",
@@ -29,6 +30,9 @@ const OF_JOBS: [&str; 13] = [
     "perennial-rpc",
     "perennial-runtime",
     "perennial-security",
+    "perennial-sql",
+    "perennial-sql-expr",
+    "perennial-sql-planner",
     "perennial-state",
     "perennial-types",
 ];
@@ -39,6 +43,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rustc-env=PERENNIAL_COMMIT={}", packaged_commit().or_else(commit).unwrap_or_default());
     // Each submission hashes and copies this program several times, and symbols are a large part of it.
     println!("cargo::rustc-link-arg-bin=perennial-test-artifact=-s");
+    println!("cargo::rustc-link-arg-bin=perennial-test-functions=-s");
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let is_native = variable("TARGET") == variable("HOST") && variable("CARGO_CFG_TARGET_ENV") == "gnu";
     if is_native && glibc().is_some_and(|version| version >= (2, 36)) {

@@ -50,6 +50,8 @@ mod savepoints;
 mod security;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod sql_service;
 mod stop;
 mod storage;
 mod taskmanagers;

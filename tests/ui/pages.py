@@ -15,7 +15,7 @@ TABS = [
     "?tab=configuration",
 ]
 OTHERS = ["/", "/ui/jobs", "/ui/taskmanagers", "/ui/taskmanagers/tm-1", "/ui/cluster", "/ui/logs", "/ui/submit", "/ui/configuration"]
-OTHERS += ["/ui/deployments", "/ui/deployments/orders"]
+OTHERS += ["/ui/deployments", "/ui/deployments/orders", "/ui/sql"]
 
 # What the first page may cost.
 BYTES_MAX, REQUESTS_MAX = 60_000, 3

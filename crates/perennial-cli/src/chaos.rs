@@ -7,7 +7,11 @@ use anyhow::{Context, Result};
 use perennial_chaos::{SinkCopies, SqlScript};
 use perennial_sql::verify::{Copies, Script};
 
-pub(crate) fn plan_script(path: &Path) -> Result<Box<dyn SqlScript>> {
+pub(crate) fn plan_script(path: &Path, functions: Option<&str>) -> Result<Box<dyn SqlScript>> {
+    functions
+        .map(Script::declare_functions)
+        .transpose()
+        .context("cannot read the signatures of the program's functions")?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let text = perennial_sql::read_script(&name, File::open(path))?;
     let working_directory = std::env::current_dir().context("cannot find the working directory")?;

@@ -1,8 +1,11 @@
 //! `perennial sql`: reads statements from files, arguments or a terminal.
 
+mod catalog;
 mod cluster;
 mod completion;
+pub(crate) mod gateway;
 mod local;
+pub(crate) mod planner;
 mod runner;
 mod shell;
 
@@ -45,7 +48,7 @@ pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> 
             flow = shell::run(&mut runner).await.map(Flow::Exit);
         }
         Ok(match runner.finish(flow).await? {
-            Flow::Continue => Exit::Done,
+            Flow::Continue | Flow::Repeat => Exit::Done,
             Flow::Interrupted => Exit::Interrupted,
             Flow::Exit(exit) => exit,
         })

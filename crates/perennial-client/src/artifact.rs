@@ -81,7 +81,7 @@ pub enum ArtifactFileError {
 }
 
 /// A file that was seen to be an artifact for this machine.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ArtifactFile {
     path: PathBuf,
     size: u64,
@@ -160,6 +160,11 @@ impl Artifact {
     /// Bytes of the upload that are on their way or there; none before one.
     pub fn sent(&self) -> u64 {
         *self.sent.borrow()
+    }
+
+    /// The same file with its own upload progress, and the path by which it is run.
+    pub(crate) fn duplicate(&self) -> (Self, PathBuf) {
+        (Self { file: self.file.clone(), digest: self.digest, sent: watch::Sender::default() }, self.file.program())
     }
 
     /// Begins an upload. What is returned changes with [`sent`](Self::sent).

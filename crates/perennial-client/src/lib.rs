@@ -27,6 +27,8 @@ pub use perennial_rpc::dispatcher::{
     SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary,
     Unavailable, cluster_metrics,
 };
+#[doc(hidden)]
+pub use perennial_rpc::dispatcher::{ErrorCode, RequestError, request, sql};
 pub use perennial_rpc::group::{
     ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
     Place, SnapshotContent,

@@ -97,6 +97,17 @@ impl Prepared {
         )
     }
 
+    /// Another job of the same file, as [`by_server`](Self::by_server) gives it, without reading the file again.
+    #[doc(hidden)]
+    pub fn with_request(&self, request: PlanRequest, limit: Duration) -> BoxFuture<'_, Result<Self, PrepareError>> {
+        Box::pin(async move {
+            let (artifact, program) = self.artifact.duplicate();
+            let graph =
+                roles::plan(&program, &request, Conditions { limit, environment: Environment::Harmless }).await?;
+            Ok(Self { artifact, request, plan: Plan { manifest: self.plan.manifest.clone(), graph } })
+        })
+    }
+
     /// The request that gives the plan which a savepoint needs, if `refusal` says that it has the state of an older SQL planner.
     pub fn request_for_older_plan(&self, refusal: &str) -> Option<PlanRequest> {
         const ARGUMENTS: [&str; 2] = ["--planner", "1"];

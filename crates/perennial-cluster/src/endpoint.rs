@@ -66,13 +66,25 @@ impl Endpoint {
         body: &[u8],
         limit: Duration,
     ) -> Result<(u16, String, String)> {
+        self.send_with(method, path, ("content-type", content_type), body, limit)
+    }
+
+    /// The same with this header instead of the content type.
+    pub fn send_with(
+        &self,
+        method: &str,
+        path: &str,
+        (name, value): (&str, &str),
+        body: &[u8],
+        limit: Duration,
+    ) -> Result<(u16, String, String)> {
         let agent = self.agent(limit)?;
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let request = Request::builder()
             .method(method)
             .uri(format!("{scheme}://{self}{path}"))
             .header("connection", "close")
-            .header("content-type", content_type);
+            .header(name, value);
         let response = match method {
             "POST" | "PUT" | "PATCH" => agent.run(request.body(body)?)?,
             _ => agent.run(request.body(())?)?,

@@ -356,6 +356,9 @@ pub struct New {
     /// Directory for the crate; its last part is the name
     #[arg(value_name = "NAME")]
     pub path: PathBuf,
+    /// Create a SQL job with functions in Rust, instead of a DataStream job
+    #[arg(long)]
+    pub sql: bool,
     /// Perennial repository or checkout to depend on. By default, the bundled sources are copied into the crate
     #[arg(long, value_name = "URL|DIR")]
     pub perennial: Option<String>,

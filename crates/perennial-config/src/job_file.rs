@@ -17,9 +17,9 @@ use crate::{LoadError, Loader, translated};
 pub struct JobFile {
     /// Identifies the deployment in the cluster.
     pub name: String,
-    /// Path or URL of the executable. Empty if `sql` is set.
+    /// Path or URL of the executable. With `sql`, it is a program with functions, or empty.
     pub artifact: String,
-    /// Path or URL of a SQL script, in place of `artifact`, `entry` and `args`.
+    /// Path or URL of a SQL script, in place of `entry` and `args`.
     pub sql: Option<String>,
     /// Which job of the artifact.
     pub entry: Option<String>,
@@ -133,7 +133,7 @@ impl JobFile {
         parser.fields(root);
         let Parser { file, mut mistakes, .. } = parser;
         let is_sql = file.lines.contains_key(&Field::Sql);
-        for (field, key) in [(Field::Artifact, "artifact"), (Field::Entry, "entry"), (Field::Args, "arguments")] {
+        for (field, key) in [(Field::Entry, "entry"), (Field::Args, "arguments")] {
             if is_sql && file.lines.contains_key(&field) {
                 mistakes.push(Mistake::WithSql { origin: file.origin(field), key });
             }

@@ -310,7 +310,9 @@ pub fn translated<'a>(key: &str, value: &'a str) -> Option<(&'static str, Cow<'a
     match flink::meaning(key) {
         // Flink's users pass it with jobs, where it has no effect. Jobs built with earlier releases would reject it.
         flink::Meaning::Option(today) if today == options::PROCESS_MEMORY_SIZE.key => None,
-        flink::Meaning::Option(today) if today.starts_with("resourcemanager.") || today.starts_with("slotmanager.") => {
+        flink::Meaning::Option(today)
+            if ["resourcemanager.", "slotmanager.", "sql-gateway."].iter().any(|it| today.starts_with(it)) =>
+        {
             None
         }
         flink::Meaning::Option(today) => Some((today, flink::value(today, value))),

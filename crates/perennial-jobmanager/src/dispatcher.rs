@@ -16,7 +16,9 @@ use perennial_rpc::transport;
 use perennial_types::JobId;
 use perennial_types::planted::Bug;
 
-use crate::role::{RoleWatch, Route, at_leader};
+use crate::leader::sql_gateway;
+use crate::role::{Role, RoleWatch, Route, at_leader};
+use crate::sql::StatementRunner;
 pub(crate) use local::Local;
 
 /// Connections to other members kept for forwarding: more than a group has members.
@@ -51,6 +53,22 @@ impl DispatcherHandle {
     /// The handle for other members. Unless this member leads, it refuses the leader's requests, and names the leader.
     pub(crate) fn without_forwarding(&self) -> Self {
         Self { forwards: false, ..self.clone() }
+    }
+
+    /// Carries out the statements of the SQL gateway with `runner` whenever this member leads. Ends with the JobManager.
+    pub fn serve_sql(&self, runner: Arc<dyn StatementRunner>) -> BoxFuture<'static, ()> {
+        let (mut role, dispatcher) = (self.role.clone(), self.without_forwarding());
+        boxed(async move {
+            loop {
+                let current = role.borrow_and_update().clone();
+                if let Role::Leader(leader) = current {
+                    leader.token().run_until_cancelled(sql_gateway::supervise(&leader, &dispatcher, &runner)).await;
+                }
+                if role.changed().await.is_err() {
+                    return;
+                }
+            }
+        })
     }
 
     async fn route(&self, mut request: AnyRequest) -> Result<AnyResponse, RequestError> {

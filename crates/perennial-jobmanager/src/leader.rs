@@ -14,6 +14,7 @@ mod recover;
 mod rescale;
 mod retained;
 mod snapshots;
+pub(crate) mod sql_gateway;
 mod takeover;
 
 use std::collections::BTreeSet;
@@ -64,6 +65,7 @@ pub(crate) struct Leader {
     /// Woken when a deployment was written.
     deployment_changed: Notify,
     autoscalers: autoscale::Autoscalers,
+    sql_gateway: sql_gateway::Gateway,
     sessions: Arc<Sessions>,
     tasks: TaskGroup,
     /// A committed entry of this epoch: the intent behind stopping what no job owns.
@@ -166,6 +168,7 @@ impl Leader {
             job_ended: Notify::new(),
             deployment_changed: Notify::new(),
             autoscalers: autoscale::Autoscalers::default(),
+            sql_gateway: sql_gateway::Gateway::default(),
             sessions,
             tasks: tasks.clone(),
             index,

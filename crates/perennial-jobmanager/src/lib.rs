@@ -55,5 +55,6 @@ pub use blobs::owner::OwnerError;
 pub use dispatcher::DispatcherHandle;
 pub use group::GroupHandle;
 pub use job_manager::{JobManager, JobManagerHandle, StartError};
+pub use leader::sql_gateway::runner as sql;
 pub use metrics::JobManagerMetrics;
 pub use provisioning::ProvisioningError;

@@ -30,8 +30,14 @@ const COMMAND_MARGIN: Duration = Duration::from_secs(60);
 pub(crate) const STORE_OPTIONS: &str = "s3.";
 
 /// Prefixes of options that jobs are not given. A compiled job refuses to start with a key that its version does not know.
-const PROCESS_OPTIONS: [&str; 5] =
-    [STORE_OPTIONS, "jobmanager.backup.", "resourcemanager.", "slotmanager.", options::PROCESS_MEMORY_SIZE.key];
+const PROCESS_OPTIONS: [&str; 6] = [
+    STORE_OPTIONS,
+    "jobmanager.backup.",
+    "resourcemanager.",
+    "slotmanager.",
+    "sql-gateway.",
+    options::PROCESS_MEMORY_SIZE.key,
+];
 
 /// What the parts of a JobManager need to know.
 #[derive(Debug, Clone)]
@@ -50,6 +56,8 @@ pub(crate) struct Settings {
     pub(crate) jobs_kept: usize,
     /// How long they do.
     pub(crate) job_expiration: Duration,
+    /// Limits of the SQL gateway.
+    pub(crate) sql_gateway: crate::leader::sql_gateway::Limits,
     /// Failures of a job that are remembered.
     pub(crate) exceptions_kept: u32,
     /// Checkpoints of a job that are shown after their end.
@@ -90,6 +98,7 @@ impl Settings {
             is_drill,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
+            sql_gateway: crate::leader::sql_gateway::Limits::new(config),
             job_expiration: config.get(&options::JOBSTORE_EXPIRATION_TIME),
             exceptions_kept: config.get(&options::WEB_EXCEPTION_HISTORY_SIZE).get(),
             checkpoints_shown: config.get(&options::WEB_CHECKPOINTS_HISTORY),

@@ -7,6 +7,7 @@ mod checkpoint;
 mod deployment;
 mod rescale;
 mod snapshot_request;
+mod sql;
 mod upload;
 
 use perennial_types::planted::Bug;
@@ -133,6 +134,9 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         }
         Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
         Command::EnableRevisions => raise(view, crate::REVISIONS),
+        Command::EnableSql => raise(view, crate::SQL),
+        Command::ChangeCatalog { version, request, write } => sql::change_catalog(view, entry, version, request, write),
+        Command::StoreSqlSession { id, index, json } => sql::store_session(view, entry, id, index, json),
         Command::RetirePredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {
             None => Ok((Outcome::Ignored, Vec::new())),
             Some(_) => Ok((Outcome::Done, vec![put::<kv::retired::Retired>(&cluster, &())])),

@@ -6,6 +6,7 @@
 //! fields over time and postcard cannot read a value that lacks one.
 
 use perennial_types::deployment::record::Deployment;
+use perennial_types::sql_catalog::{Entry, Name};
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, JobExceptions, JobGraph, JobId, JobManagerId,
     JobStatus, LeaderEpoch, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest, TakeOver, Upload,
@@ -23,7 +24,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
 /// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 5;
+pub const COMMANDS_READ: u32 = 6;
 
 /// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
 pub const CORRECTIONS: u32 = 1;
@@ -41,6 +42,10 @@ pub const DEPLOYMENTS: u32 = 4;
 /// Members of this level understand [`Command::EnableRevisions`], [`Command::RetirePredecessor`], and deployments that store earlier
 /// versions or restore a savepoint.
 pub const REVISIONS: u32 = 5;
+
+/// Members of this level understand [`Command::EnableSql`], [`Command::ChangeCatalog`], [`Command::StoreSqlSession`], and deployments of
+/// materialized tables.
+pub const SQL: u32 = 6;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -306,6 +311,37 @@ pub enum Command {
         /// The predecessor.
         cluster: ClusterId,
     },
+    /// Raises the level to [`SQL`]. Older members stop at this entry.
+    EnableSql,
+    /// Changes the SQL catalog. Without effect unless the catalog has this version.
+    ChangeCatalog {
+        /// The version that the change was planned against.
+        version: u64,
+        /// The client's id for the change, which the catalog remembers.
+        request: RequestId,
+        /// What changes.
+        write: CatalogWrite,
+    },
+    /// Creates, replaces or removes a session of the SQL gateway.
+    StoreSqlSession {
+        /// Its handle.
+        id: RequestId,
+        /// Without effect unless this is the index of the stored session, or 0 while there is none.
+        index: u64,
+        /// The session as JSON; `None` removes it.
+        json: Option<String>,
+    },
+}
+
+/// A change of the SQL catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CatalogWrite {
+    /// Creates or replaces an entry.
+    Put(#[serde(with = "json")] Box<Entry>),
+    /// Removes an entry.
+    Delete(#[serde(with = "json")] Name),
+    /// Stores the deployment of a materialized table, as [`Command::StoreDeployment`] does.
+    Deployment(#[serde(with = "json")] Box<Deployment>),
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -417,6 +453,9 @@ impl Command {
             Self::RemoveDeployment { .. } => "RemoveDeployment",
             Self::EnableRevisions => "EnableRevisions",
             Self::RetirePredecessor { .. } => "RetirePredecessor",
+            Self::EnableSql => "EnableSql",
+            Self::ChangeCatalog { .. } => "ChangeCatalog",
+            Self::StoreSqlSession { .. } => "StoreSqlSession",
         }
     }
 }

@@ -31,11 +31,15 @@
 //! | `1f` | [`rescale`] | job | the newest wish for another parallelism |
 //! | `20` | [`upload`] | upload | an artifact that was uploaded to be run later |
 //! | `21` | [`deployment`] | name | the desired state and history of a deployment |
+//! | `22` | [`catalog`] | name | an entry of the SQL catalog |
+//! | `23` | [`catalog`] | – | the catalog's version and latest requests |
+//! | `24` | [`sql_session`] | session | a session of the SQL gateway |
 
 pub(crate) mod applied;
 pub(crate) mod artifact;
 pub(crate) mod artifact_use;
 pub(crate) mod cancel;
+pub(crate) mod catalog;
 pub(crate) mod checkpoint;
 pub(crate) mod checkpoint_head;
 pub(crate) mod cluster;
@@ -55,6 +59,7 @@ pub(crate) mod request;
 pub(crate) mod rescale;
 pub(crate) mod retired;
 pub(crate) mod snapshot_requests;
+pub(crate) mod sql_session;
 pub(crate) mod take_over;
 pub(crate) mod upload;
 

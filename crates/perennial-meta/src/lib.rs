@@ -72,8 +72,8 @@ mod trim;
 mod wire;
 
 pub use command::{
-    CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, Command, DEPLOYMENTS, DecodeCommandError, Outcome,
-    PACKED_FILES, REVISIONS,
+    CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, CatalogWrite, Command, DEPLOYMENTS,
+    DecodeCommandError, Outcome, PACKED_FILES, REVISIONS, SQL,
 };
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};

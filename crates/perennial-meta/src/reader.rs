@@ -1,6 +1,7 @@
 //! Reads of the applied state.
 
 use perennial_types::deployment::record::Deployment;
+use perennial_types::sql_catalog::Catalog;
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, JobExceptions, JobId, LeaderEpoch, RequestId, Rescale, TakeOver, Upload,
 };
@@ -97,6 +98,26 @@ impl StateReader {
     /// The job a request made.
     pub fn request(&self, request: RequestId) -> Result<Option<JobId>, ReadError> {
         Ok(read::<kv::request::Request>(&Shared(&self.state), &request)?)
+    }
+
+    /// The SQL catalog, with its secrets.
+    pub fn catalog(&self) -> Result<Catalog, ReadError> {
+        Ok(kv::catalog::get(&Shared(&self.state))?)
+    }
+
+    /// Whether a recent change of the SQL catalog had this request id.
+    pub fn has_changed_catalog(&self, request: RequestId) -> Result<bool, ReadError> {
+        Ok(kv::catalog::head(&Shared(&self.state))?.requests.contains(&request))
+    }
+
+    /// A session of the SQL gateway: the log index of its last change, and its JSON.
+    pub fn sql_session(&self, id: RequestId) -> Result<Option<(u64, String)>, ReadError> {
+        Ok(read::<kv::sql_session::SqlSessions>(&Shared(&self.state), &id)?.map(|(_, index, json)| (index, json)))
+    }
+
+    /// The handles of all sessions of the SQL gateway.
+    pub fn sql_sessions(&self) -> Result<Vec<RequestId>, ReadError> {
+        Ok(list::<kv::sql_session::SqlSessions>(&Shared(&self.state), &[])?.into_iter().map(|(id, ..)| id).collect())
     }
 
     /// One deployment.

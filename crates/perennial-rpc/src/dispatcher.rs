@@ -12,6 +12,7 @@ pub mod request;
 mod rescale;
 mod server;
 mod snapshot;
+pub mod sql;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

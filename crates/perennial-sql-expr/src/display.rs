@@ -2,6 +2,7 @@
 
 use crate::calendar::{DAY, HOUR, MINUTE, SECOND};
 use crate::coercion::is_unchanged;
+use crate::functions::user;
 use crate::{DataType, Expr, ExprKind, Field, Value, Zone, text};
 
 const INFIX: &[&str] =
@@ -77,7 +78,10 @@ fn call(name: &str, parts: &[String], ty: &DataType) -> String {
             let branches: Vec<String> = branches.chunks(2).map(|branch| branch.join(" THEN ")).collect();
             format!("CASE WHEN {} ELSE {otherwise} END", branches.join(" WHEN "))
         }
-        _ => format!("{name}({})", parts.join(", ")),
+        _ => match user::declaration(name).map_or(0, |declared| declared.version) {
+            0 => format!("{name}({})", parts.join(", ")),
+            version => format!("{name}@{version}({})", parts.join(", ")),
+        },
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The type of a column or an expression. [`Value`](crate::Value) says how each is represented.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DataType {
     /// Of the literal `NULL`, before its context gives it a type.
     Null,
@@ -50,7 +52,7 @@ pub enum DataType {
 }
 
 /// A column of a relation, or a field of a `ROW`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Field {
     /// Case-sensitive.
     pub name: String,

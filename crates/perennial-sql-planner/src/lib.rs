@@ -14,7 +14,7 @@ pub mod session;
 pub mod table;
 pub mod updates;
 
-pub use bind::AGGREGATES;
+pub use bind::{AGGREGATES, is_reserved_function_name};
 pub use error::{Span, SqlError};
 pub use session::options::SESSION_OPTIONS;
 pub use session::{Action, Job, Session};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_sql_expr::{Expr, Field, SortField, Zone};
+use perennial_sql_expr::{Expr, ExprKind, Field, SortField, Value, Zone};
 
 use crate::calls::{AggregateCall, Frame, JoinKind, Window};
 use crate::table::{Changes, Table};
@@ -47,6 +47,13 @@ impl Plan {
 
     /// The number of rows after which the result of a `SELECT` is complete.
     pub fn result_limit(&self) -> Option<u64> {
+        // `LIMIT 0` and `WHERE FALSE`, with which tools ask for the columns.
+        let input = self.steps.last().filter(|last| last.operator == Operator::Collect)?.inputs.first()?;
+        if let Operator::Calc(Calc { filter: Some(filter), .. }) = &self.steps.get(*input)?.operator
+            && filter.kind == ExprKind::Literal(Value::Bool(false))
+        {
+            return Some(0);
+        }
         let is_final = self.steps.last()?.changes == Changes::InsertOnly;
         self.final_top_n().filter(|_| is_final).map(|(top, _)| top.last.saturating_sub(top.first).saturating_add(1))
     }

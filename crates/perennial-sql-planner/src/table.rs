@@ -93,6 +93,18 @@ impl Table {
             && self.option("scan.startup.mode").is_none_or(|mode| mode.value.eq_ignore_ascii_case("initial"))
     }
 
+    /// The replication slot that reading it advances, with its server.
+    pub fn replication_slot(&self) -> Option<String> {
+        let option = |key| self.option(key).map(|option| option.value.as_str());
+        let reads_log = option("scan.startup.mode").is_none_or(|mode| !mode.eq_ignore_ascii_case("snapshot"));
+        reads_log.then_some(format!(
+            "{}:{}/{}",
+            option("hostname")?,
+            option("port").unwrap_or("5432"),
+            option("slot.name")?
+        ))
+    }
+
     /// The option with this key.
     pub fn option(&self, key: &str) -> Option<&TableOption> {
         self.options.iter().find(|option| option.key == key)

@@ -7,15 +7,16 @@ use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_planner::physical::{Operator, Source, Step};
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
 use perennial_types::config::options::{
-    CHECKPOINTING_DIR, PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
+    AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS,
+    RESTART_STRATEGY, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
 };
 use perennial_types::{PlanRequest, local_path};
 
 use crate::verify::ChaosTest;
-use crate::{Error, execute, graph, read_script};
+use crate::{Error, execute, gateway, graph, read_script};
 
 /// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
-/// gives the plan that older savepoints need.
+/// gives the plan that older savepoints need. With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let (name, text) = script(env, args)?;
     let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
@@ -27,7 +28,7 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
     };
     let mut session = Session::new();
     let built = secrets::insert(&text, &values).and_then(|text| {
-        let mut job = only_insert(&mut session, name, &text)?;
+        let mut job = only_job(&mut session, name, &text, args.get("result") == Some("gateway"))?;
         if needs_first_version {
             job.plan = job.plan.of_first_version();
         }
@@ -39,12 +40,13 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             }
         }
         env.set_job_name(&job.name).set_option(PIPELINE_SQL_SCRIPT.key, &secrets::redact(&job.script));
-        match test {
+        let result = match test {
             Some(test) => graph::build(env, &test.adapt(&job.plan), Some(&test)),
             None => graph::build(env, &job.plan, None),
-        }
+        };
+        result.map(|result| result.iter().for_each(|rows| gateway::serve(rows, &job)))
     });
-    built.map(drop).map_err(|error| Error::rendered(&session, &error))
+    built.map_err(|error| Error::rendered(&session, &error))
 }
 
 /// What submits a planned statement as the job `entry`. Passwords go into an option, because arguments are shown to everyone.
@@ -57,7 +59,16 @@ pub fn request(entry: &str, job: &Job, mut config: BTreeMap<String, String>) -> 
     if !values.is_empty() {
         config.insert(PIPELINE_SQL_SECRETS.key.to_owned(), serde_json::Value::from(values).to_string());
     }
-    Ok(PlanRequest { job: Some(entry.to_owned()), args: vec!["--script".to_owned(), script], config })
+    let mut args = vec!["--script".to_owned(), script];
+    if job.result_columns().is_some() {
+        args.extend(["--result", "gateway"].map(str::to_owned));
+        crate::local::remove_recovery_options(&mut config);
+        // The cluster's defaults would apply otherwise.
+        let fixed =
+            [(CHECKPOINTING_INTERVAL.key, "0"), (RESTART_STRATEGY.key, "none"), (AUTOSCALER_ENABLED.key, "false")];
+        config.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    Ok(PlanRequest { job: Some(entry.to_owned()), args, config })
 }
 
 /// The file connectors refuse this too, but without a position.
@@ -90,6 +101,10 @@ fn script<'a>(env: &StreamExecutionEnvironment, args: &'a Args) -> Result<(&'a s
 }
 
 pub(crate) fn only_insert(session: &mut Session, name: &str, text: &str) -> Result<Job, SqlError> {
+    only_job(session, name, text, false)
+}
+
+fn only_job(session: &mut Session, name: &str, text: &str, accepts_query: bool) -> Result<Job, SqlError> {
     let mut found = None;
     for statement in session.load(name, text)? {
         let refusal = |message: &str, hint: &str| Err(SqlError::new(statement.span, message).hint(hint));
@@ -104,6 +119,14 @@ pub(crate) fn only_insert(session: &mut Session, name: &str, text: &str) -> Resu
                 );
             }
             Action::Insert(job) => found = Some(job),
+            Action::Query(job) if accepts_query => found = Some(job),
+            // The script is planned again at every start, and must give the same job each time.
+            Action::LoadCatalog => {
+                return refusal(
+                    "the script of a job cannot use the catalog `cluster`",
+                    "declare its tables in the script, or run it with `perennial sql`",
+                );
+            }
             Action::Query(_) | Action::StopJob { .. } => {
                 return refusal("this statement cannot be part of a job", "run it with `perennial sql`");
             }

@@ -1,17 +1,23 @@
-//! Runs SQL as jobs of the DataStream API. Internal to the `perennial` binary: not a stable API.
+//! Runs SQL as jobs of the DataStream API.
+//!
+//! [`SqlProgram`] and the items of [`functions`] are stable. All else is internal to the `perennial` binary.
 
 pub mod connect;
 mod definition;
 pub mod formats;
+pub mod functions;
+pub mod gateway;
 mod graph;
 pub mod job;
 mod local;
 mod operators;
 pub mod options;
 pub mod print;
+mod program;
 mod script;
 pub mod verify;
 
 pub use connect::{is_bounded, warnings};
 pub use local::{QueryResult, run_local, run_script};
+pub use program::SqlProgram;
 pub use script::{Error, describe_connector, execute, read_script};

@@ -45,6 +45,10 @@ impl Sink<Row> for ResultSink {
     }
 }
 
+pub(crate) fn remove_recovery_options(options: &mut BTreeMap<String, String>) {
+    options.retain(|key, _| !RECOVERY_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
+}
+
 pub(crate) fn environment(options: &BTreeMap<String, String>) -> StreamExecutionEnvironment {
     let env = StreamExecutionEnvironment::local();
     env.set_option(PARALLELISM_DEFAULT.key, PARALLELISM_DEFAULT.default).set_option(
@@ -65,7 +69,7 @@ pub fn run_local(
     options.extend(job.options.clone());
     options.entry(CHECKPOINTING_INTERVAL.key.to_owned()).or_insert_with(|| CHECKPOINT_INTERVAL.to_owned());
     if job.result_columns().is_some() {
-        options.retain(|key, _| !RECOVERY_OPTIONS.iter().any(|prefix| key.starts_with(prefix)));
+        remove_recovery_options(&mut options);
     }
     match run_plan(job, &job.plan, &options, receive) {
         Err(refusal) if options.contains_key(STATE_RECOVERY_PATH.key) && refusal.message.contains(FIRST_PLANNER) => {

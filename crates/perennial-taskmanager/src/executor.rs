@@ -312,7 +312,8 @@ impl<S: Sink> Supervisor<S> {
         let cause = |error: io::Error| format!("executor of `{}` not started: {error}", start.artifact_name);
         let failed = |error| StartEnd::Unfit(cause(error));
         self.files.prepare(&spec).map_err(failed)?;
-        let environment = process::environment(&spec.config);
+        let mut environment = process::environment(&spec.config);
+        environment.push((perennial_types::sql_result::SOCKET_VARIABLE.into(), self.files.result_socket().into()));
         let spawned = Process::spawn(artifact.path(), &self.files.spec(), &self.files.stdout(), environment).await;
         let process = spawned.map_err(|error| match is_fault_of_job(&error, artifact.path()) {
             true => StartEnd::Failed(cause(error)),

@@ -25,6 +25,7 @@ mod owner;
 mod prefetch;
 mod settings;
 mod slots;
+mod sql_result;
 mod working_dir;
 
 use std::path::PathBuf;

@@ -31,6 +31,7 @@ use crate::fitness::Fitness;
 use crate::ledger::Ledger;
 use crate::settings::Settings;
 use crate::slots::SlotTable;
+use crate::sql_result;
 use crate::working_dir::WorkingDir;
 use crate::{hardware, prefetch};
 use carrying::Carrying;
@@ -341,9 +342,12 @@ impl Owner {
             }
             ToTaskManager::Inquiry { id, inquiry } => {
                 let to = peer.stream.to.clone();
+                let result = sql_result::request(&inquiry).map(|page| (self.files(page.job).result_socket(), page));
                 // On a thread for it, as it reads files. The leader bounds how many there are.
                 perennial_base::spawn_blocking(move || {
-                    _ = to.try_send(FromTaskManager::Found { id, finding: look(&inquiry) });
+                    let finding =
+                        result.map_or_else(|| look(&inquiry), |(socket, page)| sql_result::fetch(&socket, page));
+                    _ = to.try_send(FromTaskManager::Found { id, finding });
                 });
             }
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::sql_catalog::Entry;
 use crate::{ArtifactDigest, JobGraph, JobId, JobStatus, PlanRequest, RequestId};
 
 /// The desired state of a deployment.
@@ -28,6 +29,10 @@ pub struct DeploymentSpec {
     pub allow_non_restored_state: bool,
     /// Limit for each phase of the rollout. The first checkpoint gets one checkpoint interval more.
     pub timeout: Duration,
+    /// The materialized table that this version fills. A rollback of the job thus restores the definition too.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<Box<Entry>>,
 }
 
 impl DeploymentSpec {
@@ -42,6 +47,7 @@ impl DeploymentSpec {
             initial_savepoint: None,
             allow_non_restored_state: false,
             timeout: Duration::from_secs(300),
+            table: None,
         }
     }
 }

@@ -33,6 +33,10 @@ pub mod planted;
 mod record;
 mod rescale;
 mod snapshot_request;
+#[doc(hidden)]
+pub mod sql_catalog;
+#[doc(hidden)]
+pub mod sql_result;
 mod state_times;
 mod status;
 mod take_over;

@@ -8,7 +8,7 @@ use perennial_types::config::{AnyOption, options};
 const INTRODUCTION: &str = include_str!("configuration.md");
 
 /// Tables of the page, and what the keys in them begin with. The longest beginning decides.
-const SUBJECTS: [(&str, &[&str]); 14] = [
+const SUBJECTS: [(&str, &[&str]); 15] = [
     ("JobManagers", &["jobmanager.", "jobstore.", "execution.shutdown-on-application-finish"]),
     ("TaskManagers and executors", &["executor.", "taskmanager."]),
     ("Provisioning", &["resourcemanager.", "slotmanager."]),
@@ -19,6 +19,7 @@ const SUBJECTS: [(&str, &[&str]); 14] = [
     ("Autoscaling", &["job.autoscaler."]),
     ("S3", &["s3."]),
     ("REST and clients", &["client.", "rest.", "web."]),
+    ("SQL gateway", &["sql-gateway."]),
     ("History server", &["historyserver."]),
     ("Security", &["security.", "taskmanager.data.ssl."]),
     ("Metrics", &["metrics."]),

@@ -3,6 +3,7 @@
 mod cluster;
 mod deployments;
 mod jobs;
+mod sql;
 mod submit;
 
 use std::sync::Arc;
@@ -16,7 +17,12 @@ use crate::context::{Context, Reader};
 use crate::{Ui, layout, link};
 
 pub(crate) fn routes() -> Router<Arc<Ui>> {
-    Router::new().merge(jobs::routes()).merge(deployments::routes()).merge(submit::routes()).merge(cluster::routes())
+    Router::new()
+        .merge(jobs::routes())
+        .merge(deployments::routes())
+        .merge(submit::routes())
+        .merge(cluster::routes())
+        .merge(sql::routes())
 }
 
 /// Why something was not done, with the way back to this page.

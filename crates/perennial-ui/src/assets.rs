@@ -12,6 +12,7 @@ use crate::Ui;
 /// The style sheet of all pages.
 pub const STYLE: &str = include_str!("assets/style.css");
 const SCRIPT: &str = include_str!("assets/script.js");
+const SQL: &str = include_str!("assets/sql.js");
 const SUBMIT: &str = include_str!("assets/submit.js");
 
 fn address(name: &str, content: &str) -> String {
@@ -38,6 +39,12 @@ pub(crate) fn submit() -> &'static str {
     &ADDRESS
 }
 
+/// The address of the SQL editor's script.
+pub(crate) fn sql() -> &'static str {
+    static ADDRESS: LazyLock<String> = LazyLock::new(|| address("sql.js", SQL));
+    &ADDRESS
+}
+
 pub(crate) fn routes() -> Router<Arc<Ui>> {
     let serve = |kind: &'static str, content: &'static str| {
         get(async move || {
@@ -47,6 +54,7 @@ pub(crate) fn routes() -> Router<Arc<Ui>> {
     Router::new()
         .route(style(), serve("text/css; charset=utf-8", STYLE))
         .route(script(), serve("text/javascript; charset=utf-8", SCRIPT))
+        .route(sql(), serve("text/javascript; charset=utf-8", SQL))
         .route(submit(), serve("text/javascript; charset=utf-8", SUBMIT))
         // Assets need no token, and the usual page for an unknown address shows the cluster's status.
         .route("/ui/assets/{version}/{file}", get(StatusCode::NOT_FOUND))

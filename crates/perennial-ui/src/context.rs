@@ -7,10 +7,13 @@ use std::time::Duration;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
+use perennial_client::RequestError;
 use perennial_client::query::{self, JobActivity, JobOverview};
+use perennial_client::request::{MaskedCatalog, SendRequest};
 use perennial_client::{Ask, DispatcherGateway, JobSummary, Members, Stale, StateAge, TaskManagerSummary, Unavailable};
 use perennial_security::Role;
 use perennial_types::deployment::DeploymentStatus;
+use perennial_types::sql_catalog::Catalog;
 use perennial_types::{Configuration, JobId, VertexId, first_page};
 use tokio::sync::OnceCell;
 
@@ -110,6 +113,11 @@ impl<'a> Context<'a> {
     /// All deployments. Only a leader knows them, and a history server has none.
     pub(crate) async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         if self.has_cluster { Self::with_timeout(self.gateway.deployments()).await } else { Ok(Vec::new()) }
+    }
+
+    /// The SQL catalog without its secrets.
+    pub(crate) async fn catalog(&self) -> Result<Catalog, RequestError> {
+        Self::with_timeout(async { Ok(self.gateway.request(MaskedCatalog).await) }).await?
     }
 
     /// The leader's verdict; `None` from a leader of a release that gives none.

@@ -18,10 +18,11 @@ pub(crate) const STATUS: &str = "frame-status";
 pub(crate) const LATE: &str = "frame-late";
 
 /// Pages of the navigation: address, key after `g`, name.
-const PAGES: [(&str, &str, &str, &str); 8] = [
+const PAGES: [(&str, &str, &str, &str); 9] = [
     ("/", "o", "Overview", "總覽"),
     ("/ui/jobs", "j", "Jobs", "作業"),
     ("/ui/deployments", "d", "Deployments", "部署"),
+    ("/ui/sql", "q", "SQL", "SQL"),
     ("/ui/taskmanagers", "t", "TaskManagers", "TaskManager"),
     ("/ui/cluster", "c", "Cluster", "叢集"),
     ("/ui/logs", "l", "Logs", "日誌"),

@@ -5,6 +5,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
+use axum::response::Response;
 use serde_json::Value;
 use tower::ServiceExt;
 
@@ -19,6 +20,11 @@ impl Rest {
         Self(routes)
     }
 
+    /// The unchanged response to a request.
+    pub(crate) async fn call(&self, request: Request) -> Response {
+        self.0.clone().oneshot(request).await.unwrap_or_else(|never| match never {})
+    }
+
     /// What an operation answers, or why it refuses.
     pub(crate) async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<Value, String> {
         let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
@@ -28,10 +34,7 @@ impl Rest {
 
     /// The same of a request as a browser has sent it, but for its address.
     pub(crate) async fn pass(&self, request: Request) -> Result<Value, String> {
-        let (head, body) = match self.0.clone().oneshot(request).await {
-            Ok(response) => response.into_parts(),
-            Err(never) => match never {},
-        };
+        let (head, body) = self.call(request).await.into_parts();
         let body = to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         if head.status.is_success() { Ok(answer) } else { Err(reason(head.status, &answer)) }

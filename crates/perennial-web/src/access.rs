@@ -44,6 +44,8 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
         Some(Some(entry)) if entry.role >= needed => {
             // For gRPC methods whose required role depends on the message.
             request.extensions_mut().insert(entry.role);
+            // For the sessions of the SQL gateway, which belong to their tokens.
+            request.extensions_mut().insert(entry);
             return next.run(request).await;
         }
         Some(Some(entry)) => (

@@ -7,7 +7,7 @@ use axum::extract::Query;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use perennial_client::{CancelJobError, GroupError, StateAge, Unavailable};
-use perennial_types::JobId;
+use perennial_types::{JobId, RequestId};
 use serde::Serialize;
 use serde_json::json;
 
@@ -118,6 +118,13 @@ impl<T: Serialize> IntoResponse for Answer<T> {
 pub(crate) fn own_address(headers: &HeaderMap) -> String {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
     format!("http://{host}")
+}
+
+/// An id in the form of a UUID.
+pub(crate) fn uuid(id: RequestId) -> String {
+    let mut text = id.to_string();
+    [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
+    text
 }
 
 /// Reads a part of the path.

@@ -28,7 +28,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 
 use crate::Web;
-use crate::answer::{Done, Parameters, Refusal, own_address};
+use crate::answer::{Done, Parameters, Refusal, own_address, uuid};
 use crate::job::Planned;
 use request::Wanted;
 use workbench::{Received, Workbench};
@@ -77,14 +77,7 @@ impl FromRequestParts<Arc<Web>> for Uploads {
 
 /// The name that REST gives an upload, as Flink makes it: a UUID and the file's name.
 fn jar_id(upload: &Upload) -> String {
-    let id = upload.id.to_string();
-    let mut rest = id.as_str();
-    let parts = [8, 4, 4, 4].map(|length| {
-        let (part, after) = rest.split_at(length);
-        rest = after;
-        part
-    });
-    format!("{}-{rest}_{}", parts.join("-"), upload.name)
+    format!("{}_{}", uuid(upload.id), upload.name)
 }
 
 pub(crate) async fn list(Uploads(jars): Uploads, headers: HeaderMap) -> Result<Json<Listed>, Refusal> {

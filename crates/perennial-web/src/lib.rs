@@ -29,6 +29,7 @@ mod ours;
 mod read;
 mod resources;
 mod snapshots;
+mod sql_gateway;
 mod taskmanager;
 mod throwable;
 mod vertex;
@@ -88,8 +89,11 @@ pub fn router(
         features.web_submit.then(|| jars::Jars::new(gateway.clone(), artifacts, config, workbench)).map(Arc::new);
     let (disposals, tasks) = (Default::default(), TaskGroup::new());
     let web = Arc::new(Web { gateway, group, jars, config: config.clone(), features, process, disposals, tasks });
-    let api = operations::routes();
-    let served = Router::new()
+    let api = operations::routes(|_| true);
+    let gateway = operations::routes(|operation| operation.of == operations::Of::Gateway);
+    let served = sql_gateway::LATER_VERSIONS
+        .iter()
+        .fold(Router::new(), |routes, version| routes.nest(version, gateway.clone()))
         .route("/livez", get(cluster::alive))
         .route("/readyz", get(cluster::ready))
         .nest("/v1", api.clone())

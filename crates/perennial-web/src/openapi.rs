@@ -6,11 +6,12 @@ use serde_json::{Map, Value, json};
 use crate::operations::{Body, OPERATIONS, Of, Operation};
 
 /// What every operation may answer beside what was asked for.
-const REFUSALS: [(&str, &str); 5] = [
+const REFUSALS: [(&str, &str); 6] = [
     ("400", "the request is invalid"),
     ("404", "the resource does not exist"),
     ("409", "the request conflicts with the current state"),
     ("413", "the body is too large"),
+    ("429", "a limit is reached"),
     ("503", "there is no leader now; retry"),
 ];
 
@@ -51,6 +52,7 @@ fn described(operation: &Operation) -> Value {
     let what = match (operation.refused(), operation.of) {
         (Some(reason), _) => format!("not served: {reason}"),
         (None, Of::Ours(what)) => what.to_owned(),
+        (None, Of::Gateway) => "as in the SQL gateway of Flink 2.3".to_owned(),
         (None, _) => "as in Flink 1.20".to_owned(),
     };
     let errors = json!({ "application/json": { "schema": { "$ref": "#/components/schemas/Errors" } } });
@@ -77,12 +79,13 @@ fn described(operation: &Operation) -> Value {
 
 fn body(body: Body) -> Value {
     let text = json!({ "type": "string" });
+    let options = json!({ "type": "object", "additionalProperties": text });
     let planned = json!({
         "entryClass": text,
         "programArgsList": { "type": "array", "items": text },
         "parallelism": schema("parallelism"),
         "jobId": schema("jobid"),
-        "flinkConfiguration": { "type": "object", "additionalProperties": text },
+        "flinkConfiguration": options,
     });
     let object = |properties: Value| {
         let schema = json!({ "type": "object", "properties": properties, "additionalProperties": false });
@@ -94,6 +97,8 @@ fn body(body: Body) -> Value {
             let form = json!({ "type": "object", "required": ["jarfile"], "properties": { "jarfile": file } });
             json!({ "required": true, "content": { "multipart/form-data": { "schema": form } } })
         }
+        Body::Session => object(json!({ "sessionName": text, "properties": options })),
+        Body::Statement => object(json!({ "statement": text, "executionConfig": options })),
         Body::Plan => object(planned),
         Body::Run => object(with(
             planned,
@@ -120,7 +125,11 @@ fn schema(name: &str) -> Value {
         "jobid" | "vertexid" | "triggerid" | "datasetid" | "operatorid" => {
             json!({ "type": "string", "pattern": "^[0-9a-f]{32}$" })
         }
-        "subtaskindex" | "attempt" | "checkpointid" | "maxExceptions" => json!({ "type": "integer", "minimum": 0 }),
+        "subtaskindex" | "attempt" | "checkpointid" | "maxExceptions" | "token" => {
+            json!({ "type": "integer", "minimum": 0 })
+        }
+        "session" | "operation" => json!({ "type": "string", "format": "uuid" }),
+        "rowFormat" => json!({ "type": "string", "enum": ["JSON", "PLAIN_TEXT"] }),
         "mode" => json!({ "type": "string", "enum": ["cancel"] }),
         "parallelism" => json!({ "type": "integer", "minimum": 1 }),
         "stale" | "allowNonRestoredState" => json!({ "type": "boolean" }),

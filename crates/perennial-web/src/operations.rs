@@ -14,7 +14,7 @@ use perennial_security::Role;
 use crate::answer::Refusal;
 use crate::{
     Web, checkpoints, cluster, deployments, exceptions, jars, job, jobmanager, logs, metrics, openapi, options, ours,
-    resources, snapshots, taskmanager, vertex,
+    resources, snapshots, sql_gateway, taskmanager, vertex,
 };
 
 /// An operation of the REST API.
@@ -45,6 +45,8 @@ pub enum Of {
     Document,
     /// Flink serves it, and its document leaves it out.
     Flink,
+    /// It belongs to Flink's SQL gateway.
+    Gateway,
     /// Perennial's own, with what it answers.
     Ours(&'static str),
 }
@@ -58,6 +60,10 @@ pub(crate) enum Body {
     Plan,
     /// The same, and what the job starts from.
     Run,
+    /// The options of a SQL session.
+    Session,
+    /// A SQL statement.
+    Statement,
 }
 
 type Handler = fn() -> MethodRouter<Arc<Web>>;
@@ -124,6 +130,11 @@ const fn order(method: &'static str, path: &'static str, handler: Handler) -> Op
 /// What is done to the cluster.
 const fn operate(method: &'static str, path: &'static str, handler: Handler) -> Operation {
     Operation::new(method, path, Role::Operator, Ok(handler))
+}
+
+/// An operation of the SQL gateway. Viewers may use it, because their statements can only list and describe.
+const fn sql(method: &'static str, path: &'static str, handler: Handler) -> Operation {
+    Operation::new(method, path, Role::Viewer, Ok(handler)).of(Of::Gateway)
 }
 
 /// What only answers why it is not served.
@@ -249,11 +260,27 @@ pub static OPERATIONS: &[Operation] = &[
         .of(Of::Ours("`/taskmanagers` with the process id and the commands of deposed leaders it refused")),
     read("/cluster/taskmanagers/{taskmanagerid}", || get(ours::taskmanager))
         .of(Of::Ours("`/taskmanagers/{taskmanagerid}` with the same")),
+    sql("GET", "/api_versions", || get(sql_gateway::versions)),
+    sql("GET", "/info", || get(sql_gateway::info)),
+    sql("POST", "/sessions", || post(sql_gateway::open)).body(Body::Session),
+    sql("GET", "/sessions/{session}", || get(sql_gateway::options)),
+    sql("DELETE", "/sessions/{session}", || delete(sql_gateway::close)),
+    sql("POST", "/sessions/{session}/heartbeat", || post(sql_gateway::heartbeat)),
+    sql("POST", "/sessions/{session}/configure-session", || post(sql_gateway::configure)).body(Body::Statement),
+    sql("POST", "/sessions/{session}/statements", || post(sql_gateway::execute)).body(Body::Statement),
+    sql("GET", "/sessions/{session}/operations/{operation}/status", || get(sql_gateway::status)),
+    sql("GET", "/sessions/{session}/operations/{operation}/result/{token}", || get(sql_gateway::fetch))
+        .parameters(&["rowFormat"]),
+    sql("POST", "/sessions/{session}/operations/{operation}/cancel", || post(sql_gateway::cancel)),
+    sql("DELETE", "/sessions/{session}/operations/{operation}/close", || delete(sql_gateway::close_operation)),
+    refused("GET", "/sessions/{session}/complete-statement", "only the shell of `perennial sql` completes statements")
+        .of(Of::Gateway),
+    refused("POST", "/sessions/{session}/scripts", "a script becomes a job with `perennial deploy`").of(Of::Gateway),
 ];
 
-/// The routes of all operations.
-pub(crate) fn routes() -> Router<Arc<Web>> {
-    OPERATIONS.iter().fold(Router::new(), |routes, operation| {
+/// The routes of the chosen operations.
+pub(crate) fn routes(is_chosen: fn(&&Operation) -> bool) -> Router<Arc<Web>> {
+    OPERATIONS.iter().filter(is_chosen).fold(Router::new(), |routes, operation| {
         let Operation { method, path, served, .. } = operation;
         match *served {
             Ok(handler) => routes.route(path, handler()),

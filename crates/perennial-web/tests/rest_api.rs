@@ -74,6 +74,11 @@ fn page() -> String {
     page.push_str("\n## Operations that Flink serves and does not document\n\n");
     operations(&mut page, Of::Flink);
     page.push_str(
+        "\n## SQL gateway\n\nThese are also served under `/v2` to `/v4`. A statement that runs a job or changes the catalog needs the role\n\
+         `submitter`; see [SQL gateway](sql-gateway.md).\n\n",
+    );
+    operations(&mut page, Of::Gateway);
+    page.push_str(
         "\n## Where Flink differs from its specification\n\n\
          Flink's clients rely on what it answers, so these answers are like Flink's.\n\n\
          | Schema | Undocumented fields | Why |\n| --- | --- | --- |\n",

@@ -101,6 +101,15 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
             Ok::<(), std::io::Error>(())
         });
     }
+    #[cfg(feature = "sql")]
+    let runner = crate::sql::gateway::Runner::new(jobmanager.artifacts(), config);
+    #[cfg(not(feature = "sql"))]
+    let runner = crate::no_sql::Runner;
+    let (serve_sql, stop) = (jobmanager.dispatcher().serve_sql(Arc::new(runner)), tasks.token().clone());
+    tasks.spawn("sql-gateway", OnError::Report, async move {
+        stop.run_until_cancelled(serve_sql).await;
+        Ok::<(), std::io::Error>(())
+    });
     let (dispatcher, group) = (Arc::new(jobmanager.dispatcher()), Arc::new(jobmanager.group()));
     let ui = perennial_ui::router(dispatcher, group, rest_routes.clone(), config);
     let mut routes = rest_routes.merge(ui).merge(routes);

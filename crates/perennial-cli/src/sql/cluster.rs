@@ -1,16 +1,37 @@
 //! The statements that need a cluster.
 
-use perennial_client::{Ask, query};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use perennial_client::{Ask, Client, JobSummary, Unavailable, query};
 use perennial_commands::args::{Format, Global, Restore};
 use perennial_commands::{Exit, Failure, output, restore_settings, settings, sql};
+use perennial_rpc::dispatcher::request::{self, SendRequest};
+use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
+use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_sql::{Error, warnings};
 use perennial_sql_planner::physical::{Operator, Source};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::{Job, Session};
 use perennial_types::config::{Origin, options};
-use perennial_types::{Configuration, PlanRequest, RestoreSettings};
+use perennial_types::sql_catalog::{Catalog, Change, Entry};
+use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
+use tokio::time::{Instant, sleep};
 
+use super::catalog::{materialize, report};
 use super::runner::print_rows;
+
+/// How often the leader is asked about a rollout.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a change waits for an earlier one, each of whose phases may take five minutes.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A change of the catalog as the planner gives it.
+pub(super) enum Planned<'a> {
+    Change(Change),
+    Materialize(Box<Entry>, &'a Job),
+}
 
 pub(super) struct Cluster<'a> {
     session: &'a Session,
@@ -76,14 +97,67 @@ impl<'a> Cluster<'a> {
         sql::check_savepoint(self.request(job)?, restore, self.format, self.global, &self.config).await
     }
 
+    /// The catalog `cluster`. A viewer gets it without its secrets.
+    pub(super) async fn catalog(&self, client: &Client) -> Result<Catalog, Failure> {
+        let catalog = match client.request(request::Catalog).await {
+            Err(RequestError::Unavailable(Unavailable::Denied { .. })) => client.request(request::MaskedCatalog).await,
+            read => read,
+        };
+        catalog.map_err(failure)
+    }
+
+    /// Applies a change and waits for its rollout. Returns false if the statement has to be planned again.
+    pub(super) async fn change_catalog(
+        &self,
+        client: &Client,
+        version: u64,
+        planned: Planned<'_>,
+    ) -> Result<bool, Failure> {
+        let (change, mut prepared) = match planned {
+            Planned::Change(change) => (change, None),
+            Planned::Materialize(entry, job) => {
+                let prepared = sql::prepare(self.request(job)?, &self.config).await?;
+                let mut change = materialize(entry, &prepared);
+                if let (Change::Materialize(spec), Some(restore)) = (&mut change, self.restore()?) {
+                    (spec.initial_savepoint, spec.allow_non_restored_state) =
+                        (Some(restore.path), restore.allow_non_restored);
+                }
+                (change, Some(prepared))
+            }
+        };
+        let change = request::ChangeCatalog(CatalogChange { request: RequestId::random(), version, change });
+        let mut busy_since = None;
+        let outcome = loop {
+            match client.request(change.clone()).await.map_err(failure)? {
+                CatalogOutcome::Outdated => return Ok(false),
+                CatalogOutcome::UnknownArtifact if let Some(prepared) = prepared.take() => {
+                    client.upload_for_job(&prepared.artifact).await?
+                }
+                CatalogOutcome::Busy if busy_since.is_none() => {
+                    eprintln!("waiting for another change of the materialized table");
+                    busy_since = Some(Instant::now());
+                }
+                CatalogOutcome::Busy if busy_since.is_some_and(|it| it.elapsed() < BUSY_TIMEOUT) => {
+                    sleep(POLL_INTERVAL).await
+                }
+                outcome => break outcome,
+            }
+        };
+        let of_rollout =
+            |failure: Failure| if failure.is_unavailable() { failure } else { failure.with_exit(Exit::Failed) };
+        // The leader times out each phase of the rollout.
+        loop {
+            if let Some(lines) = report(client, &outcome).await.map_err(failure).map_err(of_rollout)? {
+                lines.iter().for_each(|line| eprintln!("{line}"));
+                return Ok(true);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     pub(super) async fn show_jobs(&self) -> Result<Exit, Failure> {
-        let mut jobs = settings::client(self.global, &self.config)?.ask(query::Jobs).await?;
-        jobs.sort_by_key(|job| job.start_ms);
-        let date = if self.format == Format::Json { output::flink_date } else { output::date };
-        let rows = jobs
-            .into_iter()
-            .map(|job| [job.job.to_string(), job.name, job.status.to_string(), date(job.start_ms) + " UTC"]);
-        print_rows(Rows::new(["job id", "job name", "status", "start time"], rows), self.format)?;
+        let jobs = settings::client(self.global, &self.config)?.ask(query::Jobs).await?;
+        print_rows(job_rows(jobs, self.format), self.format)?;
         Ok(Exit::Done)
     }
 
@@ -94,4 +168,25 @@ impl<'a> Cluster<'a> {
             sql::cancel(job, self.global, &self.config).await
         }
     }
+}
+
+fn failure(error: RequestError) -> Failure {
+    match error {
+        RequestError::Unavailable(error) => error.into(),
+        RequestError::Refused { code: ErrorCode::Unsupported, message } => Failure::new(
+            Exit::Refused,
+            anyhow!("the catalog `cluster` needs all JobManagers to be upgraded: {message}"),
+        ),
+        error => Failure::new(Exit::Refused, error),
+    }
+}
+
+/// The result of `SHOW JOBS`.
+pub(super) fn job_rows(mut jobs: Vec<JobSummary>, format: Format) -> Rows {
+    jobs.sort_by_key(|job| job.start_ms);
+    let date = if format == Format::Json { output::flink_date } else { output::date };
+    let rows = jobs
+        .into_iter()
+        .map(|job| [job.job.to_string(), job.name, job.status.to_string(), date(job.start_ms) + " UTC"]);
+    Rows::new(["job id", "job name", "status", "start time"], rows)
 }

@@ -4,8 +4,9 @@ use std::io::{self, IsTerminal, stdout};
 use std::pin::Pin;
 
 use anyhow::Context;
+use perennial_client::Client;
 use perennial_commands::args::{Format, Global, Sql};
-use perennial_commands::{Exit, Failure, StopSignals, output};
+use perennial_commands::{Exit, Failure, StopSignals, output, settings};
 use perennial_sql::print::{Printer, Style};
 use perennial_sql::{Error, describe_connector, execute, is_bounded, run_local};
 use perennial_sql_planner::session::Rows;
@@ -14,13 +15,15 @@ use perennial_sql_planner::{Action, Job, Session, SqlError};
 use perennial_types::Configuration;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Planned};
 use super::local::LocalInserts;
 
 /// What follows a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     Continue,
+    /// The statement has to be planned again, with the current catalog of the cluster.
+    Repeat,
     /// Ctrl-C ends a script, but not the shell.
     Interrupted,
     Exit(Exit),
@@ -32,6 +35,8 @@ pub(super) struct Runner<'a> {
     global: &'a Global,
     config: &'a Configuration,
     inserts: LocalInserts,
+    /// For the cluster's catalog. Once it has been connected, it waits for a cluster that restarts.
+    client: Option<Client>,
     pub(super) signals: StopSignals,
 }
 
@@ -48,6 +53,7 @@ impl<'a> Runner<'a> {
             global,
             config,
             inserts: LocalInserts::default(),
+            client: None,
             signals: StopSignals::listen()?,
         })
     }
@@ -60,8 +66,11 @@ impl<'a> Runner<'a> {
     pub(super) async fn script(&mut self, name: &str, text: &str) -> Result<Flow, Failure> {
         for statement in self.session.load(name, text).map_err(|error| self.failure(&error))? {
             self.inserts.take_failure().map_or(Ok(()), |error| Err(self.failure(&error)))?;
-            let action = execute(&mut self.session, &statement).map_err(|error| self.failure(&error))?;
-            let flow = self.perform(action).await.map_err(with_restore_hint)?;
+            let mut flow = Flow::Repeat;
+            while flow == Flow::Repeat {
+                let action = execute(&mut self.session, &statement).map_err(|error| self.failure(&error))?;
+                flow = self.perform(action).await.map_err(with_restore_hint)?;
+            }
             if flow != Flow::Continue {
                 return Ok(flow);
             }
@@ -96,7 +105,7 @@ impl<'a> Runner<'a> {
         let format = self.arguments.output;
         let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
         let signals = &mut self.signals;
-        if let Action::Insert(job) | Action::Explain(job) = &action {
+        if let Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job) = &action {
             cluster.warn(job);
         }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
@@ -124,11 +133,42 @@ impl<'a> Runner<'a> {
                 print_text(job.plan.explain(), format)?;
                 interruptible(signals, Box::pin(cluster.check_savepoint(&job))).await
             }
+            Action::LoadCatalog => Box::pin(self.use_catalog(None)).await,
+            Action::ChangeCatalog(..) | Action::Materialize(..) if self.arguments.local => {
+                let error = anyhow::anyhow!("with --local, the catalog `cluster` can be read but not changed");
+                Err(Failure::new(Exit::Usage, error).hint("run the statement without --local"))
+            }
+            Action::ChangeCatalog(version, change) => {
+                Box::pin(self.use_catalog(Some((version, Planned::Change(change))))).await
+            }
+            Action::Materialize(version, entry, job) => {
+                Box::pin(self.use_catalog(Some((version, Planned::Materialize(entry, &job))))).await
+            }
             Action::ShowJobs => interruptible(signals, Box::pin(cluster.show_jobs())).await,
             Action::StopJob { job, savepoint, drain } => {
                 interruptible(signals, Box::pin(cluster.stop(job, savepoint, drain))).await
             }
         }
+    }
+
+    /// Applies a change that was planned against a version of the cluster's catalog, or else loads the catalog.
+    async fn use_catalog(&mut self, change: Option<(u64, Planned<'_>)>) -> Result<Flow, Failure> {
+        let client = self.client.take().map_or_else(|| settings::client(self.global, self.config), Ok)?;
+        let client = &*self.client.insert(client);
+        let cluster = Cluster::new(&self.session, self.global, self.config.clone(), self.arguments.output)?;
+        let mut loaded = None;
+        let request = async {
+            if let Some((version, planned)) = change
+                && cluster.change_catalog(client, version, planned).await?
+            {
+                return Ok(Exit::Done);
+            }
+            loaded = Some(cluster.catalog(client).await?);
+            Ok(Exit::Done)
+        };
+        let flow = interruptible(&mut self.signals, Box::pin(request)).await?;
+        let Some(catalog) = loaded else { return Ok(flow) };
+        self.session.load_catalog(catalog).map(|()| Flow::Repeat).map_err(|error| self.failure(&error))
     }
 
     /// Prints on another thread, so that signals are noticed while standard output blocks.

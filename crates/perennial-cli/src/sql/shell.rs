@@ -43,7 +43,7 @@ pub(super) async fn run(runner: &mut Runner<'_>) -> Result<Exit, Failure> {
             input => input.context("cannot read from the terminal")?,
         };
         match runner.script("<input>", &text).await {
-            Ok(Flow::Continue | Flow::Interrupted) => {}
+            Ok(Flow::Continue | Flow::Repeat | Flow::Interrupted) => {}
             Ok(Flow::Exit(exit)) => return Ok(exit),
             Err(failure) => _ = failure.report(),
         }

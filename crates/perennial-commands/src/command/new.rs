@@ -21,6 +21,16 @@ const FILES: [(&str, &str); 7] = [
     (".gitignore", "/chaos-runs\n/target\n"),
 ];
 
+/// The same for `--sql`, where `SQL_LIBRARY` stands for the dependency.
+const SQL_FILES: [(&str, &str); 6] = [
+    ("Cargo.toml", include_str!("../../template-sql/Cargo.toml.in")),
+    ("README.md", include_str!("../../template-sql/README.md")),
+    ("job.sql", include_str!("../../template-sql/job.sql")),
+    ("job.yaml", include_str!("../../template-sql/job.yaml")),
+    ("src/main.rs", include_str!("../../template-sql/src/main.rs")),
+    (".gitignore", "/chaos-runs\n/target\n"),
+];
+
 /// Writes the crate with the sources that it is compiled from: whoever is given it has all that it needs.
 pub(super) fn new(options: &New, sources: &[u8]) -> Result<Exit, Failure> {
     let name = options.path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -35,12 +45,17 @@ pub(super) fn new(options: &New, sources: &[u8]) -> Result<Exit, Failure> {
         }
         made => made.with_context(|| format!("cannot create {}", options.path.display()))?,
     }
-    for (path, text) in FILES {
+    let (files, what, next) = match options.sql {
+        true => (SQL_FILES.as_slice(), "a SQL job with functions in Rust", "run -- --file job.sql"),
+        false => (FILES.as_slice(), "a job that reads from Kafka and writes to it", "test --release"),
+    };
+    for (path, text) in files {
         let is_rust = path.ends_with(".rs");
         let name = if is_rust { name.replace('-', "_") } else { name.to_owned() };
         let text = text.replace("NAME", &name);
         let text = text.replace("PERENNIAL", &perennial.of("perennial", &[]));
         let text = text.replace("CONNECTORS", &perennial.of("perennial-connectors", &["json", "kafka"]));
+        let text = text.replace("SQL_LIBRARY", &perennial.of("perennial-sql", &[]));
         let path = options.path.join(path);
         let directory = path.parent().unwrap_or(Path::new("."));
         let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
@@ -49,8 +64,8 @@ pub(super) fn new(options: &New, sources: &[u8]) -> Result<Exit, Failure> {
     if matches!(perennial, Dependencies::Sources) {
         unpack(sources, &options.path).with_context(|| format!("cannot write {}", options.path.display()))?;
     }
-    println!("{} is a job that reads from Kafka and writes to it. Next:\n", options.path.display());
-    println!("  cd {}\n  cargo test --release\n\nIts README.md says how to run it.", options.path.display());
+    println!("{} is {what}. Next:\n", options.path.display());
+    println!("  cd {}\n  cargo {next}\n\nIts README.md says how to run it.", options.path.display());
     Ok(Exit::Done)
 }
 

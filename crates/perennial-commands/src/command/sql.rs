@@ -37,7 +37,8 @@ pub(super) fn executable() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("cannot find this executable")
 }
 
-async fn prepare(request: PlanRequest, config: &Configuration) -> Result<Prepared, Failure> {
+/// Plans a job of this executable.
+pub async fn prepare(request: PlanRequest, config: &Configuration) -> Result<Prepared, Failure> {
     Ok(Prepared::new(&executable()?, request, config.get(&options::JOBMANAGER_PLAN_TIMEOUT)).await?)
 }
 

@@ -106,9 +106,10 @@ fn a_carriage_return_ends_a_comment() {
 }
 
 #[test]
-fn a_script_replaces_the_artifact_with_its_entry_and_arguments() {
+fn a_script_replaces_the_entry_and_arguments() {
     assert_eq!(parse("name: a\nsql: a.sql").unwrap().sql.as_deref(), Some("a.sql"));
-    for (line, key) in [("jarURI: job", "artifact"), ("entry: sql", "entry"), ("args: [x]", "arguments")] {
+    assert_eq!(parse("name: a\nsql: a.sql\njarURI: job").unwrap().artifact, "job");
+    for (line, key) in [("entry: sql", "entry"), ("args: [x]", "arguments")] {
         let error = parse(&format!("name: a\nsql: a.sql\n{line}")).unwrap_err().to_string();
         assert!(error.starts_with(&format!("job.yaml:3: `{key}` cannot be combined with `sql`")), "{error}");
     }

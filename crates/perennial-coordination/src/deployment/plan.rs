@@ -46,7 +46,7 @@ pub fn action(deployment: &Deployment, job: Option<&JobState>, target: &Version)
 
 /// Whether two specs run the same artifact with the same arguments and options.
 pub(super) fn is_same_program(one: &DeploymentSpec, other: &DeploymentSpec) -> bool {
-    one.artifact == other.artifact && one.plan == other.plan
+    one.artifact == other.artifact && one.plan == other.plan && one.table == other.table
 }
 
 /// Chaining and exchanges depend on the parallelism, and a rescale can change neither.

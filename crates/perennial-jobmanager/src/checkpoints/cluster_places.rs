@@ -1,13 +1,14 @@
 //! Whether the cluster keeps its jobs' checkpoints itself. During an upgrade it does not: every member may lead next, and has to know such places.
 //!
 //! A member of a release would read entries that name such places without complaint, and then fail their jobs as a leader. So every voter has to
-//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files, deployments and their revisions.
+//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files, deployments, their revisions
+//! and the SQL catalog.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES, REVISIONS};
+use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES, REVISIONS, SQL};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -41,13 +42,15 @@ impl ClusterPlaces {
                             info!(reason, "small checkpoint files are not packed yet");
                         } else if level < DEPLOYMENTS {
                             info!(reason, "deployments are not accepted yet");
-                        } else {
+                        } else if level < REVISIONS {
                             info!(reason, "deployments do not store earlier versions yet");
+                        } else {
+                            info!(reason, "the SQL catalog and gateway are not available yet");
                         }
                     }
                     tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
-                known.send_replace(Some(REVISIONS));
+                known.send_replace(Some(SQL));
             });
             token.run_until_cancelled(ask).await;
             Ok::<(), Infallible>(())
@@ -76,11 +79,11 @@ impl ClusterPlaces {
 async fn raise(meta: &MetaStore) -> Result<(), String> {
     let state = meta.state();
     let current = state.level().map_err(|error| error.to_string())?;
-    if current >= REVISIONS {
+    if current >= SQL {
         return Ok(());
     }
     let is_founder = state.leaderships().map_err(|error| error.to_string())?.len() == 1;
-    let mut level = REVISIONS;
+    let mut level = SQL;
     let mut result = Ok(());
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
         let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
@@ -102,7 +105,8 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
 fn upgrade(current: u32, supported: u32) -> Option<Command> {
     match supported {
         _ if supported <= current => None,
-        REVISIONS.. => Some(Command::EnableRevisions),
+        SQL.. => Some(Command::EnableSql),
+        REVISIONS => Some(Command::EnableRevisions),
         DEPLOYMENTS => Some(Command::EnableDeployments),
         PACKED_FILES => Some(Command::EnablePacks),
         CLUSTER_PLACES => Some(Command::Raise { level: CLUSTER_PLACES }),
@@ -115,7 +119,7 @@ fn upgrade(current: u32, supported: u32) -> Option<Command> {
 /// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
 fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
     match commands_read {
-        Some(read) if read < REVISIONS => Some("runs an older version"),
+        Some(read) if read < SQL => Some("runs an older version"),
         None if is_voter && !is_founder => Some("does not answer, and may run an older version"),
         _ => None,
     }
@@ -140,6 +144,8 @@ mod tests {
             (4, 4, None),
             (0, 5, Some(Command::EnableRevisions)),
             (4, 5, Some(Command::EnableRevisions)),
+            (4, 6, Some(Command::EnableSql)),
+            (5, 6, Some(Command::EnableSql)),
         ] {
             assert_eq!(upgrade(current, supported), entry, "{current} {supported}");
         }
@@ -149,7 +155,8 @@ mod tests {
     fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {
         // (what it says, whether it votes, whether this is the first leader, whether it is waited for)
         for (said, is_voter, is_founder, waits) in [
-            (Some(REVISIONS), true, false, false),
+            (Some(SQL), true, false, false),
+            (Some(REVISIONS), true, false, true),
             (Some(DEPLOYMENTS), true, false, true),
             (Some(PACKED_FILES), true, false, true),
             (Some(CLUSTER_PLACES), true, false, true),

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
+use perennial_rpc::dispatcher::sql::SessionAction;
 use perennial_rpc::dispatcher::{
     Answer, ApplyDeployment, DeploymentError, ErrorCode, Query, RequestError, Unavailable, split_unavailable,
 };
 use perennial_rpc::group::GroupError;
 use perennial_types::deployment::DeploymentPlan;
+use perennial_types::sql_catalog::Change;
 
 use super::Local;
 use crate::health;
@@ -72,6 +74,20 @@ pub(super) async fn handle(
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }
+        AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(leader()?.catalog().await?.masked()),
+        AnyRequest::Catalog(_) => AnyResponse::Catalog(leader()?.catalog().await?),
+        AnyRequest::ChangeCatalog(request::ChangeCatalog(change)) => {
+            if matches!(change.change, Change::Put(_) | Change::Materialize(_)) {
+                local.room.check()?;
+            }
+            AnyResponse::ChangeCatalog(leader()?.change_catalog(change).await?)
+        }
+        AnyRequest::SqlSession(request::SqlSession(request)) => {
+            if matches!(request.action, SessionAction::Open { .. } | SessionAction::Execute(..)) {
+                local.room.check()?;
+            }
+            AnyResponse::SqlSession(leader()?.sql_session(*request).await?)
+        }
     })
 }
 
@@ -80,6 +96,11 @@ async fn deploy(
     leader: &Arc<Leader>,
     apply: ApplyDeployment,
 ) -> Result<Result<DeploymentPlan, DeploymentError>, Unavailable> {
+    if apply.spec.table.is_some() {
+        return Ok(Err(DeploymentError::Refused {
+            reason: "only SQL statements define materialized tables".to_owned(),
+        }));
+    }
     local.room.check()?;
     split_unavailable(leader.apply_deployment(apply).await)
 }

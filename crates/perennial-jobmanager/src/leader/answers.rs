@@ -13,9 +13,10 @@ use perennial_rpc::dispatcher::{
     Answer, ExecutionSummary, JobDetails, JobSummaries, JobSummary, Query, TaskManagerSummary, Unavailable, query,
 };
 use perennial_rpc::group::Node;
+use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
 use perennial_types::{
     CheckpointStatistics, ExceptionEntry, ExecutionState, JobId, JobStatus, StateTimes, TaskManagerId, TaskMetrics,
-    VertexId,
+    VertexId, sql_result,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
@@ -37,6 +38,12 @@ impl Leader {
             }
             Query::Snapshot(query::Snapshot(job, request)) => Answer::Snapshot(self.snapshot(job, request).await?),
             Query::TaskManagers(query::TaskManagers) => Answer::TaskManagers(self.taskmanagers().await?),
+            // Viewers may read logs, but a result belongs to its session.
+            Query::Inspect(query::Inspect(_, Inquiry::ReadLog { file: LogName::Named(name), .. }))
+                if name.starts_with(sql_result::FILE_PREFIX) =>
+            {
+                Answer::Inspect(Some(Finding::Missing("there is no such log file".to_owned())))
+            }
             Query::Inspect(query::Inspect(Node::TaskManager(taskmanager), inquiry)) => {
                 Answer::Inspect(self.inspect(&taskmanager, inquiry).await?)
             }

@@ -1,5 +1,6 @@
 //! Deployments on the leader: requests are checked and stored here, and a [`reconciler`] carries them out.
 
+mod catalog;
 mod observe;
 mod reconciler;
 mod standby;
@@ -154,6 +155,9 @@ impl Leader {
             this.meta.read_barrier().await.map_err(unwritten)?;
             for _ in 0..ATTEMPTS {
                 let Some(known) = this.meta.state().deployment(&name).map_err(unreadable)? else { return Ok(false) };
+                if let [Some(table), _] = known.tables() {
+                    catalog::check_unused(&this.meta.state().catalog().map_err(unreadable)?, &table.name)?;
+                }
                 if this.store_deployment(Box::new(Deployment { is_deleting: true, ..known }), None, false).await? {
                     return Ok(true);
                 }
@@ -257,6 +261,7 @@ impl Leader {
         if let Some(revision) = known.history.iter().find(|revision| revision.request == *request) {
             return Ok((DeploymentPlan::new(revision.action, revision.number), None));
         }
+        catalog::check_owner(&known, spec)?;
         let job = observe::job(&state, &known).map_err(unreadable)?;
         let job = job.as_ref();
         let mut target = deployment::version(&known, job, spec.clone(), self.kept_parallelism_max(&known, spec));

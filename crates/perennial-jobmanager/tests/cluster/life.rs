@@ -10,12 +10,14 @@
 //! - A failover restarts no task.
 //! - Within [`LIMIT`], the actual state equals the desired one, or the verdict names a cause that the test has created.
 //! - TaskManagers, subtasks and retained checkpoints stay bounded.
+//! - The SQL catalog has every accepted change once, and defines a materialized table as the version that its job runs.
 //! - Whatever has happened, one `deploy` brings the job back with its state.
 //!
 //! The JobManagers run in real time, so a seed repeats the actions but not their races. `PERENNIAL_LIVES=5000` runs more seeds,
 //! `PERENNIAL_LIVES_FROM=100` others, and `PERENNIAL_LIVES_AT_ONCE` sets how many run in parallel.
 
 mod action;
+mod catalog;
 mod cluster;
 mod convergence;
 mod operator;
@@ -49,12 +51,21 @@ async fn play(life: &Life) -> Checked {
 
 #[test]
 fn no_sequence_of_operator_actions_violates_an_invariant() {
+    play_seeds(Life::generate, 8);
+}
+
+#[test]
+fn no_sequence_of_catalog_statements_violates_an_invariant() {
+    play_seeds(Life::generate_with_catalog, 4);
+}
+
+fn play_seeds(generate: fn(u64) -> Life, count: u64) {
     let from = number("PERENNIAL_LIVES_FROM", 0);
-    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", 8));
+    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", count));
     let failed = Mutex::new(Vec::new());
     let work = || {
         for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < end) {
-            let life = Life::generate(seed);
+            let life = generate(seed);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             match runtime.block_on(Box::pin(play(&life))) {
                 Ok(()) => println!("seed {seed}: passed"),
@@ -73,7 +84,7 @@ fn no_sequence_of_operator_actions_violates_an_invariant() {
 async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_original() {
     let actions = [Action::StartCopy, Action::Restore { declares_it_lost: false }];
     let steps = actions.map(|action| Step { action, pause: None }).into();
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
 }
 
 #[tokio::test]
@@ -87,7 +98,7 @@ async fn a_backup_from_before_the_first_checkpoint_of_a_deployment_gets_its_newe
             step(Action::Deploy(later)),
             step(Action::Restore { declares_it_lost: true }),
         ];
-        Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+        Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
     }
 }
 
@@ -98,14 +109,14 @@ async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_
     let mut steps = Vec::from(actions.map(|action| Step { action, pause: None }));
     let at_once = [Action::Restore { declares_it_lost: false }, Action::Cancel];
     steps.extend(at_once.map(|action| Step { action, pause: Some(Duration::ZERO) }));
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_artifact_survives_the_replacement_of_each_member() {
     let actions = [Action::ReplaceMember; 4].into_iter().chain([Action::BackUp]);
     let steps = actions.map(|action| Step { action, pause: Some(Duration::ZERO) }).collect();
-    Box::pin(play(&Life { members: 3, has_external_checkpoints: true, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 3, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
 }
 
 #[tokio::test]
@@ -114,7 +125,7 @@ async fn a_deployment_that_has_state_but_no_job_in_the_backup_waits_for_the_take
     let restore = |declares_it_lost| [Action::StartCopy, upgrade, Action::Restore { declares_it_lost }];
     let actions = restore(true).into_iter().chain(restore(false)).chain([upgrade]);
     let steps = actions.map(|action| Step { action, pause: None }).collect();
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
 }
 
 /// The outage keeps the new job from completing a checkpoint before the backup.
@@ -127,7 +138,7 @@ async fn a_job_that_cannot_be_recovered_frees_its_slots() {
         step(Action::Deploy(Change::Program(UpgradeMode::Stateless)), Some(150)),
         step(Action::Restore { declares_it_lost: true }, Some(0)),
     ];
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: false, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: false, uses_catalog: false, steps })).await.unwrap();
 }
 
 #[tokio::test]
@@ -140,5 +151,5 @@ async fn a_restore_finds_the_savepoint_of_a_version_that_was_stopped_before_its_
         step(Action::Stop, None),
         step(Action::Restore { declares_it_lost: true }, None),
     ];
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, steps })).await.unwrap();
+    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
 }

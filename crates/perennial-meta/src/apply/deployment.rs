@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{ArtifactDigest, JobId};
 
-use super::{Applied, EntryId, apply, checkpoint, upload};
+use super::{Applied, EntryId, apply, checkpoint, sql, upload};
 use crate::command::{Command, Outcome};
 use crate::kv::deployment::{Deployments, Stored, all, get};
 use crate::kv::{self, Change, StateError, View, delete, list, put, read};
@@ -35,6 +35,9 @@ pub(super) fn store(
         changes.extend(checkpoint::end(view, job, retain_checkpoints)?);
     }
     changes.extend(drop_unused_artifacts(view, &before, Some(&next))?);
+    if before.tables() != next.tables() {
+        changes.push(sql::advance_version(view, entry)?);
+    }
     next.index = entry.index;
     changes.push(put::<Deployments>(&next.name.clone(), &Stored(next)));
     Ok((Outcome::Done, changes))

@@ -85,6 +85,10 @@ mod tests {
         ("Autoscaling", "JOB", Role::Viewer),
         ("Health", "null", Role::Viewer),
         ("CheckSavepoint", "\"/savepoint\"", Role::Submitter),
+        ("MaskedCatalog", "null", Role::Viewer),
+        ("Catalog", "null", Role::Submitter),
+        ("ChangeCatalog", r#"{"request": JOB, "version": 1, "change": {"Drop": {"database": "a"}}}"#, Role::Submitter),
+        ("SqlSession", r#"{"session": JOB, "owner": "a", "action": "Close"}"#, Role::Operator),
     ];
 
     #[test]

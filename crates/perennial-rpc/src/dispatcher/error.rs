@@ -40,6 +40,8 @@ pub enum ErrorCode {
     Unsupported,
     /// What the request names does not exist.
     NotFound,
+    /// A limit of the cluster is reached.
+    Limit,
     /// Any other reason, including those of newer releases.
     Other,
 }
@@ -50,12 +52,16 @@ impl ErrorCode {
         match self {
             Self::Unsupported => "unsupported",
             Self::NotFound => "not-found",
+            Self::Limit => "limit",
             Self::Other => "other",
         }
     }
 
     pub(super) fn from_name(name: &str) -> Self {
-        [Self::Unsupported, Self::NotFound].into_iter().find(|code| code.as_str() == name).unwrap_or(Self::Other)
+        [Self::Unsupported, Self::NotFound, Self::Limit]
+            .into_iter()
+            .find(|code| code.as_str() == name)
+            .unwrap_or(Self::Other)
     }
 }
 

@@ -9,13 +9,13 @@
 
 use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
-use perennial_types::{JobId, Parallelism, RequestId};
+use perennial_types::{JobId, Parallelism, RequestId, sql_catalog};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, ApplyDeployment, CancelJobError, DeploymentError, DispatcherGateway, DisposeSavepointError, JobSummaries,
     Query, RequestError, RequestSnapshotError, RescaleJobError, RollBackDeployment, SubmitJob, SubmitJobError,
-    TakeSnapshot, Unavailable, access, query,
+    TakeSnapshot, Unavailable, access, query, sql,
 };
 use crate::group::Node;
 
@@ -223,6 +223,18 @@ requests! {
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }
+        /// Reads the SQL catalog with its secrets masked.
+        MaskedCatalog { name: "MaskedCatalog", role: Viewer, responder: Leader, response: sql_catalog::Catalog }
+        /// Reads the SQL catalog with its secrets.
+        Catalog { name: "Catalog", role: Submitter, responder: Leader, response: sql_catalog::Catalog }
+        /// Changes the SQL catalog.
+        ChangeCatalog(sql::CatalogChange) {
+            name: "ChangeCatalog", role: Submitter, responder: Leader, response: sql::CatalogOutcome
+        }
+        /// Acts on a session of the SQL gateway. The leader trusts the owner and the restriction in it, which the REST handler sets.
+        SqlSession(Box<sql::SessionRequest>) {
+            name: "SqlSession", role: Operator, responder: Leader, response: sql::SessionResponse
+        }
     }
 }
 

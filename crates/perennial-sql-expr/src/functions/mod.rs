@@ -19,6 +19,7 @@ mod strings;
 mod tests;
 mod time_conversion;
 mod time_units;
+pub mod user;
 
 use std::sync::LazyLock;
 
@@ -55,6 +56,7 @@ enum Body {
     Strict(fn(&Arguments) -> Evaluated),
     Compiled(fn(Call) -> Compiled),
     Rewritten,
+    User(&'static user::UserFunction),
 }
 
 /// A function that the type rule rewrites to calls of others. Its name is what precedes the parenthesis in `syntax`.
@@ -149,7 +151,7 @@ pub fn all() -> &'static [Function] {
 }
 
 fn find(name: &str) -> Option<&'static Function> {
-    all().iter().find(|function| function.name == name)
+    all().iter().find(|function| function.name == name).or_else(|| user::find(name))
 }
 
 /// Checks a call by upper-case name, and casts its arguments to the types that the function needs.
@@ -188,6 +190,7 @@ pub(crate) fn compile(name: &str, expr: &Expr, nodes: Vec<Node>, zone: &Zone) ->
     let node = match function.map(|function| &function.body) {
         Some(Body::Strict(body)) => call.strict(*body),
         Some(Body::Compiled(body)) => body(call),
+        Some(Body::User(function)) => Ok(function.compile(call.nodes)),
         Some(Body::Rewritten) | None => Err(EvalError::argument("function", name, "it is not allowed here")),
     };
     let node = node.unwrap_or_else(Node::failure);

@@ -33,6 +33,8 @@ pub(super) enum Factor<'a> {
 
 #[derive(Clone, Copy)]
 pub(super) struct UnnestCall<'a> {
+    /// The user's table function that computes the collection from the arguments.
+    pub(super) function: Option<&'static str>,
     pub(super) arguments: &'a [ast::FunctionArg],
     pub(super) alias: Option<&'a ast::TableAlias>,
     pub(super) with_ordinality: bool,
@@ -50,11 +52,13 @@ pub(super) fn position(factor: &TableFactor) -> Span {
     }
 }
 
-/// Resolves a name, and applies the `OPTIONS` hints after it to a table.
+/// Resolves the target of an `INSERT`, and applies the `OPTIONS` hints after it to a table.
 pub(crate) fn hinted(name: &ast::ObjectName, catalog: &Catalog) -> Result<Entry> {
     let path = syntax::path(name);
     let (path, options) = split_hints(&path)?;
-    Ok(match catalog.resolve(&path.to_vec().into())? {
+    let name = path.to_vec().into();
+    catalog.check_writable(&name)?;
+    Ok(match catalog.resolve(&name, &options)? {
         Entry::Table(table) => Entry::Table(with_options(table, options)),
         view @ Entry::View(_) => view.clone(),
     })
@@ -170,9 +174,12 @@ impl Binder<'_> {
         with_ordinality: bool,
     ) -> Result<Factor<'e>> {
         self.refuse(&[(with_ordinality && name != "UNNEST", "WITH ORDINALITY")])?;
+        let function = self.catalog.user_function(name);
         match (name, arguments) {
             ("TABLE", [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(call))]) => self.table_call(call, alias),
-            ("UNNEST", _) => Ok(Factor::Unnest(UnnestCall { arguments, alias, with_ordinality })),
+            _ if name == "UNNEST" || function.is_some() => {
+                Ok(Factor::Unnest(UnnestCall { function, arguments, alias, with_ordinality }))
+            }
             _ => self.aliased(self.window_function(name, arguments)?, alias, None),
         }
     }
@@ -191,7 +198,7 @@ impl Binder<'_> {
         let common = self.common_tables.iter().rfind(|table| matches!(path, [name] if name.value == table.0));
         let relation = match common {
             Some(table) => expand(&table.1)?,
-            None => match binder.entry(path)? {
+            None => match binder.entry(path, &options)? {
                 Entry::View(view) => expand(view)?,
                 Entry::Table(table) => {
                     let columns =
@@ -203,9 +210,8 @@ impl Binder<'_> {
         Ok(Source { scope: Scope::of(&relation.columns).qualified(path), relation })
     }
 
-    fn entry(&self, path: &[Ident]) -> Result<&Entry> {
-        let catalog = self.catalog.ok_or_else(|| self.error("no table can be read here"))?;
-        catalog.resolve(&path.to_vec().into()).map_err(|error| {
+    fn entry(&self, path: &[Ident], hints: &[TableOption]) -> Result<&Entry> {
+        self.catalog.resolve(&path.to_vec().into(), hints).map_err(|error| {
             let mut names = self.common_tables.iter().map(|table| &table.0);
             match names.find(|name| matches!(path, [written] if strsim::osa_distance(&written.value, name) <= 1)) {
                 Some(name) => error.hint(format!("did you mean `{name}`?")),

@@ -95,6 +95,7 @@ impl Block<'_> {
                 .error(format!("{name} is not allowed here"))
                 .hint("write CROSS JOIN UNNEST(list) AS t (element)")),
             _ => {
+                let name = binder.catalog.user_function(name).unwrap_or(name);
                 // The name comes first: the arguments of a misspelled `COUNT(*)` are not the problem.
                 if let Err(TypeError::UnknownFunction(_)) = functions::call(name, Vec::new()) {
                     return Err(unknown(binder, name));
@@ -140,9 +141,20 @@ impl Block<'_> {
     }
 }
 
+/// Whether a call of this upper-case name means something other than a user's function.
+pub fn is_reserved_function_name(name: &str) -> bool {
+    const SYNTAX: &str =
+        "CAST TRY_CAST GROUPING GROUPING_ID LAG TUMBLE HOP SESSION CUMULATE TABLE DESCRIPTOR UNNEST EXPLODE";
+    SYNTAX.split(' ').chain(functions::all().iter().map(|function| function.name)).any(|known| known == name)
+        || aggregate::by_name(name).is_some()
+        || Ranking::by_name(name).is_some()
+        || window::auxiliary_function(name).is_some()
+        || alternative(name).is_some()
+}
+
 fn unknown(binder: Binder, name: &str) -> SqlError {
     let mut names: Vec<&str> = AGGREGATES.iter().map(|(name, _)| *name).chain(["CAST", "TRY_CAST"]).collect();
-    names.extend(functions::all().iter().map(|function| function.name));
+    names.extend(functions::all().iter().chain(functions::user::all()).map(|function| function.name));
     binder.error(format!("there is no function `{name}`")).suggest(name, names)
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn insert(
     catalog: &Catalog,
 ) -> Result<Relation> {
     let budget = Budget::default();
-    let binder = Binder::new(Some(catalog), &budget).at(syntax::query_position(&query.body));
+    let binder = Binder::new(catalog, &budget).at(syntax::query_position(&query.body));
     let mut targets = Vec::new();
     let mut values = Vec::new();
     for (name, value) in static_partitions {

@@ -150,14 +150,21 @@ impl Binder<'_> {
     fn unnest(
         self,
         left: Source,
-        UnnestCall { arguments, alias, with_ordinality }: UnnestCall,
+        UnnestCall { function, arguments, alias, with_ordinality }: UnnestCall,
         kind: JoinKind,
         constraint: &JoinConstraint,
     ) -> Result<Source> {
-        let [argument] = *self.positional(arguments)? else {
-            return Err(self.error("UNNEST takes one argument").hint("write one UNNEST for each collection"));
+        let arguments = self.positional(arguments)?;
+        let (mut collection, at) = match (function, arguments.as_slice()) {
+            (Some(name), _) => {
+                let bound = arguments.iter().map(|argument| self.scalar(argument, &left.scope, "a table function"));
+                (self.call(name, bound.collect::<Result<_>>()?)?, self)
+            }
+            (None, [argument]) => (self.scalar(argument, &left.scope, "UNNEST")?, self.at_expr(argument)),
+            (None, _) => {
+                return Err(self.error("UNNEST takes one argument").hint("write one UNNEST for each collection"));
+            }
         };
-        let mut collection = self.scalar(argument, &left.scope, "UNNEST")?;
         let mut added = match &collection.ty {
             DataType::Map(key, value) => {
                 vec![Field::new("KEY", (**key).clone()), Field::new("VALUE", (**value).clone())]
@@ -166,10 +173,12 @@ impl Binder<'_> {
                 DataType::Row(fields) => fields.clone(),
                 other => vec![Field::new(alias.map_or("EXPR$0", |alias| &alias.name.value), other.clone())],
             },
+            other if function.is_some() => {
+                let error = at.error(format!("this function returns {other}, so it is not a table function"));
+                return Err(error.hint("call it in SELECT, or let it return a Vec"));
+            }
             other => {
-                let error = self
-                    .at_expr(argument)
-                    .error(format!("UNNEST needs an ARRAY, MAP or MULTISET, but this is {other}"));
+                let error = at.error(format!("UNNEST needs an ARRAY, MAP or MULTISET, but this is {other}"));
                 return Err(error.hint("use SPLIT to convert a string to an array"));
             }
         };

@@ -37,6 +37,7 @@ use sqlparser::ast;
 pub use self::aggregate::AGGREGATES;
 use self::block::{Block, Clause};
 pub(crate) use self::from::hinted;
+pub use self::function::is_reserved_function_name;
 pub(crate) use self::insert::insert;
 use self::limits::Budget;
 pub(crate) use self::limits::relation_size;
@@ -49,26 +50,26 @@ type Result<T> = std::result::Result<T, SqlError>;
 
 /// Binds a query. The columns of the result have distinct names.
 pub(crate) fn query(query: &ast::Query, catalog: &Catalog) -> Result<Relation> {
-    Binder::new(Some(catalog), &Budget::default()).query(query)
+    Binder::new(catalog, &Budget::default()).query(query)
 }
 
 /// Binds the query of a view, and renames its columns unless `columns` is empty.
 pub(crate) fn view(query: &ast::Query, columns: &[ast::Ident], catalog: &Catalog) -> Result<Relation> {
     let budget = Budget::default();
-    let binder = Binder::new(Some(catalog), &budget);
+    let binder = Binder::new(catalog, &budget);
     binder.rename(binder.nested().query(query)?, columns)
 }
 
 /// Binds an expression over one row, such as a computed column.
-pub(crate) fn scalar(expr: &ast::Expr, columns: &[Field]) -> Result<Expr> {
+pub(crate) fn scalar(expr: &ast::Expr, columns: &[Field], catalog: &Catalog) -> Result<Expr> {
     let budget = Budget::default();
-    Binder::new(None, &budget).scalar(expr, &Scope::of(columns), "a table definition")
+    Binder::new(catalog, &budget).scalar(expr, &Scope::of(columns), "a table definition")
 }
 
 /// What a part of a statement can refer to, besides its own `FROM`.
 #[derive(Clone, Copy)]
 struct Binder<'a> {
-    catalog: Option<&'a Catalog>,
+    catalog: &'a Catalog,
     budget: &'a Budget,
     /// The queries of enclosing `WITH` clauses, innermost last.
     common_tables: &'a [Rc<(String, Relation)>],
@@ -83,7 +84,7 @@ struct Binder<'a> {
 }
 
 impl<'a> Binder<'a> {
-    fn new(catalog: Option<&'a Catalog>, budget: &'a Budget) -> Self {
+    fn new(catalog: &'a Catalog, budget: &'a Budget) -> Self {
         Self { catalog, budget, common_tables: &[], outer: &[], is_nested: false, ttls: &[], span: Span::default() }
     }
 

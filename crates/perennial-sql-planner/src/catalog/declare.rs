@@ -3,6 +3,7 @@
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field};
 use sqlparser::ast::Ident;
 
+use super::Catalog;
 use crate::parse::query::span;
 use crate::parse::table::{ColumnDeclaration, Content, Declaration, Expression, Feature, Like, Merge, Metadata};
 use crate::table::{Column, ColumnKind, Table, Watermark};
@@ -46,6 +47,9 @@ impl Like {
                 table.options.insert(0, option.clone());
             }
         }
+        if table.connection.is_none() && self.merge_of(Feature::Options) != Merge::Excluding {
+            table.connection.clone_from(&base.connection);
+        }
         table.columns = self.columns(base, std::mem::take(&mut table.columns))?;
         Ok(())
     }
@@ -75,20 +79,21 @@ fn conflict(at: Span, what: &str) -> SqlError {
     SqlError::new(at, format!("the table after LIKE already has {what}"))
 }
 
-pub(super) fn table(name: &str, at: Span, declaration: &Declaration) -> Result<Table, SqlError> {
+pub(super) fn table(name: &str, at: Span, declaration: &Declaration, catalog: &Catalog) -> Result<Table, SqlError> {
     if declaration.columns.is_empty() {
         return Err(SqlError::new(at, format!("the table `{name}` has no columns")).hint("list them in parentheses"));
     }
-    let mut columns = columns(declaration)?;
+    let mut columns = columns(declaration, catalog)?;
     let primary_key = physical(&columns, &declaration.primary_key, "PRIMARY KEY")?;
     columns.iter_mut().enumerate().for_each(|(index, column)| column.not_null |= primary_key.contains(&index));
     let partitioned_by = physical(&columns, &declaration.partitioned_by, "PARTITIONED BY")?;
-    let watermark = declaration.watermark.as_ref().map(|(name, expr)| watermark(&columns, name, expr)).transpose()?;
+    let watermark =
+        declaration.watermark.as_ref().map(|(name, expr)| watermark(&columns, name, expr, catalog)).transpose()?;
     let options = declaration.options.clone();
     Ok(Table { name: name.to_owned(), span: at, columns, primary_key, partitioned_by, watermark, options })
 }
 
-fn columns(declaration: &Declaration) -> Result<Vec<Column>, SqlError> {
+fn columns(declaration: &Declaration, catalog: &Catalog) -> Result<Vec<Column>, SqlError> {
     let stored = declaration.columns.iter().enumerate().filter_map(|(index, column)| match &column.content {
         Content::Stored { ty, .. } => Some((index, Field::new(&column.name.value, ty.clone()))),
         Content::Computed(_) => None,
@@ -101,7 +106,7 @@ fn columns(declaration: &Declaration) -> Result<Vec<Column>, SqlError> {
                 (ty.clone(), ColumnKind::Metadata { key: key.clone(), is_virtual: *is_virtual })
             }
             Content::Computed(expression) => {
-                let expr = bind::scalar(&expression.tree, &fields)?;
+                let expr = bind::scalar(&expression.tree, &fields, catalog)?;
                 let mut expr = expr.remap(&|field| indexes.get(field).copied().unwrap_or(field));
                 if declaration.watermark.as_ref().is_some_and(|(column, _)| column.value == name.value) {
                     expr = in_milliseconds(expr);
@@ -153,7 +158,12 @@ fn physical(columns: &[Column], names: &[Ident], clause: &str) -> Result<Vec<usi
     Ok(indexes)
 }
 
-fn watermark(columns: &[Column], name: &Ident, expression: &Expression) -> Result<Watermark, SqlError> {
+fn watermark(
+    columns: &[Column],
+    name: &Ident,
+    expression: &Expression,
+    catalog: &Catalog,
+) -> Result<Watermark, SqlError> {
     let (index, column) = find(columns, name)?;
     let error = |problem: String| SqlError::new(span(name.span), format!("a WATERMARK needs {problem}"));
     if !matches!(column.ty, DataType::Timestamp(..=3) | DataType::TimestampLtz(..=3)) {
@@ -170,7 +180,7 @@ fn watermark(columns: &[Column], name: &Ident, expression: &Expression) -> Resul
         );
     }
     let fields: Vec<Field> = columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
-    let expr = bind::scalar(&expression.tree, &fields)?;
+    let expr = bind::scalar(&expression.tree, &fields, catalog)?;
     if std::mem::discriminant(&expr.ty) != std::mem::discriminant(&column.ty) {
         return Err(error(format!("an expression of type {}, not {}", column.ty, expr.ty))
             .hint(format!("for example: {name} - INTERVAL '5' SECOND")));

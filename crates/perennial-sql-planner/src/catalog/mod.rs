@@ -1,21 +1,27 @@
 //! The tables and views of a session.
 
+mod connections;
 mod declare;
+mod functions;
 mod namespaces;
+mod saved;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use namespaces::name_span;
-use namespaces::{Namespace, Namespaces, Path};
+use namespaces::Namespaces;
+pub(crate) use namespaces::{Namespace, Path, name_span};
+use perennial_types::sql_catalog::{self as stored, Kind, Name};
+use saved::Statement;
+pub(crate) use saved::{Saved, in_cluster};
 use sqlparser::ast::{self, Ident, ObjectName};
 
 use crate::logical::Relation;
 use crate::parse::statement::{Object, Target};
 use crate::parse::table::{Declaration, Like};
 use crate::script::quote_name;
-use crate::table::Table;
+use crate::table::{Table, TableOption};
 use crate::{SqlError, bind};
 
 /// Views are stored expanded, so a short script could otherwise take gigabytes.
@@ -31,12 +37,15 @@ pub(crate) enum Entry {
 /// Definitions by their numbers, which follow the order of creation.
 type Dependencies = BTreeMap<u64, Path>;
 
+#[derive(Clone)]
 pub(crate) struct Definition {
     pub(crate) entry: Entry,
     /// Of a table.
     pub(crate) declaration: Option<Declaration>,
     /// The statement that creates it, with passwords.
     pub(crate) sql: String,
+    /// The same for a job, which has no catalog: with the options of the table's connection.
+    standalone_sql: Option<String>,
     /// The database in which the names in `sql` are resolved.
     context: Namespace,
     number: u64,
@@ -57,7 +66,7 @@ impl Definition {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Catalog {
     pub(crate) namespaces: Namespaces,
     /// By name and by whether they are temporary. A temporary object hides a permanent one.
@@ -65,11 +74,21 @@ pub(crate) struct Catalog {
     created: u64,
     /// What the current statement has resolved.
     used: RefCell<Dependencies>,
+    /// The part of that which the statement names itself.
+    named: RefCell<BTreeSet<Path>>,
+    /// The catalog `cluster` as it was last read. Its objects are among the others.
+    pub(crate) stored: Option<stored::Catalog>,
+    connections: BTreeMap<Path, Declaration>,
+    /// The tables and views that cannot be created from their stored statements now, with the reason.
+    invalid: BTreeMap<(Path, bool), (Statement, String)>,
+    /// The registered function behind each name from `CREATE FUNCTION`.
+    function_aliases: BTreeMap<String, &'static str>,
 }
 
 impl Catalog {
     pub(crate) fn begin_statement(&mut self) {
         self.used.take();
+        self.named.take();
     }
 
     /// The number of tables and views that were ever created.
@@ -93,16 +112,30 @@ impl Catalog {
 
     pub(crate) fn definition(&self, name: &ObjectName) -> Result<&Definition, SqlError> {
         let path = self.namespaces.path(name)?;
+        let invalid = |is_temporary| self.invalid.get(&(path.clone(), is_temporary));
+        if let Some((_, reason)) = invalid(true).or(invalid(false).filter(|_| self.visible(&path).is_none())) {
+            let message = format!("the definition of `{}` is no longer valid: {reason}", path.name);
+            return Err(SqlError::new(name_span(name), message).hint("drop it and create it again"));
+        }
+        let hint = match self.stored_name(&path) {
+            Some(_) => "declare it with CREATE TABLE",
+            None => {
+                "declare it with CREATE TABLE; outside the catalog `cluster`, tables last only as long as the session"
+            }
+        };
         self.visible(&path).ok_or_else(|| {
             SqlError::new(name_span(name), format!("there is no table or view `{}`", path.name))
-                .hint("declare it with CREATE TABLE; tables last only as long as the session")
+                .hint(hint)
                 .suggest(&path.name, self.entries(&path.namespace).map(|(name, _)| name))
         })
     }
 
     /// Finds a table or view, and records that the current statement uses it.
-    pub(crate) fn resolve(&self, name: &ObjectName) -> Result<&Entry, SqlError> {
+    pub(crate) fn resolve(&self, name: &ObjectName, hints: &[TableOption]) -> Result<&Entry, SqlError> {
         let definition = self.definition(name)?;
+        if let Some(connection) = definition.declaration.as_ref().and_then(|it| it.connection.as_ref()) {
+            self.connection(connection, hints)?;
+        }
         for (number, path) in &definition.dependencies {
             if self.visible(path).is_none_or(|visible| visible.number != *number) {
                 let message = format!("this view reads `{}`, which was dropped or replaced", path.name);
@@ -112,7 +145,56 @@ impl Catalog {
         let mut used = self.used.borrow_mut();
         used.extend(definition.dependencies.clone());
         used.insert(definition.number, self.namespaces.path(name)?);
+        self.named.borrow_mut().insert(self.namespaces.path(name)?);
         Ok(&definition.entry)
+    }
+
+    /// The name that a permanent table or view at this path has in the cluster's catalog.
+    pub(crate) fn stored_name(&self, Path { namespace, name }: &Path) -> Option<Name> {
+        self.is_stored(namespace).then(|| Name::Relation(namespace.database.clone(), name.clone()))
+    }
+
+    /// A script may have a catalog of its own with the name `cluster`.
+    pub(crate) fn is_stored(&self, namespace: &Namespace) -> bool {
+        self.stored.is_some() && namespace.catalog == stored::CATALOG
+    }
+
+    /// The entry of the cluster's catalog, unless a temporary object hides it.
+    pub(crate) fn stored_entry(&self, path: &Path) -> Option<&stored::Entry> {
+        let key = (path.clone(), true);
+        let is_hidden = self.definitions.contains_key(&key) || self.invalid.contains_key(&key);
+        self.stored.as_ref()?.entry(&self.stored_name(path)?).filter(|_| !is_hidden)
+    }
+
+    /// Only its own job writes a materialized table. While that job is planned, the table is an ordinary one.
+    pub(crate) fn check_writable(&self, name: &ObjectName) -> Result<(), SqlError> {
+        match self.stored_entry(&self.namespaces.path(name)?) {
+            Some(entry) if entry.kind == Kind::MaterializedTable => {
+                Err(SqlError::new(name_span(name), "cannot insert into a materialized table")
+                    .hint("change its query with ALTER MATERIALIZED TABLE … AS"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The tables and views that the current statement names.
+    pub(crate) fn named(&self) -> BTreeSet<Path> {
+        self.named.borrow().clone()
+    }
+
+    /// Removes whatever has this path, so that another definition can be tried.
+    pub(crate) fn remove(&mut self, path: &Path) {
+        let name = self.stored_name(path);
+        self.definitions.retain(|(other, _), _| other != path);
+        self.invalid.retain(|(other, _), _| other != path);
+        for entries in self.stored.iter_mut().flat_map(|stored| [&mut stored.entries, &mut stored.pending]) {
+            entries.retain(|entry| Some(&entry.name) != name.as_ref());
+        }
+    }
+
+    /// The names of the tables and views of a database whose definitions are no longer valid.
+    pub(crate) fn invalid_names<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = &'a String> {
+        self.invalid.keys().filter(move |(path, _)| path.namespace == *namespace).map(|(path, _)| &path.name)
     }
 
     pub(crate) fn create_table(
@@ -127,10 +209,13 @@ impl Catalog {
             base.check_kind(Object::Table, &like.base)?;
             base.declaration.iter().try_for_each(|base| like.apply(base, &mut declaration))?;
         }
-        let table = declare::table(&name, name_span(&target.name), &declaration)?;
+        let complete = self.with_connection(&mut declaration)?;
+        let table = declare::table(&name, name_span(&target.name), complete.as_ref().unwrap_or(&declaration), self)?;
         let kind = if target.is_temporary { "TEMPORARY TABLE" } else { "TABLE" };
         let prefix = if namespace == Namespace::default() { String::new() } else { namespace.to_sql() + "." };
-        let sql = format!("CREATE {kind} {prefix}{} {}", quote_name(&name), declaration.to_sql());
+        let sql =
+            |declaration: &Declaration| format!("CREATE {kind} {prefix}{} {}", quote_name(&name), declaration.to_sql());
+        let sql = (sql(&declaration), complete.as_ref().map(sql));
         self.add(target, Entry::Table(Arc::new(table)), Some(declaration), sql, Namespace::default())
     }
 
@@ -142,7 +227,7 @@ impl Catalog {
         sql: String,
     ) -> Result<(), SqlError> {
         let view = bind::view(query, columns, self)?;
-        self.add(target, Entry::View(view), None, sql, self.namespaces.current.clone())
+        self.add(target, Entry::View(view), None, (sql, None), self.namespaces.current.clone())
     }
 
     fn add(
@@ -150,11 +235,11 @@ impl Catalog {
         target: &Target,
         entry: Entry,
         declaration: Option<Declaration>,
-        sql: String,
+        (sql, standalone_sql): (String, Option<String>),
         context: Namespace,
     ) -> Result<(), SqlError> {
         let key = (self.namespaces.path(&target.name)?, target.is_temporary);
-        if self.definitions.contains_key(&key) {
+        if self.definitions.contains_key(&key) || self.invalid.contains_key(&key) {
             return target.already_exists(&key.0.name);
         }
         let nodes = if let Entry::View(view) = &entry { bind::relation_size(view) } else { 0 };
@@ -166,12 +251,21 @@ impl Catalog {
         }
         self.created += 1;
         let dependencies = self.used.take();
-        self.definitions
-            .insert(key, Definition { entry, declaration, sql, context, number: self.created, nodes, dependencies });
+        self.definitions.insert(
+            key,
+            Definition { entry, declaration, sql, standalone_sql, context, number: self.created, nodes, dependencies },
+        );
         Ok(())
     }
 
     pub(crate) fn drop_relation(&mut self, object: Object, target: &Target) -> Result<(), SqlError> {
+        if self
+            .namespaces
+            .path(&target.name)
+            .is_ok_and(|path| self.invalid.remove(&(path, target.is_temporary)).is_some())
+        {
+            return Ok(());
+        }
         if let Err(error) = self.definition(&target.name).and_then(|found| found.check_kind(object, &target.name)) {
             return target.fail(error);
         }
@@ -200,6 +294,9 @@ impl Catalog {
                 SqlError::new(at, "the current catalog or database cannot be dropped").hint("USE another first")
             );
         }
+        if self.is_stored(&found) {
+            return Err(SqlError::new(at, "the catalog `cluster` cannot be dropped"));
+        }
         if is_catalog {
             self.namespaces.catalogs.remove(&found.catalog);
         } else if !cascade && self.entries(&found).next().is_some() {
@@ -207,18 +304,22 @@ impl Catalog {
         }
         self.namespaces.remove_databases(&is_dropped);
         self.definitions.retain(|(path, _), _| !is_dropped(&path.namespace));
+        self.invalid.retain(|(path, _), _| !is_dropped(&path.namespace));
         Ok(())
     }
 
     /// The statements that a new session needs to run the current one, and then that one.
     pub(crate) fn standalone(&self, statement: &str) -> Vec<String> {
         let used = self.used.borrow();
-        let definitions = used.values().filter_map(|path| self.visible(path)).map(|it| (&it.context, it.sql.as_str()));
+        let definitions = used
+            .values()
+            .filter_map(|path| self.visible(path))
+            .map(|it| (&it.context, it.standalone_sql.as_ref().unwrap_or(&it.sql).as_str()));
         let steps: Vec<_> = definitions.chain([(&self.namespaces.current, statement)]).collect();
         let default = Namespace::default();
         let namespaces = steps.iter().map(|(context, _)| *context).chain(used.values().map(|path| &path.namespace));
         let mut catalogs = BTreeSet::from([&default.catalog]);
-        let mut statements = Vec::new();
+        let mut statements = self.alias_statements();
         for namespace in namespaces.filter(|it| **it != default).collect::<BTreeSet<_>>() {
             if catalogs.insert(&namespace.catalog) {
                 let name = quote_name(&namespace.catalog);

@@ -1,8 +1,11 @@
 //! Catalogs and databases, and the names of the objects in them.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use sqlparser::ast::{ObjectName, ObjectNamePart};
+use perennial_types::sql_catalog::CATALOG;
+use serde::{Deserialize, Serialize};
+use sqlparser::ast::{Ident, ObjectName, ObjectNamePart};
 
 use crate::parse::query::span;
 use crate::parse::statement::Target;
@@ -10,7 +13,7 @@ use crate::script::quote_name;
 use crate::{Span, SqlError};
 
 /// A database, by its full name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Namespace {
     pub(crate) catalog: String,
     pub(crate) database: String,
@@ -23,30 +26,42 @@ impl Default for Namespace {
 }
 
 impl Namespace {
-    pub(super) fn to_sql(&self) -> String {
+    pub(crate) fn to_sql(&self) -> String {
         format!("{}.{}", quote_name(&self.catalog), quote_name(&self.database))
     }
 }
 
 /// The full name of a table or view.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Path {
     pub(crate) namespace: Namespace,
     pub(crate) name: String,
 }
 
+impl Path {
+    /// With all three parts, each in backticks.
+    pub(crate) fn to_name(&self) -> ObjectName {
+        let parts = [&self.namespace.catalog, &self.namespace.database, &self.name];
+        parts.map(|part| Ident::with_quote('`', part)).to_vec().into()
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Namespaces {
     pub(crate) current: Namespace,
     /// The default database of each catalog.
     pub(crate) catalogs: BTreeMap<String, String>,
-    databases: BTreeSet<Namespace>,
+    pub(super) databases: BTreeSet<Namespace>,
+    /// Whether a statement has named the cluster's catalog before that was loaded.
+    #[serde(skip)]
+    pub(crate) lacks_cluster: Cell<bool>,
 }
 
 impl Default for Namespaces {
     fn default() -> Self {
         let current = Namespace::default();
         let catalogs = [(current.catalog.clone(), current.database.clone())].into();
-        Self { catalogs, databases: [current.clone()].into(), current }
+        Self { catalogs, databases: [current.clone()].into(), current, lacks_cluster: Cell::default() }
     }
 }
 
@@ -71,11 +86,11 @@ fn qualify<const N: usize>(name: &ObjectName, mut defaults: [&str; N]) -> Result
 
 impl Target {
     /// An error, unless the statement has `IF EXISTS` or `IF NOT EXISTS`.
-    pub(super) fn fail(&self, error: SqlError) -> Result<(), SqlError> {
+    pub(crate) fn fail(&self, error: SqlError) -> Result<(), SqlError> {
         if self.is_conditional { Ok(()) } else { Err(error) }
     }
 
-    pub(super) fn already_exists(&self, name: &str) -> Result<(), SqlError> {
+    pub(crate) fn already_exists(&self, name: &str) -> Result<(), SqlError> {
         let error = SqlError::new(name_span(&self.name), format!("`{name}` already exists"));
         self.fail(error.hint("drop it first, or add IF NOT EXISTS"))
     }
@@ -87,6 +102,9 @@ impl Namespaces {
     }
 
     fn default_of(&self, catalog: &str, at: Span) -> Result<Namespace, SqlError> {
+        if catalog == CATALOG && !self.catalogs.contains_key(catalog) {
+            self.lacks_cluster.set(true);
+        }
         let unknown =
             || SqlError::new(at, format!("there is no catalog `{catalog}`")).suggest(catalog, self.catalogs.keys());
         Ok(Namespace { catalog: catalog.to_owned(), database: self.catalogs.get(catalog).ok_or_else(unknown)?.clone() })
@@ -110,12 +128,17 @@ impl Namespaces {
 
     /// An existing database.
     pub(crate) fn database(&self, name: &ObjectName) -> Result<Namespace, SqlError> {
+        self.existing(self.any_database(name)?, name_span(name))
+    }
+
+    /// A database that need not exist.
+    pub(crate) fn any_database(&self, name: &ObjectName) -> Result<Namespace, SqlError> {
         let [catalog, database] = qualify(name, [&self.current.catalog, ""])?;
-        self.existing(Namespace { catalog, database }, name_span(name))
+        Ok(Namespace { catalog, database })
     }
 
     /// A name in an existing database.
-    pub(super) fn path(&self, object: &ObjectName) -> Result<Path, SqlError> {
+    pub(crate) fn path(&self, object: &ObjectName) -> Result<Path, SqlError> {
         let [catalog, database, name] = qualify(object, [&self.current.catalog, &self.current.database, ""])?;
         Ok(Path { namespace: self.existing(Namespace { catalog, database }, name_span(object))?, name })
     }

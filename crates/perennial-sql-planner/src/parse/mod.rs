@@ -4,4 +4,5 @@ mod cursor;
 pub(crate) mod dialect;
 pub(crate) mod query;
 pub(crate) mod statement;
+pub(crate) mod stored;
 pub(crate) mod table;

@@ -4,24 +4,41 @@ use sqlparser::ast::{self, Ident, ObjectName};
 use sqlparser::tokenizer::Token;
 
 use super::cursor::Cursor;
+use super::stored::{self, Alteration, Materialized};
 use super::table::{self, Declaration, Like};
 use crate::script::Statement;
 use crate::table::TableOption;
 use crate::{Span, SqlError};
 
-const OBJECTS: [(&str, Object); 4] =
-    [("TABLE", Object::Table), ("VIEW", Object::View), ("DATABASE", Object::Database), ("CATALOG", Object::Catalog)];
+const OBJECTS: [(&str, Object); 8] = [
+    ("TABLE", Object::Table),
+    ("VIEW", Object::View),
+    ("DATABASE", Object::Database),
+    ("CATALOG", Object::Catalog),
+    ("CONNECTION", Object::Connection),
+    ("MATERIALIZED TABLE", Object::MaterializedTable),
+    ("FUNCTION", Object::Function),
+    ("SYSTEM FUNCTION", Object::Function),
+];
 
-const BUILT_IN_ONLY: &str = "Java and Python code cannot run here; SHOW FUNCTIONS lists the built-in functions";
+const RUST_ONLY: &str =
+    "write the function in Rust, in a crate from `perennial new --sql`; SHOW FUNCTIONS lists the known ones";
 
 pub(crate) enum Command {
     CreateTable(Target, Box<Declaration>, Option<Like>),
     /// With the text of the query.
     CreateTableAs(Target, Box<Declaration>, Box<ast::Query>, String),
-    CreateView(Target, Vec<Ident>, Box<ast::Query>),
+    /// With the text after the name.
+    CreateView(Target, Vec<Ident>, Box<ast::Query>, String),
     CreateDatabase(Target),
     /// With its default database.
     CreateCatalog(Target, String),
+    /// Only the comment and the options are set.
+    CreateConnection(Target, Box<Declaration>),
+    CreateMaterialized(Target, Box<Materialized>),
+    /// Another name for the function that was registered under this one.
+    CreateFunction(Target, (String, Span)),
+    Alter(Object, ObjectName, Alteration),
     Drop {
         object: Object,
         target: Target,
@@ -56,6 +73,9 @@ pub(crate) enum Object {
     View,
     Database,
     Catalog,
+    Connection,
+    MaterializedTable,
+    Function,
 }
 
 /// What is created or dropped.
@@ -64,6 +84,8 @@ pub(crate) struct Target {
     pub(crate) is_temporary: bool,
     /// With `IF EXISTS` or `IF NOT EXISTS`.
     pub(crate) is_conditional: bool,
+    /// With `CREATE OR ALTER`.
+    pub(crate) replaces: bool,
 }
 
 pub(crate) enum Listing {
@@ -74,7 +96,10 @@ pub(crate) enum Listing {
     Tables(Option<ObjectName>),
     Views(Option<ObjectName>),
     Columns(ObjectName),
+    MaterializedTables(Option<ObjectName>),
+    Connections(Option<ObjectName>),
     Functions,
+    UserFunctions,
     Options,
 }
 
@@ -126,8 +151,8 @@ fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
 }
 
 fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
-    let alter = "ALTER TABLE, ALTER VIEW, ALTER, CREATE OR REPLACE, CREATE OR ALTER, REPLACE TABLE";
-    cursor.refuse("", alter, "use DROP, then CREATE")?;
+    let alter = "ALTER TABLE, ALTER VIEW, ALTER, CREATE OR REPLACE, REPLACE TABLE";
+    cursor.refuse("", alter, "use DROP, then CREATE; in the catalog `cluster`, use CREATE OR ALTER")?;
     cursor.refuse("", "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT", "use INSERT INTO a table with a PRIMARY KEY")?;
     let extensions = "ADD JAR, REMOVE JAR, LOAD MODULE, UNLOAD MODULE, USE MODULES";
     cursor.refuse("", extensions, "remove the statement: connectors, formats and functions are built in")?;
@@ -136,6 +161,13 @@ fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
 }
 
 fn command(cursor: &mut Cursor) -> Result<Command, SqlError> {
+    if cursor.accept("ALTER CONNECTION") {
+        return stored::alter_connection(cursor).map(|(name, how)| Command::Alter(Object::Connection, name, how));
+    }
+    if cursor.accept("ALTER MATERIALIZED TABLE") {
+        let (name, how) = stored::alter_materialized_table(cursor)?;
+        return Ok(Command::Alter(Object::MaterializedTable, name, how));
+    }
     refuse_unsupported(cursor)?;
     let parse: fn(&mut Cursor) -> Result<Command, SqlError> = match &*cursor.word(0).unwrap_or("").to_ascii_uppercase()
     {
@@ -172,12 +204,16 @@ fn set(cursor: &mut Cursor) -> Result<Command, SqlError> {
 }
 
 fn target(cursor: &mut Cursor, verb: &str, condition: &str) -> Result<(Object, Target), SqlError> {
+    let replaces = verb == "CREATE" && cursor.accept("OR ALTER");
     let is_temporary = cursor.accept("TEMPORARY");
-    cursor.refuse(verb, "FUNCTION, SYSTEM FUNCTION, MODEL", BUILT_IN_ONLY)?;
-    cursor.refuse(verb, "MATERIALIZED TABLE, MATERIALIZED VIEW, EXTERNAL TABLE", "use CREATE TABLE and INSERT INTO")?;
-    let object = cursor.accept_one(&OBJECTS).ok_or_else(|| cursor.expected("TABLE, VIEW, DATABASE or CATALOG"))?;
+    cursor.refuse(verb, "MODEL", RUST_ONLY)?;
+    cursor.refuse(verb, "MATERIALIZED VIEW", "use a MATERIALIZED TABLE")?;
+    cursor.refuse(verb, "EXTERNAL TABLE", "use CREATE TABLE and INSERT INTO")?;
+    let object = cursor
+        .accept_one(&OBJECTS)
+        .ok_or_else(|| cursor.expected("TABLE, VIEW, MATERIALIZED TABLE, CONNECTION, FUNCTION, DATABASE or CATALOG"))?;
     let is_conditional = cursor.accept(condition);
-    Ok((object, Target { name: cursor.name()?, is_temporary, is_conditional }))
+    Ok((object, Target { name: cursor.name()?, is_temporary, is_conditional, replaces }))
 }
 
 fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
@@ -192,10 +228,13 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
             Ok(Command::CreateTableAs(target, Box::new(table), query, text))
         }
         Object::View => {
-            let columns = column_list(cursor)?;
-            cursor.comment()?;
-            cursor.expect("AS")?;
-            Ok(Command::CreateView(target, columns, cursor.query()?))
+            let ((columns, query), text) = cursor.with_text(|cursor| {
+                let columns = column_list(cursor)?;
+                cursor.comment()?;
+                cursor.expect("AS")?;
+                Ok((columns, cursor.query()?))
+            })?;
+            Ok(Command::CreateView(target, columns, query, text))
         }
         Object::Database => {
             cursor.comment()?;
@@ -205,6 +244,17 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
         Object::Catalog => {
             cursor.comment()?;
             Ok(Command::CreateCatalog(target, default_database(cursor)?))
+        }
+        Object::Connection => stored::connection(cursor, target),
+        Object::MaterializedTable => stored::materialized_table(cursor, target),
+        Object::Function => {
+            cursor.expect("AS")?;
+            let (name, at) = cursor.string()?;
+            if !cursor.accept("LANGUAGE RUST") {
+                return Err(SqlError::unsupported(at, "CREATE FUNCTION without LANGUAGE RUST").hint(RUST_ONLY));
+            }
+            cursor.refuse("CREATE FUNCTION …", "USING", "run the script with the executable that has the function")?;
+            Ok(Command::CreateFunction(target, (name, at)))
         }
     }
 }
@@ -216,7 +266,7 @@ fn default_database(cursor: &mut Cursor) -> Result<String, SqlError> {
     let kind = options.iter().find(|option| option.key == "type").ok_or(missing)?;
     if kind.value != "generic_in_memory" {
         return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{}`", kind.value))
-            .hint("use 'generic_in_memory', and declare the tables in a script that is passed with -i"));
+            .hint("use 'generic_in_memory'; USE CATALOG cluster stores tables in the cluster"));
     }
     let known = ["type", "default-database"];
     if let Some(TableOption { key, key_span, .. }) = options.iter().find(|option| !known.contains(&&*option.key)) {
@@ -233,10 +283,16 @@ fn drop(cursor: &mut Cursor) -> Result<Command, SqlError> {
 }
 
 fn show(cursor: &mut Cursor) -> Result<Command, SqlError> {
-    let unsupported = "PARTITIONS, PROCEDURES, MODULES, FULL MODULES, MODELS, JARS, USER FUNCTIONS, MATERIALIZED TABLES, \
-                       CREATE CATALOG";
+    let unsupported = "PARTITIONS, PROCEDURES, MODULES, FULL MODULES, MODELS, JARS, CREATE CATALOG";
     cursor.refuse("SHOW", unsupported, "HELP lists the statements")?;
-    if let Some(object) = cursor.accept_one(&[("CREATE TABLE", Object::Table), ("CREATE VIEW", Object::View)]) {
+    let definitions = [
+        ("CREATE TABLE", Object::Table),
+        ("CREATE VIEW", Object::View),
+        ("CREATE CONNECTION", Object::Connection),
+        ("CREATE MATERIALIZED TABLE", Object::MaterializedTable),
+        ("CREATE OR ALTER MATERIALIZED TABLE", Object::MaterializedTable),
+    ];
+    if let Some(object) = cursor.accept_one(&definitions) {
         return Ok(Command::ShowCreate(object, cursor.name()?));
     }
     let parent =
@@ -250,12 +306,16 @@ fn show(cursor: &mut Cursor) -> Result<Command, SqlError> {
         () if cursor.accept("TABLES") => Listing::Tables(parent(cursor)?),
         () if cursor.accept("VIEWS") => Listing::Views(parent(cursor)?),
         () if cursor.accept("COLUMNS") => Listing::Columns(parent(cursor)?.ok_or_else(|| cursor.expected("FROM"))?),
+        () if cursor.accept("MATERIALIZED TABLES") => Listing::MaterializedTables(parent(cursor)?),
+        () if cursor.accept("CONNECTIONS") => Listing::Connections(parent(cursor)?),
+        () if cursor.accept("USER FUNCTIONS") => Listing::UserFunctions,
         () if cursor.accept("FUNCTIONS") => Listing::Functions,
-        () if cursor.accept("CREATE") => return Err(cursor.expected("TABLE or VIEW")),
+        () if cursor.accept("CREATE") => return Err(cursor.expected("TABLE, VIEW, MATERIALIZED TABLE or CONNECTION")),
         () => {
-            return Err(
-                cursor.expected_one_of("what to show", "TABLES VIEWS COLUMNS DATABASES CATALOGS FUNCTIONS JOBS")
-            );
+            return Err(cursor.expected_one_of(
+                "what to show",
+                "TABLES VIEWS COLUMNS DATABASES CATALOGS CONNECTIONS FUNCTIONS JOBS",
+            ));
         }
     };
     let is_negated = cursor.accept("NOT");
@@ -280,6 +340,7 @@ fn describe(cursor: &mut Cursor) -> Result<Command, SqlError> {
             }
             return Ok(Command::DescribeConnector(name, span));
         }
+        cursor.accept("MATERIALIZED TABLE");
         cursor.accept("EXTENDED");
     }
     Ok(Command::Show(Listing::Columns(cursor.name()?), None))

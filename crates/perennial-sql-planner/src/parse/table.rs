@@ -21,6 +21,8 @@ pub(crate) struct Declaration {
     pub(crate) watermark: Option<(Ident, Expression)>,
     pub(crate) comment: Option<String>,
     pub(crate) partitioned_by: Vec<Ident>,
+    /// `USING CONNECTION`, whose options are not among the table's own.
+    pub(crate) connection: Option<ObjectName>,
     pub(crate) options: Vec<TableOption>,
 }
 
@@ -84,6 +86,7 @@ pub(super) fn table(cursor: &mut Cursor) -> Result<(Declaration, Option<Like>), 
     if cursor.accept("PARTITIONED BY") {
         table.partitioned_by = cursor.list(Cursor::identifier)?;
     }
+    table.connection = cursor.accept("USING CONNECTION").then(|| cursor.name()).transpose()?;
     table.options = options(cursor)?;
     Ok((table, cursor.accept("LIKE").then(|| like(cursor)).transpose()?))
 }
@@ -240,17 +243,18 @@ impl Declaration {
         if !self.primary_key.is_empty() {
             elements.push(format!("PRIMARY KEY ({}) NOT ENFORCED", names(&self.primary_key)));
         }
-        let mut sql = format!("(\n  {}\n)", elements.join(",\n  "));
+        let mut sql = if elements.is_empty() { String::new() } else { format!("(\n  {}\n)", elements.join(",\n  ")) };
         sql.extend(self.comment.iter().map(|comment| format!(" COMMENT {}", quote_string(comment))));
         if !self.partitioned_by.is_empty() {
             sql += &format!(" PARTITIONED BY ({})", names(&self.partitioned_by));
         }
+        sql.extend(self.connection.iter().map(|name| format!(" USING CONNECTION {name}")));
         if !self.options.is_empty() {
             let pair =
                 |option: &TableOption| format!("{} = {}", quote_string(&option.key), quote_string(&option.value));
             sql += &format!(" WITH (\n  {}\n)", self.options.iter().map(pair).collect::<Vec<_>>().join(",\n  "));
         }
-        sql
+        sql.trim_start().to_owned()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::lexer::slice;
 use super::{Statement, blank_comments, split};
-use crate::{SqlError, secrets};
+use crate::{Span, SqlError, secrets};
 
 /// Characters of a long line that are shown before and after the position of an error.
 const CONTEXT_CHARS: usize = 80;
@@ -27,6 +27,17 @@ impl Sources {
         let statements = split(&text, lines_before.saturating_add(1));
         self.files.push(Source { name: name.to_owned(), lines_before, text });
         statements
+    }
+
+    /// The stored statement of an object. Its text is added only once, however often the catalog is read.
+    pub(crate) fn definition(&mut self, object: &str, text: &str) -> Statement {
+        let name = format!("<definition of {object}>");
+        let known = self.files.iter().find(|source| source.name == name && source.text == text);
+        let line = known.map_or(self.line_count, |source| source.lines_before).saturating_add(1);
+        if known.is_none() {
+            self.add(&name, text);
+        }
+        Statement { text: text.to_owned(), span: Span { line, column: 1, length: 0 } }
     }
 
     pub(crate) fn render(&self, error: &SqlError) -> String {

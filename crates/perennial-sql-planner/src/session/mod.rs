@@ -2,6 +2,7 @@
 
 pub mod options;
 mod show;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -9,6 +10,8 @@ use std::collections::BTreeMap;
 
 use options::Options;
 use perennial_sql_expr::{DataType, Field};
+use perennial_types::config::options::PIPELINE_SQL_CONNECTIONS;
+use perennial_types::sql_catalog;
 pub use show::Rows;
 use sqlparser::ast::{Ident, Query};
 
@@ -32,11 +35,15 @@ Statements end with a semicolon.
   CREATE TABLE name WITH (...) AS SELECT ...     declare a table and submit the job that fills it
   EXECUTE STATEMENT SET BEGIN INSERT ...; END    submit several inserts as one job
   EXPLAIN SELECT | INSERT ...                    show the operators and their state
-  SHOW TABLES | VIEWS | DATABASES | CATALOGS | FUNCTIONS | JOBS
-  SHOW CREATE TABLE | VIEW name
+  SHOW TABLES | VIEWS | MATERIALIZED TABLES | CONNECTIONS | DATABASES | CATALOGS | FUNCTIONS | JOBS
+  SHOW CREATE TABLE | VIEW | MATERIALIZED TABLE | CONNECTION name
   DESCRIBE table | CONNECTOR name                list columns, or the options of a connector
   SET ['key' = 'value'], RESET ['key']           list or change options
-  USE [CATALOG] name
+  USE [CATALOG] name                             the cluster stores the objects of the catalog `cluster`
+  CREATE [OR ALTER] CONNECTION name WITH (...)   store options for tables that are declared USING CONNECTION name
+  CREATE [OR ALTER] MATERIALIZED TABLE name WITH (...) AS SELECT ...
+                                                 store a table, and deploy or upgrade the job that fills it
+  ALTER MATERIALIZED TABLE name SUSPEND | RESUME | AS SELECT ...
   STOP JOB 'id' [WITH SAVEPOINT [WITH DRAIN]]
   QUIT
 In the shell, \\d lists tables, \\d NAME describes one, and \\q quits.";
@@ -91,6 +98,12 @@ pub enum Action {
         /// Fire all windows and timers first.
         drain: bool,
     },
+    /// Pass the cluster's catalog to [`Session::load_catalog`], and execute the statement again.
+    LoadCatalog,
+    /// Change the cluster's catalog, if it still has this version.
+    ChangeCatalog(u64, sql_catalog::Change),
+    /// Deploy the job of a materialized table, if the cluster's catalog still has this version.
+    Materialize(u64, Box<sql_catalog::Entry>, Job),
     /// Read no further statement.
     Quit,
 }
@@ -103,6 +116,8 @@ pub struct Session {
     /// What `RESET` restores.
     initial: Options,
     sources: Sources,
+    /// Whether the cluster's catalog was loaded for the next statement.
+    is_up_to_date: bool,
 }
 
 impl Session {
@@ -113,12 +128,17 @@ impl Session {
 
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
     pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
+        let warning = self.set(key, value)?;
+        self.initial = self.options.clone();
+        Ok(warning)
+    }
+
+    /// Sets an option, as `SET` does.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
         let nowhere = Span::default();
         let option =
             TableOption { key: key.to_owned(), value: value.to_owned(), key_span: nowhere, value_span: nowhere };
-        let warning = self.options.set(&option, &self.initial)?;
-        self.initial = self.options.clone();
-        Ok(warning)
+        self.options.set(&option, &self.initial)
     }
 
     /// The options in effect.
@@ -139,25 +159,47 @@ impl Session {
 
     /// Carries out a statement as far as that needs no I/O. After an error, the session is unchanged.
     pub fn execute(&mut self, statement: &Statement, connectors: &(dyn Connectors + Sync)) -> Result<Action, SqlError> {
-        let result = std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("sql-planner".to_owned()).stack_size(STACK_BYTES);
-            match thread.spawn_scoped(scope, || self.apply(statement, connectors)) {
-                Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-                Err(error) => Err(SqlError::new(statement.span, format!("cannot start the planner's thread: {error}"))),
-            }
-        });
+        let result = with_large_stack(Box::new(|| self.apply(statement, connectors)));
+        self.is_up_to_date = false;
+        if self.catalog.namespaces.lacks_cluster.take() {
+            return Ok(Action::LoadCatalog);
+        }
         result.map_err(|error| if error.span.line == 0 { SqlError { span: statement.span, ..error } } else { error })
     }
 
     fn apply(&mut self, statement: &Statement, connectors: &dyn Connectors) -> Result<Action, SqlError> {
+        let command = parse(statement)?;
+        let ignores_catalog = matches!(command, Command::Set(_) | Command::Reset(_) | Command::Help | Command::Quit);
+        if self.catalog.stored.is_some() && !self.is_up_to_date && !ignores_catalog {
+            return Ok(Action::LoadCatalog);
+        }
+        self.catalog.begin_statement();
+        if let Some(subject) = self.stored_subject(&command)? {
+            return self.apply_to_stored(&subject, command, connectors);
+        }
         let catalog = &mut self.catalog;
-        catalog.begin_statement();
-        match parse(statement)? {
+        match command {
+            Command::CreateConnection(Target { name, .. }, _)
+            | Command::CreateMaterialized(Target { name, .. }, _)
+            | Command::Alter(_, name, _)
+            | Command::ShowCreate(Object::Connection | Object::MaterializedTable, name)
+            | Command::Drop {
+                object: Object::Connection | Object::MaterializedTable,
+                target: Target { name, .. },
+                ..
+            } => {
+                catalog.namespaces.path(&name)?;
+                let message =
+                    "connections and materialized tables exist only in the catalog `cluster`, and are never temporary";
+                return Err(SqlError::new(name_span(&name), message).hint("run USE CATALOG cluster first"));
+            }
+            Command::CreateFunction(target, (function, at)) => catalog.create_function(&target, &function, at)?,
+            Command::Drop { object: Object::Function, target, .. } => catalog.drop_function(&target)?,
             Command::CreateTable(target, declaration, like) => catalog.create_table(&target, *declaration, like)?,
             Command::CreateTableAs(target, declaration, query, text) => {
                 return self.create_and_insert(&target, *declaration, query, &text, connectors).map(Action::Insert);
             }
-            Command::CreateView(target, columns, query) => {
+            Command::CreateView(target, columns, query, _) => {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
             }
             Command::CreateDatabase(target) => catalog.namespaces.create_database(&target)?,
@@ -237,9 +279,17 @@ impl Session {
         let sinks: Vec<&str> = outputs.iter().filter_map(|output| Some(output.table.as_ref()?.name.as_str())).collect();
         let name = if sinks.is_empty() { "select".to_owned() } else { format!("insert-into_{}", sinks.join(",")) };
         let plan = plan::plan(outputs, &self.options.settings(), connectors)?;
+        if let Pipeline::Inserts(_) = pipeline {
+            self.check_slots(&plan, span)?;
+        }
         let script = [self.options.statements(), self.catalog.standalone(text)].concat().join(";\n") + ";";
         check_size("the statement with its tables and views", script.len())?;
-        Ok(Job { plan, name, script, options: self.options.of_job(), span })
+        let mut options = self.options.of_job();
+        let connections = Vec::from_iter(self.catalog.used_connections().iter().map(ToString::to_string));
+        if !connections.is_empty() {
+            options.insert(PIPELINE_SQL_CONNECTIONS.key.to_owned(), serde_json::Value::from(connections).to_string());
+        }
+        Ok(Job { plan, name, script, options, span })
     }
 
     fn output(&self, insert: &Insert) -> Result<Output, SqlError> {
@@ -249,4 +299,16 @@ impl Session {
         let query = bind::insert(&insert.query, &table, &insert.columns, &insert.partition, &self.catalog)?;
         Ok(Output { query, table: Some(table), deduplicate: insert.deduplicate, span: insert.span })
     }
+}
+
+type Work<'a, T> = Box<dyn FnOnce() -> Result<T, SqlError> + Send + 'a>;
+
+fn with_large_stack<T: Send>(work: Work<'_, T>) -> Result<T, SqlError> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("sql-planner".to_owned()).stack_size(STACK_BYTES);
+        match thread.spawn_scoped(scope, work) {
+            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(error) => Err(SqlError::new(Span::default(), format!("cannot start the planner's thread: {error}"))),
+        }
+    })
 }

@@ -76,7 +76,7 @@ const CHOICES: [(&str, &str); 14] = [
 ];
 
 /// Prefixes of Flink's options that tune its execution or its display.
-const IGNORED: &str = "sql-client. table.display. table.optimizer. table.generated-code. table.plan. table.exec.mini-batch. \
+const IGNORED: &str = "table.display. table.optimizer. table.generated-code. table.plan. table.exec.mini-batch. \
     table.exec.async- table.exec.rank. table.exec.sort. table.exec.spill- table.exec.uid. table.exec.simplify- \
     table.exec.deduplicate.mini-batch. table.exec.sink.keyed-shuffle table.exec.sink.upsert-materialize \
     table.exec.sink.require-on-conflict table.exec.window-agg. table.exec.interval-join. table.exec.operator-fusion- \
@@ -84,7 +84,7 @@ const IGNORED: &str = "sql-client. table.display. table.optimizer. table.generat
 
 /// The options that were set in a session, validated and under their current keys.
 #[derive(Clone, Default)]
-pub struct Options(BTreeMap<String, String>);
+pub struct Options(pub(super) BTreeMap<String, String>);
 
 impl Options {
     /// Whether a key belongs to SQL, and is unknown to a cluster.
@@ -102,7 +102,8 @@ impl Options {
         self.0.clone().into_iter().filter(|(key, _)| !Self::is_sql_key(key)).collect()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+    /// All that were set.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
         self.0.iter()
     }
 
@@ -130,6 +131,11 @@ impl Options {
                 let effect =
                     "if several rows have the same sink key, the latest one not retracted is written, as with 'AUTO'";
                 return Ok(Some(format!("{}: {effect}", no_effect(key))));
+            }
+            // Flink's SQL client reads its own options back from the gateway's session.
+            _ if key.starts_with("sql-client.") => {
+                self.0.insert(key.to_owned(), value.to_owned());
+                return Ok(Some(no_effect(key)));
             }
             _ if is_ignored(key) => return Ok(Some(no_effect(key))),
             _ if Self::is_sql_key(key) => return Ok(Some(unknown(key))),
@@ -188,12 +194,16 @@ impl Options {
         }
     }
 
-    /// The `SET` statements that give the same plan on any machine.
-    pub(super) fn statements(&self) -> Vec<String> {
+    /// The options that give the same plan on any machine.
+    pub(super) fn of_plan(&self) -> impl Iterator<Item = (&str, &str)> {
         let zone = (TIME_ZONE, self.0.get(TIME_ZONE).map_or("UTC", String::as_str));
         let execution = self.iter().filter(|(key, _)| key.starts_with("table.exec."));
-        let all = [zone].into_iter().chain(execution.map(|(key, value)| (key.as_str(), value.as_str())));
-        all.map(|(key, value)| format!("SET '{key}' = {}", quote_string(value))).collect()
+        [zone].into_iter().chain(execution.map(|(key, value)| (key.as_str(), value.as_str())))
+    }
+
+    /// The same as `SET` statements.
+    pub(super) fn statements(&self) -> Vec<String> {
+        self.of_plan().map(|(key, value)| format!("SET '{key}' = {}", quote_string(value))).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Field, Row, Value, Zone, functions};
+use perennial_types::sql_catalog::Kind;
 use sqlparser::ast::ObjectName;
 
 use super::Session;
@@ -76,7 +77,15 @@ impl Session {
                 Rows::names("database name", namespaces.databases_of(&parent.catalog))
             }
             Listing::Tables(name) => {
-                Rows::names("table name", self.catalog.entries(&database(name)?).map(|(name, _)| name))
+                let parent = database(name)?;
+                let valid = self.catalog.entries(&parent).map(|(name, _)| name);
+                Rows::names("table name", valid.chain(self.catalog.invalid_names(&parent)))
+            }
+            Listing::MaterializedTables(name) => {
+                Rows::names("materialized table name", self.stored_names(&database(name)?, Kind::MaterializedTable))
+            }
+            Listing::Connections(name) => {
+                Rows::names("connection name", self.stored_names(&database(name)?, Kind::Connection))
             }
             Listing::Views(name) => {
                 let parent = database(name)?;
@@ -87,7 +96,11 @@ impl Session {
                 ["name", "type", "null", "key", "extras", "watermark"],
                 columns(self.catalog.definition(&name)?),
             ),
-            Listing::Functions => Rows::names("function name", Self::function_names()),
+            Listing::Functions => {
+                let own = self.catalog.user_function_names().map(str::to_owned);
+                Rows::names("function name", Self::function_names().map(str::to_owned).chain(own))
+            }
+            Listing::UserFunctions => Rows::names("function name", self.catalog.user_function_names()),
             Listing::Options => Rows::new(
                 ["key", "value"],
                 self.options.iter().map(|(key, value)| [key.clone(), secrets::shown(key, value)]),

@@ -9,7 +9,7 @@ CREATE TABLE t (
 ) PARTITIONED BY (ms) WITH ('a' = '1', 'password' = 'hunter2');
 CREATE TABLE sink (n BIGINT, p INT) PARTITIONED BY (p);";
 
-struct AnyConnector;
+pub(super) struct AnyConnector;
 
 impl Connectors for AnyConnector {
     fn source(&self, _: &Table) -> Result<Changes, SqlError> {
@@ -109,7 +109,7 @@ fn refusals_have_a_position_and_a_reason() {
     for (script, reason) in [
         ("^SELEC 1", "did you mean `SELECT`?"),
         ("^ALTER TABLE t ADD x INT", "ALTER TABLE is not supported"),
-        ("CREATE TEMPORARY ^FUNCTION f AS 'a.B'", "CREATE FUNCTION is not supported"),
+        ("CREATE TEMPORARY FUNCTION f AS ^'a.B'", "CREATE FUNCTION without LANGUAGE RUST is not supported"),
         ("CREATE TABLE ^u AS SELECT NULL AS n", "add a CAST"),
         ("CREATE CATALOG c WITH ('type' = ^'hive')", "`hive` is not supported"),
         ("CREATE TABLE ^t (x INT)", "already exists"),

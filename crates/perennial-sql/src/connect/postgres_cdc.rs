@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use perennial_connectors::{PostgresCdcSource, PostgresCdcSources, StartupMode};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{Operator, Source, Step};
-use perennial_sql_planner::table::{Changes, Table};
+use perennial_sql_planner::table::Table;
 
 use super::cdc::{self, CapturedTable, Decoder};
 use super::{ConnectorSpec, Scan, TableSource, watermark};
@@ -108,11 +108,9 @@ fn address(table: &CapturedTable<'_>, options: &Options<'_>) -> Result<String, S
 }
 
 /// The table of a step that reads through a slot, with the slot's host, port and name.
-fn slot_of(step: &Step) -> Option<(&Table, [&str; 3])> {
+fn slot_of(step: &Step) -> Option<(&Table, String)> {
     let Operator::Source(Source { table, .. }) = &step.operator else { return None };
-    let options = Options::new(table, "");
-    let slot = [options.text("hostname")?, options.text("port").unwrap_or("5432"), options.text("slot.name")?];
-    (step.changes != Changes::InsertOnly).then_some((table, slot))
+    Some((table, table.replication_slot()?))
 }
 
 /// Refuses a source whose slot an earlier step uses: a slot has one position and one reader.

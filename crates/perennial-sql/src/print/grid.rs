@@ -1,6 +1,6 @@
 //! A table with borders, whose rows arrive in batches.
 
-use perennial_sql_expr::{Field, Value, Zone, text};
+use perennial_sql_expr::{Field, Value, Zone};
 use unicode_width::UnicodeWidthStr;
 
 /// A longer value is printed in full, but does not widen its column further.
@@ -46,8 +46,7 @@ impl Grid {
     fn cell(&self, value: &Value, column: &Field) -> String {
         match value {
             Value::Null => "<NULL>".to_owned(),
-            Value::Bytes(bytes) => bytes.iter().fold("x'".to_owned(), |hex, byte| hex + &format!("{byte:02x}")) + "'",
-            _ => printable(&text::format(value, &column.ty, &self.zone)),
+            _ => printable(&super::plain_text(value, &column.ty, &self.zone)),
         }
     }
 

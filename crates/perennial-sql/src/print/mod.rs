@@ -1,14 +1,14 @@
 //! Prints results as they arrive, in bounded memory.
 
 mod grid;
-mod json;
+pub(crate) mod json;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use grid::Grid;
-use perennial_sql_expr::{DataType, Field, Row, SortField, SortKey, Value, Zone};
+use perennial_sql_expr::{DataType, Field, Row, SortField, SortKey, Value, Zone, text};
 
 /// A table holds rows back for this long, or until it has [`PENDING_ROWS_MAX`], to fit its columns to them.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,6 +34,14 @@ pub enum Style {
         /// Redraw the first rows meanwhile. For terminals.
         live: bool,
     },
+}
+
+/// A value other than null, as Flink's SQL client shows it.
+pub(crate) fn plain_text(value: &Value, ty: &DataType, zone: &Zone) -> String {
+    match value {
+        Value::Bytes(bytes) => bytes.iter().fold("x'".to_owned(), |hex, byte| hex + &format!("{byte:02x}")) + "'",
+        _ => text::format(value, ty, zone),
+    }
 }
 
 /// Prints one result.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use perennial::UserError;
+use perennial_sql_expr::functions::user::{self, UserFunction};
 use perennial_sql_expr::{DataType, Row};
 use perennial_sql_planner::physical::{Operator, Plan, Settings, Source, Step, Usage};
 use perennial_sql_planner::table::{ColumnKind, Connectors, Table};
@@ -49,6 +50,16 @@ pub struct Script {
 }
 
 impl Script {
+    /// Lets scripts be planned with the functions that a [`SqlProgram`](crate::SqlProgram) has printed. Only that program can call them.
+    pub fn declare_functions(json: &str) -> serde_json::Result<()> {
+        let declare = |declaration| UserFunction {
+            declaration,
+            code: Box::new(|_| Err("its code is in another executable".to_owned())),
+        };
+        user::install(serde_json::from_str::<Vec<_>>(json)?.into_iter().map(declare).collect());
+        Ok(())
+    }
+
     /// Plans the script without I/O. Relative paths of sources start at `working_directory`.
     pub fn plan(name: &str, text: &str, working_directory: &Path) -> Result<Self, Error> {
         let mut session = Session::new();
@@ -70,11 +81,15 @@ impl Script {
     pub fn count_input(&self, is_cancelled: fn() -> bool) -> Result<u64, TableError> {
         let mut largest = 0;
         for step in &self.plan.steps {
-            if let Operator::Source(Source { table, .. }) = &step.operator
+            if let Operator::Source(Source { table, usage }) = &step.operator
                 && !ignores_throttling(table)
             {
+                // The watermark may call a function whose code is in another executable.
+                let source =
+                    Source { table: Table { watermark: None, ..(**table).clone() }.into(), usage: usage.clone() };
+                let step = Step { operator: Operator::Source(source), ..step.clone() };
                 let mut count = 0;
-                scan(step, &self.plan.settings, is_cancelled, &mut |_| count += 1)
+                scan(&step, &self.plan.settings, is_cancelled, &mut |_| count += 1)
                     .map_err(|why| TableError::Read(table.name.clone(), why))?;
                 largest = largest.max(count);
             }

@@ -78,6 +78,11 @@ impl ExecutorFiles {
         socket_for(self.dir.join("socket"))
     }
 
+    /// Where the executor serves the result of a `SELECT`.
+    pub(crate) fn result_socket(&self) -> PathBuf {
+        socket_for(self.dir.join("result"))
+    }
+
     /// Makes the directory anew and writes the spec into it, for nobody else to read: it may hold the secret of a store.
     pub(crate) fn prepare(&self, spec: &ExecutorSpec) -> io::Result<()> {
         self.remove();
@@ -137,7 +142,9 @@ impl ExecutorFiles {
     }
 
     fn remove(&self) {
-        for result in [fs::remove_file(self.socket()), fs::remove_dir_all(&self.dir)] {
+        for result in
+            [fs::remove_file(self.socket()), fs::remove_file(self.result_socket()), fs::remove_dir_all(&self.dir)]
+        {
             if let Err(error) = result
                 && error.kind() != io::ErrorKind::NotFound
             {

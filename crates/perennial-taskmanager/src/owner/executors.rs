@@ -109,7 +109,7 @@ impl Owner {
         handle
     }
 
-    fn files(&self, job: JobId) -> ExecutorFiles {
+    pub(super) fn files(&self, job: JobId) -> ExecutorFiles {
         ExecutorFiles::new(self.dir.executor(job), self.dir.output())
     }
 

@@ -201,6 +201,9 @@ options! {
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
         "An `s3://…` address that the job accesses, such as its input. The job sets it itself. TaskManagers then pass \
          their `AWS_…` variables to its executors.";
+    PIPELINE_SQL_CONNECTIONS: Option<String> = "pipeline.sql.connections", "",
+        "JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` \
+         can list the job.";
     PIPELINE_SQL_SCRIPT: Option<String> = "pipeline.sql.script", "",
         "Statements of a SQL job without their passwords, for the web UI. The job sets it itself.";
     PIPELINE_SQL_SECRETS: Option<String> = "pipeline.sql.secrets", "",
@@ -350,8 +353,20 @@ options! {
          By default, `rest.port`.";
     REST_BIND_ADDRESS: String = "rest.bind-address", "0.0.0.0",
         "Address that the REST port and the port for Prometheus listen on.";
+    SQL_GATEWAY_SESSION_IDLE_TIMEOUT: Duration = "sql-gateway.session.idle-timeout", "10 min",
+        "A session of the SQL gateway is closed after this long without a request. With 0, it stays open.";
+    SQL_GATEWAY_SESSIONS_MAX: u32 = "sql-gateway.session.max-num", "100",
+        "Open sessions of the SQL gateway in the cluster. Viewers get a session only while fewer than half are open.";
+    SQL_GATEWAY_QUERY_IDLE_TIMEOUT: Duration = "sql-gateway.query.idle-timeout", "2 min",
+        "A `SELECT` of the SQL gateway is cancelled if its result is not read for this long. With 0, it lasts as long \
+         as its session.";
+    SQL_GATEWAY_QUERY_SLOT_TIMEOUT: Duration = "sql-gateway.query.slot-timeout", "15 s",
+        "A `SELECT` of the SQL gateway fails if it gets no slots within this time.";
+    SQL_GATEWAY_QUERIES_MAX: u32 = "sql-gateway.query.max-num", "16",
+        "`SELECT` statements of the SQL gateway that run in the cluster at a time. Further ones are refused.";
     WEB_SUBMIT_ENABLE: bool = "web.submit.enable", "true",
-        "If false, REST refuses to upload and run artifacts. `perennial run` may always submit jobs.";
+        "If false, REST refuses to upload and run artifacts, and the SQL gateway only lists and describes. `perennial run` \
+         may always submit jobs.";
     WEB_CANCEL_ENABLE: bool = "web.cancel.enable", "true",
         "If false, the buttons of web UIs do not cancel jobs. All other clients always may.";
     WEB_CHECKPOINTS_HISTORY: u32 = "web.checkpoints.history", "10",

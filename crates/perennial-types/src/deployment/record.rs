@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{DeploymentSpec, DeploymentStatus, Revision, RolloutPhase};
+use crate::sql_catalog::Entry;
 use crate::{ArtifactDigest, ClusterId, JobGraph, JobId, JobStatus, RequestId, VertexParallelism};
 
 /// Everything that a new leader needs to continue with a deployment.
@@ -102,6 +103,12 @@ impl Deployment {
     pub fn pinned_artifacts(&self) -> impl Iterator<Item = ArtifactDigest> {
         let target = self.rollout.as_ref().map(|rollout| &rollout.target);
         self.current.iter().chain(target).chain(&self.previous).map(|version| version.spec.artifact)
+    }
+
+    /// The deployed definition of its materialized table, and the one that is being rolled out.
+    pub fn tables(&self) -> [Option<&Entry>; 2] {
+        let versions = [self.current.as_ref(), self.rollout.as_ref().map(|rollout| &rollout.target)];
+        versions.map(|version| version.filter(|_| !self.is_deleting)?.spec.table.as_deref())
     }
 
     /// Removes the fields that release 0.1.3 does not know. Its members would drop them, and pin other jobs and artifacts.

@@ -38,6 +38,8 @@ addEventListener("DOMContentLoaded", () => {
       if (shown.data !== next.data) shown.data = next.data;
       return;
     }
+    // Another script owns this element.
+    if (shown.hasAttribute("data-keep")) return;
     // Whether it is open is for the reader to say.
     for (const { name } of [...shown.attributes]) if (name !== "open" && !next.hasAttribute(name)) shown.removeAttribute(name);
     for (const { name, value } of next.attributes) if (name !== "open" && shown.getAttribute(name) !== value) shown.setAttribute(name, value);

@@ -10,6 +10,7 @@ mod job;
 mod jobs;
 mod logs;
 mod overview;
+mod sql;
 pub(crate) mod submit;
 mod taskmanagers;
 
@@ -64,6 +65,7 @@ pub(crate) async fn render(context: &Context<'_>, view: &View) -> Result<Page, M
         ["ui", "deployments", name] => deployments::one(context, name).await,
         ["ui", "taskmanagers"] => taskmanagers::page(context, view).await,
         ["ui", "taskmanagers", id] => taskmanagers::one(context, view, id).await,
+        ["ui", "sql"] => Ok(sql::page(context).await),
         ["ui", "submit"] => submit::page(context, view).await,
         ["ui", "logs"] => logs::page(context, view).await,
         ["ui", "configuration"] => configuration::page(context, view),

@@ -6,6 +6,7 @@ use axum::http::Method;
 use perennial_security::Role::{self, Operator, Submitter, Viewer};
 
 use crate::operations::{self, matches};
+use crate::sql_gateway::LATER_VERSIONS;
 
 /// What a request needs where tokens are required.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,9 @@ pub(super) const UI: &[(&str, &str, Role)] = &[
     ("GET", "/ui/jobs", Viewer),
     ("GET", "/ui/jobs/{job}", Viewer),
     ("GET", "/ui/logs", Viewer),
+    ("GET", "/ui/sql", Viewer),
+    // It reaches only the SQL gateway, which checks the role for each statement.
+    ("POST", "/ui/sql/gateway", Viewer),
     ("GET", "/ui/stream", Viewer),
     ("GET", "/ui/submit", Viewer),
     ("GET", "/ui/taskmanagers", Viewer),
@@ -96,5 +100,6 @@ fn of_grpc(call: &str) -> Option<Role> {
 
 fn of_http(method: &str, path: &str) -> Option<Role> {
     let of_ui = UI.iter().find(|(of, form, _)| *of == method && matches(form, path)).map(|(.., role)| *role);
-    of_ui.or_else(|| Some(operations::find(method, path.strip_prefix("/v1").unwrap_or(path))?.role()))
+    let unversioned = LATER_VERSIONS.iter().chain(&["/v1"]).find_map(|version| path.strip_prefix(version));
+    of_ui.or_else(|| Some(operations::find(method, unversioned.unwrap_or(path))?.role()))
 }

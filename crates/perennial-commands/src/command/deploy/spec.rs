@@ -39,7 +39,9 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
     directory.pop();
     if let Some(script) = &file.sql {
         let name = jars::file_name(script).map_err(|failure| failure.at(file.origin(Field::Sql)))?;
-        file.artifact = sql::executable()?.display().to_string();
+        if file.artifact.is_empty() {
+            file.artifact = sql::executable()?.display().to_string();
+        }
         (file.entry, file.args) = (Some(sql::JOB.to_owned()), vec!["--file".to_owned(), name]);
     }
     let locations = [&mut file.artifact].into_iter().chain(&mut file.sql).chain(&mut file.files);

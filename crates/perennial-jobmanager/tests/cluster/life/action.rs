@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_types::deployment::UpgradeMode;
+use perennial_types::deployment::{DeploymentState, UpgradeMode};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -39,6 +39,11 @@ pub(super) enum Action {
     },
     /// While a service that the job needs is down, no task starts.
     Outage(bool),
+    /// `CREATE OR ALTER TABLE`, of one of a few tables.
+    CreateTable(u8),
+    DropTable(u8),
+    /// `ALTER MATERIALIZED TABLE … SUSPEND` or `RESUME`.
+    SetState(DeploymentState),
 }
 
 /// A change of the deployment's file.
@@ -67,6 +72,8 @@ pub(super) struct Step {
 pub(super) struct Life {
     pub(super) members: usize,
     pub(super) has_external_checkpoints: bool,
+    /// Whether the deployment is a materialized table, which the catalog's requests change and drop.
+    pub(super) uses_catalog: bool,
     pub(super) steps: Vec<Step>,
 }
 
@@ -81,7 +88,28 @@ impl Life {
             Step { action, pause }
         };
         let steps = (0..16).map(|_| step()).collect();
-        Self { members: if random.random_bool(0.3) { 3 } else { 1 }, has_external_checkpoints: random.random(), steps }
+        Self {
+            members: if random.random_bool(0.3) { 3 } else { 1 },
+            has_external_checkpoints: random.random(),
+            uses_catalog: false,
+            steps,
+        }
+    }
+
+    /// The same for a materialized table, with statements between the other actions.
+    pub(super) fn generate_with_catalog(seed: u64) -> Self {
+        let (mut life, random) = (Self::generate(!seed), &mut StdRng::seed_from_u64(seed));
+        for _ in 0..10 {
+            let action = match random.random_range(0..5) {
+                0 | 1 => Action::CreateTable(random.random_range(0..3)),
+                2 => Action::DropTable(random.random_range(0..3)),
+                3 => Action::SetState(DeploymentState::Suspended),
+                _ => Action::SetState(DeploymentState::Running),
+            };
+            let pause = random.random_bool(0.5).then_some(Duration::ZERO);
+            life.steps.insert(random.random_range(0..=life.steps.len()), Step { action, pause });
+        }
+        Self { uses_catalog: true, ..life }
     }
 }
 

@@ -12,13 +12,15 @@ use perennial_rpc::dispatcher::{
 };
 use perennial_rpc::group::{GroupGateway, Instruction, Node};
 use perennial_types::deployment::{
-    DeploymentAction, DeploymentPlan, DeploymentStatus, Revision, RevisionOutcome, UpgradeMode,
+    DeploymentAction, DeploymentPlan, DeploymentState, DeploymentStatus, Revision, RevisionOutcome, UpgradeMode,
 };
+use perennial_types::sql_catalog;
 use perennial_types::{JobId, Parallelism, RequestId, SnapshotKind, TaskManagerId};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
 use super::action::{Action, Change, Life, Step};
+use super::catalog::{self, Tables};
 use super::cluster::{Cluster, POLL};
 use super::convergence::Desired;
 use super::output::{Commit, Output, Task};
@@ -35,6 +37,7 @@ struct Backup {
     output: u32,
     commit: Commit,
     has_deployment: bool,
+    tables: Option<Tables>,
 }
 
 pub(super) struct Operator {
@@ -49,6 +52,8 @@ pub(super) struct Operator {
     clusters_started: u32,
     version: Version,
     deletions: u32,
+    /// The catalog, if the deployment is a materialized table.
+    tables: Option<Tables>,
     backup: Option<Backup>,
     savepoint: Option<(JobId, RequestId)>,
     desired: Desired,
@@ -80,6 +85,7 @@ impl Operator {
             clusters_started: 1,
             version: Version::first(),
             deletions: 0,
+            tables: life.uses_catalog.then(Tables::default),
             backup: None,
             savepoint: None,
             desired: Desired::default(),
@@ -136,6 +142,9 @@ impl Operator {
                 Err(_) => sleep(POLL).await,
             }
         }
+        if let Some(tables) = &self.tables {
+            tables.check(&self.cluster).await?;
+        }
         self.has_converged = true;
         self.note("converged");
         self.output.check()
@@ -174,6 +183,10 @@ impl Operator {
             sleep(ROLLOUT_TIMEOUT).await;
         }
         self.converge().await?;
+        // A suspended table stays suspended when it is altered.
+        if self.tables.is_some() && self.set_state(DeploymentState::Running).await.is_some() {
+            self.converge().await?;
+        }
         let last = self.status().await.and_then(|mut status| status.history.pop());
         last.ok_or_else(|| "the last deploy has no revision".to_owned())
     }
@@ -200,7 +213,11 @@ impl Operator {
                 self.note(self.cluster.dispatcher().abort_deployment(NAME.to_owned(), revision).await);
             }
             (Action::Delete, _) => {
-                self.note(self.cluster.dispatcher().delete_deployment(NAME.to_owned()).await);
+                if self.tables.is_some() {
+                    self.note(catalog::send(&self.cluster, sql_catalog::Change::Drop(catalog::name(NAME))).await);
+                } else {
+                    self.note(self.cluster.dispatcher().delete_deployment(NAME.to_owned()).await);
+                }
                 self.deletions += 1;
                 self.version.program.output = self.deletions;
                 self.desired.parallelism_limit = None;
@@ -247,6 +264,12 @@ impl Operator {
                 self.desired.backups_fail = !is_writable;
                 self.cluster.restart_members().await?;
             }
+            (Action::CreateTable(number) | Action::DropTable(number), _) => {
+                let exists = matches!(action, Action::CreateTable(_));
+                self.tables.get_or_insert_default().set(&self.cluster, number, exists).await?;
+                self.has_converged = had_converged;
+            }
+            (Action::SetState(state), _) => _ = self.set_state(state).await,
             (Action::Outage(is_down), _) => self.output.model().has_outage = is_down,
             _ => self.has_converged = had_converged,
         }
@@ -257,6 +280,8 @@ impl Operator {
         let dispatcher = self.cluster.dispatcher();
         let mut from_savepoint = None;
         if matches!(change, Change::FromSavepoint) {
+            // No statement restores a savepoint into an existing table.
+            self.tables.is_none().then_some(())?;
             let (job, request) = self.savepoint?;
             let status = dispatcher.ask(query::Snapshot(job, request)).await.ok()??.status;
             let SnapshotStatus::Completed { location, .. } = status else { return None };
@@ -267,7 +292,16 @@ impl Operator {
         let mut apply = ApplyDeployment::new(NAME, self.version.spec(artifact, timeout));
         apply.from_savepoint = from_savepoint;
         let limit = self.version.has_autoscaler.then_some(AUTOSCALER_LIMIT.max(self.version.parallelism));
-        self.changed(dispatcher.apply_deployment(apply).await, limit)
+        let plan = match self.tables {
+            Some(_) => catalog::roll_out(&self.cluster, catalog::materialize(apply.spec)).await,
+            None => dispatcher.apply_deployment(apply).await,
+        };
+        self.changed(plan, limit)
+    }
+
+    async fn set_state(&mut self, state: DeploymentState) -> Option<DeploymentPlan> {
+        let plan = catalog::roll_out(&self.cluster, sql_catalog::Change::SetState(catalog::name(NAME), state)).await;
+        self.changed(plan, None)
     }
 
     /// Takes the answer to a deploy or a rollback.
@@ -298,7 +332,13 @@ impl Operator {
     async fn back_up(&self) -> Checked<Backup> {
         let (output, commit) = (self.version.program.output, self.commit());
         let has_deployment = commit.state > 0 || self.status().await.is_some_and(|status| !status.is_deleting);
-        Ok(Backup { location: self.cluster.back_up().await?, output, commit, has_deployment })
+        Ok(Backup {
+            location: self.cluster.back_up().await?,
+            output,
+            commit,
+            has_deployment,
+            tables: self.tables.clone(),
+        })
     }
 
     /// Restores the cluster's last backup, or a new one if it has none.
@@ -332,6 +372,7 @@ impl Operator {
         };
         self.version.program.output = backup.output;
         self.output.model().commits.insert(backup.output, commit);
+        self.tables = backup.tables;
         self.desired.restored();
         (self.backup, self.savepoint) = (None, None);
         if declares_it_lost {

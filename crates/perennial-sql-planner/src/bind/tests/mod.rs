@@ -46,7 +46,7 @@ fn run(session: &mut Session, script: &str) -> Result<(), SqlError> {
 
 fn bound(query: &str) -> Relation {
     let catalog = Catalog::of(&format!("{TABLES} CREATE VIEW v AS {query}"));
-    let Ok(Entry::View(view)) = catalog.resolve(&vec![sqlparser::ast::Ident::new("v")].into()) else {
+    let Ok(Entry::View(view)) = catalog.resolve(&vec![sqlparser::ast::Ident::new("v")].into(), &[]) else {
         panic!("{query}")
     };
     view.clone()

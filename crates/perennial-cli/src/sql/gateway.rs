@@ -1,0 +1,275 @@
+//! Carries out the statements of the SQL gateway on the leader: a [child process](super::planner) plans each, and this sends its requests.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use perennial_base::{BoxFuture, boxed};
+use perennial_client::Prepared;
+use perennial_commands::args::{Format, Restore};
+use perennial_commands::restore_settings;
+use perennial_jobmanager::ArtifactHandle;
+use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Task, Wait};
+use perennial_rpc::dispatcher::request::{self, SendRequest};
+use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
+use perennial_rpc::dispatcher::{
+    Ask, DispatcherGateway, MaybeUnavailable, RequestError, SnapshotStatus, SubmitJob, SubmitJobError, TakeSnapshot,
+    Unavailable, query,
+};
+use perennial_types::config::{Origin, options};
+use perennial_types::sql_catalog::{Change, Name};
+use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, SnapshotKind, error_chain};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::catalog::{materialize, refused, report};
+use super::cluster::job_rows;
+use super::planner::{Effect, Input, Planned, ROLE, output};
+
+/// Statements that are planned at a time: each is a process that may use a whole core.
+const PLANS_MAX: usize = 2;
+
+/// How long a change waits for an earlier one before the session's driver gets control back, and how often it looks.
+const BUSY_WAIT: Duration = Duration::from_secs(3);
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct Runner {
+    artifacts: ArtifactHandle,
+    plans: Semaphore,
+    /// Viewers take at most one of those permits, so that they cannot delay submitters.
+    restricted_plans: Semaphore,
+    plan_timeout: Duration,
+    /// It has the digest of the executable, which takes longer than planning a statement.
+    first_job: OnceLock<Arc<Prepared>>,
+}
+
+/// After an upgrade of the package, the path names another file or none.
+fn executable() -> PathBuf {
+    let named = std::env::current_exe().ok().filter(|path| path.exists());
+    named.unwrap_or_else(|| format!("/proc/{}/exe", std::process::id()).into())
+}
+
+fn request_error(error: impl MaybeUnavailable) -> RequestError {
+    match error.unavailable() {
+        // A full disk needs an operator.
+        None | Some(Unavailable::NoRoom { .. }) => refused(error),
+        Some(unavailable) => unavailable.clone().into(),
+    }
+}
+
+/// Makes the driver start the statement again.
+fn retry(reason: &str) -> RequestError {
+    Unavailable::Store { reason: reason.to_owned() }.into()
+}
+
+impl Runner {
+    pub(crate) fn new(artifacts: ArtifactHandle, config: &Configuration) -> Self {
+        Self {
+            artifacts,
+            plans: Semaphore::new(PLANS_MAX),
+            restricted_plans: Semaphore::new(1),
+            first_job: OnceLock::new(),
+            plan_timeout: config.get(&options::JOBMANAGER_PLAN_TIMEOUT),
+        }
+    }
+
+    async fn run(
+        &self,
+        dispatcher: &dyn DispatcherGateway,
+        task: Task<'_>,
+    ) -> Result<(SessionState, Started), RequestError> {
+        let (id, statement, state) = (task.request, task.statement.clone(), task.state.clone());
+        let catalog = dispatcher.request(request::Catalog).await?;
+        let version = catalog.version;
+        let catalog = if statement.restriction.is_some() { catalog.masked() } else { catalog };
+        let (state, effect) = self.plan(&Input { statement, state, catalog }).await?;
+        (task.check_cancelled)()?;
+        let change = |change: Change| CatalogChange { request: id, version, change };
+        // After a failover, a name could stand for another job.
+        let find = |job: String| job.parse().map_err(|_| refused("STOP JOB needs the job's id, which SHOW JOBS lists"));
+        let started = match effect {
+            Effect::Output(output) => Started::Finished(output),
+            Effect::ShowJobs => Started::Finished(output(&job_rows(dispatcher.ask(query::Jobs).await?, Format::Table))),
+            Effect::Query { request, columns } => {
+                self.submit(dispatcher, &task, Some((task.admit_query)()?), request).await?;
+                Started::Query(columns)
+            }
+            Effect::Insert { request, waits } => {
+                let job = self.submit(dispatcher, &task, None, request).await?;
+                if waits { Started::Waiting(Wait::Job(job)) } else { Started::Finished(Output::of_job(job)) }
+            }
+            Effect::Change(planned) => self.change(dispatcher, &task, change(planned), None).await?,
+            Effect::Materialize(entry, request) => {
+                wait_for_rollout(dispatcher, &entry.name).await?;
+                let prepared = self.prepare(request).await?;
+                self.change(dispatcher, &task, change(materialize(entry, &prepared)), Some(&prepared)).await?
+            }
+            Effect::CancelJob(job) => {
+                dispatcher.cancel_job(find(job)?, id).await.map_err(request_error)?;
+                Started::Finished(Output::default())
+            }
+            Effect::StopJob { job, drain, directory } => {
+                let job = find(job)?;
+                let stop = TakeSnapshot { job, request: id, kind: SnapshotKind::Suspend { drain }, directory };
+                dispatcher.request_snapshot(stop).await.map_err(request_error)?;
+                Started::Waiting(Wait::Savepoint(job, id))
+            }
+        };
+        Ok((state, started))
+    }
+
+    async fn plan(&self, input: &Input) -> Result<Planned, RequestError> {
+        let _restricted = match input.statement.restriction {
+            Some(_) => Some(self.restricted_plans.acquire().await),
+            None => None,
+        };
+        let _permit = self.plans.acquire().await;
+        let exchange = async {
+            let mut command = Command::new(executable());
+            // A panic's message may quote the statement, so it stays out of the log.
+            command.arg(ROLE).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+            let mut child = command.kill_on_drop(true).spawn()?;
+            if let Some(mut stdin) = child.stdin.take() {
+                stdin.write_all(&serde_json::to_vec(input)?).await?;
+            }
+            child.wait_with_output().await
+        };
+        let ended = timeout(self.plan_timeout, exchange).await;
+        let ended = ended.map_err(|_| refused("the statement was not planned within jobmanager.plan-timeout"))?;
+        let ended = ended.map_err(|error| refused(format!("cannot run the planner: {error}")))?;
+        let planned: Result<Planned, String> = serde_json::from_slice(&ended.stdout)
+            .map_err(|_| refused(format!("the planner has failed ({})", ended.status)))?;
+        planned.map_err(refused)
+    }
+
+    async fn prepare(&self, request: PlanRequest) -> Result<Arc<Prepared>, RequestError> {
+        let _permit = self.plans.acquire().await;
+        let path = executable();
+        let prepared = match self.first_job.get().filter(|first| first.artifact.path() == path) {
+            Some(first) => first.with_request(request, self.plan_timeout).await,
+            None => Prepared::by_server(&path, request, self.plan_timeout).await,
+        };
+        let prepared = Arc::new(prepared.map_err(|error| refused(error_chain(&error)))?);
+        self.first_job.get_or_init(|| Arc::clone(&prepared));
+        Ok(prepared)
+    }
+
+    async fn upload(&self, prepared: &Prepared) -> Result<(), RequestError> {
+        prepared.artifact.store(&self.artifacts).await.map_err(request_error)
+    }
+
+    async fn submit(
+        &self,
+        dispatcher: &dyn DispatcherGateway,
+        task: &Task<'_>,
+        job: Option<JobId>,
+        plan: PlanRequest,
+    ) -> Result<JobId, RequestError> {
+        let mut config = Configuration::new();
+        for (key, value) in &plan.config {
+            config.set(key, value, Origin::Flag("SET".to_owned())).map_err(refused)?;
+        }
+        let flags = Restore { from: None, allow_non_restored: false, claim: None };
+        let restore = restore_settings(&flags, &config).map_err(|failure| refused(failure.reason()))?;
+        let (mut prepared, mut is_uploaded) = (self.prepare(plan).await?, false);
+        loop {
+            (task.check_cancelled)()?;
+            let (artifact, plan, graph) =
+                (prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
+            match dispatcher
+                .submit_job(SubmitJob { request: task.request, job, artifact, plan, graph, restore: restore.clone() })
+                .await
+            {
+                Err(SubmitJobError::UnknownArtifact { .. }) if !is_uploaded => {
+                    self.upload(&prepared).await?;
+                    is_uploaded = true;
+                }
+                Err(SubmitJobError::CannotRestore { reason }) => {
+                    prepared =
+                        self.prepare(prepared.request_for_older_plan(&reason).ok_or_else(|| refused(reason))?).await?;
+                }
+                submitted => return submitted.map_err(request_error),
+            }
+        }
+    }
+
+    async fn change(
+        &self,
+        dispatcher: &dyn DispatcherGateway,
+        task: &Task<'_>,
+        change: CatalogChange,
+        mut prepared: Option<&Prepared>,
+    ) -> Result<Started, RequestError> {
+        loop {
+            (task.check_cancelled)()?;
+            let outcome = dispatcher.request(request::ChangeCatalog(change.clone())).await.map_err(request_error)?;
+            match (outcome, prepared.take()) {
+                (CatalogOutcome::UnknownArtifact, Some(prepared)) => self.upload(prepared).await?,
+                (CatalogOutcome::Outdated | CatalogOutcome::Busy, _) => return Err(retry("the catalog is changing")),
+                (accepted, _) => return Ok(Started::Waiting(Wait::Change(accepted))),
+            }
+        }
+    }
+}
+
+/// Saves planning a job for a table that the leader would report as busy.
+async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> Result<(), RequestError> {
+    let (deadline, mut result) = (Instant::now() + BUSY_WAIT, Ok(()));
+    let name = table.to_string();
+    while Instant::now() < deadline
+        && dispatcher.deployments().await?.iter().any(|it| it.name == name && it.phase.is_some())
+    {
+        result = Err(retry("the table is being changed"));
+        sleep(BUSY_INTERVAL).await;
+    }
+    result
+}
+
+async fn poll(dispatcher: &dyn DispatcherGateway, wait: &Wait) -> Result<Option<Output>, RequestError> {
+    let unlisted = || refused("the job is no longer listed");
+    match wait {
+        Wait::Change(outcome) => Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() {
+            0 => Output::default(),
+            _ => Output::column("result", lines),
+        })),
+        &Wait::Job(job) => {
+            let summary = dispatcher.ask(query::Job(job)).await?.ok_or_else(unlisted)?.summary;
+            match summary.status {
+                JobStatus::Finished => Ok(Some(Output::of_job(job))),
+                JobStatus::Failed => Err(refused(format!("job {job} has failed: {}", summary.failure))),
+                JobStatus::Canceled => Err(refused(format!("job {job} was cancelled"))),
+                _ => Ok(None),
+            }
+        }
+        &Wait::Savepoint(job, request) => {
+            match dispatcher.ask(query::Snapshot(job, request)).await?.ok_or_else(unlisted)?.status {
+                SnapshotStatus::InProgress(_) => Ok(None),
+                SnapshotStatus::Completed { location, .. } => {
+                    Ok(Some(Output::column("savepoint path", vec![location])))
+                }
+                SnapshotStatus::Failed { reason } => Err(refused(format!("the savepoint has failed: {reason}"))),
+            }
+        }
+    }
+}
+
+impl StatementRunner for Runner {
+    fn start<'a>(
+        &'a self,
+        dispatcher: &'a dyn DispatcherGateway,
+        task: Task<'a>,
+    ) -> BoxFuture<'a, Result<(SessionState, Started), RequestError>> {
+        boxed(self.run(dispatcher, task))
+    }
+
+    fn poll<'a>(
+        &'a self,
+        dispatcher: &'a dyn DispatcherGateway,
+        wait: &'a Wait,
+    ) -> BoxFuture<'a, Result<Option<Output>, RequestError>> {
+        boxed(poll(dispatcher, wait))
+    }
+}

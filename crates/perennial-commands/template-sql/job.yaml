@@ -1,0 +1,3 @@
+name: NAME
+artifact: target/release/NAME
+sql: job.sql

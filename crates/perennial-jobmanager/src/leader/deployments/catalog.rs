@@ -1,0 +1,243 @@
+//! The SQL catalog on the leader. The definition of a materialized table is part of its deployment's spec, so one log entry changes both.
+
+use std::sync::Arc;
+
+use perennial_base::boxed;
+use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, SQL};
+use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
+use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, ErrorCode, RequestError};
+use perennial_types::config::options::{PIPELINE_SQL_CONNECTIONS, STATE_RECOVERY_IGNORE_UNCLAIMED};
+use perennial_types::config::shown;
+use perennial_types::deployment::record::Deployment;
+use perennial_types::deployment::{DeploymentPlan, DeploymentSpec};
+use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
+use perennial_types::{JobId, RequestId};
+
+use super::{Leader, refused, to_the_end, unexpected, unreadable, unwritten};
+
+/// Every statement is planned against the whole catalog.
+const ENTRIES_MAX: usize = 1000;
+const ENTRY_BYTES_MAX: usize = 256 << 10;
+const CATALOG_BYTES_MAX: usize = 4 << 20;
+
+/// The response to a change, and what has to be written first.
+type Decision = (CatalogOutcome, Option<CatalogWrite>);
+
+impl Leader {
+    /// The catalog with its secrets.
+    pub(crate) async fn catalog(&self) -> Result<Catalog, RequestError> {
+        self.check_sql().await?;
+        Ok(self.meta.state().catalog().map_err(unreadable)?)
+    }
+
+    /// Confirms the leadership, and refuses unless all members support the catalog and the gateway.
+    pub(in crate::leader) async fn check_sql(&self) -> Result<(), RequestError> {
+        self.meta.read_barrier().await.map_err(unwritten)?;
+        boxed(self.check_members(SQL)).await.map_err(request_error)
+    }
+
+    /// Applies a change, unless the catalog has changed since it was planned.
+    pub(crate) async fn change_catalog(
+        self: &Arc<Self>,
+        change: CatalogChange,
+    ) -> Result<CatalogOutcome, RequestError> {
+        let CatalogChange { request, version, change } = change;
+        let this = Arc::clone(self);
+        to_the_end(boxed(async move {
+            let catalog = this.catalog().await?;
+            if catalog.version == version {
+                let (outcome, write) = match this.decide(&catalog, request, change).await {
+                    Err(DeploymentError::Busy { .. }) => return Ok(CatalogOutcome::Busy),
+                    decided => decided.map_err(request_error)?,
+                };
+                let Some(write) = write else { return Ok(outcome) };
+                let written = this.write(Command::ChangeCatalog { version, request, write }).await;
+                this.deployment_changed.notify_one();
+                match written?.outcome {
+                    Outcome::Done => return Ok(outcome),
+                    Outcome::UnknownArtifact(_) => return Ok(CatalogOutcome::UnknownArtifact),
+                    Outcome::Ignored => {}
+                    outcome => return Err(unexpected(&outcome).into()),
+                }
+            }
+            // The newer version may be from an earlier attempt at this request.
+            Ok(this.applied_change(request).map_err(unreadable)?.unwrap_or(CatalogOutcome::Outdated))
+        }))
+        .await
+    }
+
+    /// The response to a change that is in the log.
+    pub(in crate::leader) fn applied_change(&self, request: RequestId) -> Result<Option<CatalogOutcome>, ReadError> {
+        let state = self.meta.state();
+        if !state.has_changed_catalog(request)? {
+            return Ok(None);
+        }
+        let rollout = state.deployments()?.into_iter().find_map(|Deployment { name, history, .. }| {
+            let revision = history.iter().find(|revision| revision.request == request)?;
+            Some(CatalogOutcome::Rollout(name, DeploymentPlan::new(revision.action, revision.number)))
+        });
+        Ok(Some(rollout.unwrap_or(CatalogOutcome::Done(Vec::new()))))
+    }
+
+    async fn decide(
+        self: &Arc<Self>,
+        catalog: &Catalog,
+        request: RequestId,
+        change: Change,
+    ) -> Result<Decision, DeploymentError> {
+        if let Some(outcome) = self.applied_change(request).map_err(unreadable)? {
+            return Ok((outcome, None));
+        }
+        let done = CatalogOutcome::Done(Vec::new());
+        let deployment = |name: &Name| {
+            let is_materialized = catalog.entry(name).is_some_and(|entry| entry.kind == Kind::MaterializedTable);
+            if is_materialized { self.meta.state().deployment(&name.to_string()).map_err(unreadable) } else { Ok(None) }
+        };
+        let (name, spec) = match change {
+            Change::Put(entry) if catalog.entry(&entry.name) == Some(&*entry) => return Ok((done, None)),
+            Change::Put(entry) => {
+                check_entry(catalog, &entry)?;
+                let jobs = self.jobs_with_connection(&entry.name).map_err(unreadable)?;
+                return Ok((CatalogOutcome::Done(jobs), Some(CatalogWrite::Put(entry))));
+            }
+            Change::Drop(name) => {
+                check_unused(catalog, &name)?;
+                let deleted = deployment(&name)?.map(|known| Box::new(Deployment { is_deleting: true, ..known }));
+                return Ok((done, Some(deleted.map_or(CatalogWrite::Delete(name), CatalogWrite::Deployment))));
+            }
+            Change::Materialize(mut spec) => {
+                let entry = spec.table.as_deref().ok_or_else(|| refused("the spec has no materialized table"))?;
+                check_entry(catalog, entry)?;
+                let name = entry.name.clone();
+                if let Some(current) = deployment(&name)?.and_then(|known| known.current) {
+                    if spec.initial_savepoint.is_some() && spec.initial_savepoint != current.spec.initial_savepoint {
+                        return Err(refused(format!(
+                            "`{name}` has state already; only a new materialized table starts from a savepoint"
+                        )));
+                    }
+                    // A suspended table stays suspended.
+                    spec.state = current.spec.state;
+                }
+                self.default_to_checkpoints(&spec.plan, &mut spec.graph);
+                (name, *spec)
+            }
+            Change::SetState(name, state) => {
+                let known =
+                    deployment(&name)?.ok_or_else(|| refused(format!("`{name}` is not a materialized table")))?;
+                let mut spec = known.current.ok_or(DeploymentError::Busy { name: known.name })?.spec;
+                spec.state = state;
+                (name, spec)
+            }
+        };
+        let mut apply = ApplyDeployment::new(name.to_string(), spec);
+        apply.request = request;
+        boxed(self.follow_ended_job(&apply.name)).await.map_err(refused)?;
+        let (mut plan, next) = boxed(self.plan_deployment(&apply)).await?;
+        if let (Some(old), Some(new)) = (catalog.entry(&name), &apply.spec.table) {
+            plan.differences.extend(changed_options(old, new));
+        }
+        Ok((CatalogOutcome::Rollout(apply.name, plan), next.map(CatalogWrite::Deployment)))
+    }
+
+    fn jobs_with_connection(&self, connection: &Name) -> Result<Vec<(JobId, String)>, ReadError> {
+        let Name::Connection(..) = connection else { return Ok(Vec::new()) };
+        let state = self.meta.state();
+        let mut jobs = Vec::new();
+        for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
+            let used = state.job(head.job)?.and_then(|mut job| job.plan.config.remove(PIPELINE_SQL_CONNECTIONS.key));
+            let used: Vec<String> = used.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
+            jobs.extend(used.contains(&connection.to_string()).then_some((head.job, head.name)));
+        }
+        Ok(jobs)
+    }
+}
+
+/// Refuses to replace a materialized table with another job, or the reverse: the new version would take over the state.
+pub(super) fn check_owner(known: &Deployment, spec: &DeploymentSpec) -> Result<(), DeploymentError> {
+    let version = known.current.as_ref().or(known.rollout.as_ref().map(|rollout| &rollout.target));
+    let name = &known.name;
+    match version.filter(|_| !known.is_deleting).map(|version| (&version.spec.table, &spec.table)) {
+        Some((Some(_), None)) => Err(refused(format!(
+            "deployment {name} belongs to a materialized table; change it with CREATE OR ALTER MATERIALIZED TABLE"
+        ))),
+        Some((None, Some(_))) => {
+            Err(refused(format!("a deployment named {name} exists already; give the materialized table another name")))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn check_unused(catalog: &Catalog, name: &Name) -> Result<(), DeploymentError> {
+    catalog.user_of(name).map_or(Ok(()), |Entry { name: user, kind, .. }| {
+        Err(refused(format!(
+            "`{name}` cannot be dropped, because the {} `{user}` uses it",
+            kind.keyword().to_lowercase()
+        )))
+    })
+}
+
+/// A statement from another session may change options without naming them.
+fn changed_options(old: &Entry, new: &Entry) -> Vec<String> {
+    let changed = old.options.iter().filter(|(key, value)| new.options.get(*key) != Some(value));
+    let describe = |(key, value): (&String, &String)| {
+        let now = new.options.get(key).map_or("its default".into(), |now| shown(key, now));
+        format!("the option {key} changes from {} to {now}", shown(key, value))
+    };
+    changed.map(describe).collect()
+}
+
+fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> {
+    let bytes = |entry: &Entry| serde_json::to_vec(entry).map_or(0, |json| json.len());
+    let others: Vec<usize> = catalog.entries.iter().filter(|other| other.name != entry.name).map(bytes).collect();
+    if let Some(other) = catalog.entry(&entry.name).filter(|other| other.kind != entry.kind) {
+        Err(refused(format!("`{}` is a {}", other.name, other.kind.keyword())))
+    } else if bytes(entry) > ENTRY_BYTES_MAX {
+        Err(refused(format!("the definition is larger than {} KiB", ENTRY_BYTES_MAX >> 10)))
+    } else if others.len() >= ENTRIES_MAX || others.iter().sum::<usize>() + bytes(entry) > CATALOG_BYTES_MAX {
+        let limit = CATALOG_BYTES_MAX >> 20;
+        Err(refused(format!("the catalog is limited to {ENTRIES_MAX} entries and {limit} MiB; drop unused entries")))
+    } else {
+        Ok(())
+    }
+}
+
+fn request_error(error: DeploymentError) -> RequestError {
+    match error {
+        DeploymentError::Unavailable(error) => error.into(),
+        // `ErrorCode::Unsupported` would say that this leader is the old one.
+        DeploymentError::Unsupported { reason } => RequestError::refused(
+            ErrorCode::Other,
+            format!("the SQL catalog and gateway need all JobManagers to be upgraded: {reason}"),
+        ),
+        DeploymentError::CannotRestore { reason } => {
+            let key = STATE_RECOVERY_IGNORE_UNCLAIMED.key;
+            let hint =
+                format!("nothing was changed; in SQL, SET '{key}' = 'true' allows non-restored state until its RESET");
+            RequestError::refused(ErrorCode::Other, format!("{reason}\nhint: {hint}"))
+        }
+        error => RequestError::refused(ErrorCode::Other, error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::sql_catalog::Text;
+
+    use super::*;
+
+    fn entry(number: usize, bytes: usize) -> Entry {
+        let (context, dependencies, columns, table, options, slots) = Default::default();
+        let (name, statement) = (Name::Database(number.to_string()), Text { sql: "x".repeat(bytes), secrets: vec![] });
+        Entry { name, kind: Kind::Database, statement, context, dependencies, columns, table, options, slots }
+    }
+
+    #[test]
+    fn a_full_catalog_accepts_only_replacements() {
+        for (count, bytes) in [(ENTRIES_MAX, 1), (20, 200 << 10)] {
+            let catalog = Catalog { entries: (0..count).map(|n| entry(n, bytes)).collect(), ..Catalog::default() };
+            assert!(check_entry(&catalog, &entry(0, bytes)).is_ok());
+            assert!(check_entry(&catalog, &entry(count, bytes)).is_err());
+        }
+        assert!(check_entry(&Catalog::default(), &entry(0, ENTRY_BYTES_MAX)).is_err());
+    }
+}

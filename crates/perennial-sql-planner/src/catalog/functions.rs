@@ -1,0 +1,67 @@
+//! The names of the program's own functions.
+
+use perennial_sql_expr::functions::user;
+
+use super::{Catalog, name_span};
+use crate::parse::statement::Target;
+use crate::script::{quote_name, quote_string};
+use crate::{Span, SqlError, is_reserved_function_name};
+
+fn alias(target: &Target) -> Result<String, SqlError> {
+    let name = if let [part] = target.name.0.as_slice() { part.as_ident() } else { None };
+    name.map(|name| name.value.to_ascii_uppercase()).ok_or_else(|| {
+        SqlError::new(name_span(&target.name), "a function belongs to the script, not to a database")
+            .hint("write its name alone")
+    })
+}
+
+fn registered(name: &str) -> Option<&'static str> {
+    user::declaration(name).map(|declared| declared.name.as_str())
+}
+
+impl Catalog {
+    /// The registered function that an upper-case name stands for.
+    pub(crate) fn user_function(&self, name: &str) -> Option<&'static str> {
+        self.function_aliases.get(name).copied().or_else(|| registered(name))
+    }
+
+    pub(crate) fn user_function_names(&self) -> impl Iterator<Item = &str> {
+        user::all().iter().map(|function| function.name).chain(self.function_aliases.keys().map(String::as_str))
+    }
+
+    pub(crate) fn create_function(&mut self, target: &Target, function: &str, at: Span) -> Result<(), SqlError> {
+        let name = alias(target)?;
+        let function = registered(&function.to_ascii_uppercase()).ok_or_else(|| {
+            let signatures = Vec::from_iter(user::all().iter().map(|function| function.syntax));
+            SqlError::new(at, format!("this executable has no function `{function}`")).hint(match signatures.len() {
+                0 => "register it in a crate from `perennial new --sql`, and run the script with that executable"
+                    .to_owned(),
+                _ => format!("it has {}", signatures.join(", ")),
+            })
+        })?;
+        if is_reserved_function_name(&name) {
+            let error = SqlError::new(name_span(&target.name), format!("`{name}` is a built-in function"));
+            return Err(error.hint("choose another name"));
+        }
+        if self.function_aliases.contains_key(&name) {
+            return target.already_exists(&name);
+        }
+        self.function_aliases.insert(name, function);
+        Ok(())
+    }
+
+    pub(crate) fn drop_function(&mut self, target: &Target) -> Result<(), SqlError> {
+        let name = alias(target)?;
+        match self.function_aliases.remove(&name) {
+            Some(_) => Ok(()),
+            None => target.fail(SqlError::new(name_span(&target.name), format!("no function `{name}` was created"))),
+        }
+    }
+
+    pub(super) fn alias_statements(&self) -> Vec<String> {
+        let aliases = self.function_aliases.iter();
+        aliases
+            .map(|(name, to)| format!("CREATE FUNCTION {} AS {} LANGUAGE RUST", quote_name(name), quote_string(to)))
+            .collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! Builds a session's catalog from statements: first those that the cluster stores, then the session's own.
+
+use perennial_types::sql_catalog::{self as stored, CATALOG, DEFAULT_DATABASE, Name};
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Namespace, Namespaces, Path};
+use crate::parse::statement::{Command, parse};
+use crate::script::Sources;
+use crate::{Span, SqlError, secrets};
+
+/// What a session has declared outside the cluster's catalog. The SQL gateway stores it as JSON.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    namespaces: Namespaces,
+    statements: Vec<Statement>,
+}
+
+/// The statement that creates an object.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Statement {
+    path: Path,
+    is_temporary: bool,
+    context: Namespace,
+    sql: String,
+}
+
+/// A database of the cluster's catalog.
+pub(crate) fn in_cluster(database: &str) -> Namespace {
+    Namespace { catalog: CATALOG.to_owned(), database: database.to_owned() }
+}
+
+impl Catalog {
+    pub(crate) fn save(&self) -> Saved {
+        let mut definitions = Vec::from_iter(&self.definitions);
+        definitions.sort_by_key(|(_, definition)| definition.number);
+        let valid = definitions.into_iter().map(|((path, is_temporary), definition)| Statement {
+            path: path.clone(),
+            is_temporary: *is_temporary,
+            context: definition.context.clone(),
+            sql: definition.sql.clone(),
+        });
+        let all = valid.chain(self.invalid.values().map(|(statement, _)| statement.clone()));
+        let mut namespaces = self.namespaces.clone();
+        namespaces.remove_databases(&|namespace| self.is_stored(namespace));
+        Saved {
+            namespaces,
+            statements: all.filter(|it| it.is_temporary || !self.is_stored(&it.path.namespace)).collect(),
+        }
+    }
+
+    /// A statement that fails makes only its own object unusable.
+    pub(crate) fn restore(saved: Saved, stored: stored::Catalog, sources: &mut Sources) -> Self {
+        let Saved { mut namespaces, statements: own } = saved;
+        let current = namespaces.current.clone();
+        namespaces.catalogs.insert(CATALOG.to_owned(), DEFAULT_DATABASE.to_owned());
+        namespaces.databases.insert(in_cluster(DEFAULT_DATABASE));
+        let mut catalog = Self { namespaces, ..Self::default() };
+        let mut relations = Vec::new();
+        for entry in &stored.entries {
+            let text = entry.table.as_ref().unwrap_or(&entry.statement);
+            let statement = |database: &str, name: &str| Statement {
+                path: Path { namespace: in_cluster(database), name: name.to_owned() },
+                is_temporary: false,
+                context: in_cluster(&entry.context),
+                sql: secrets::insert(&text.sql, &text.secrets).unwrap_or_default(),
+            };
+            match &entry.name {
+                Name::Database(name) => _ = catalog.namespaces.databases.insert(in_cluster(name)),
+                // The tables of an invalid connection report it as missing.
+                Name::Connection(database, name) => _ = catalog.create(&statement(database, name), sources),
+                Name::Relation(database, name) => relations.push(statement(database, name)),
+            }
+        }
+        catalog.stored = Some(stored);
+        // In this order, no temporary table takes the place of a stored one in a stored view.
+        catalog.create_all(relations, sources);
+        catalog.create_all(own, sources);
+        catalog.namespaces.current = current;
+        catalog
+    }
+
+    /// Repeats the statements that fail until no further one succeeds, because a view may come before what it reads.
+    fn create_all(&mut self, mut statements: Vec<Statement>, sources: &mut Sources) {
+        loop {
+            let count = statements.len();
+            let failed =
+                Vec::from_iter(statements.into_iter().filter_map(|it| Some((self.create(&it, sources).err()?, it))));
+            if failed.len() == count {
+                let invalid =
+                    failed.into_iter().map(|(error, it)| ((it.path.clone(), it.is_temporary), (it, error.message)));
+                return self.invalid.extend(invalid);
+            }
+            statements = failed.into_iter().map(|(_, statement)| statement).collect();
+        }
+    }
+
+    fn create(
+        &mut self,
+        Statement { path, context, sql, .. }: &Statement,
+        sources: &mut Sources,
+    ) -> Result<(), SqlError> {
+        self.begin_statement();
+        self.namespaces.current = context.clone();
+        match parse(&sources.definition(&path.name, sql))? {
+            Command::CreateTable(target, declaration, None) => self.create_table(&target, *declaration, None),
+            Command::CreateView(target, columns, query, _) => self.create_view(&target, &columns, &query, sql.clone()),
+            Command::CreateConnection(_, declaration) => {
+                self.connections.insert(path.clone(), *declaration);
+                Ok(())
+            }
+            _ => Err(SqlError::new(Span::default(), "its statement creates no table or view")),
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Statements about the cluster's catalog. They are planned on a copy, and the session sees their effect when it next loads the catalog.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME};
+use perennial_types::deployment::is_valid_name;
+use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, Name, Text};
+use sqlparser::ast::ObjectName;
+
+use super::{Action, Session, with_large_stack};
+use crate::catalog::{Catalog, Entry, Namespace, Path, Saved, in_cluster, name_span};
+use crate::parse::statement::{Command, Object, Target, parse};
+use crate::parse::stored::{Alteration, Materialized};
+use crate::parse::table::Declaration;
+use crate::physical::{Operator, Plan, Source};
+use crate::table::Connectors;
+use crate::{Span, SqlError, secrets};
+
+/// The entry that a statement is about.
+pub(super) struct Subject {
+    name: Name,
+    kind: Kind,
+    /// For a database, the last part is empty.
+    path: Path,
+    at: Span,
+    existing: Option<stored::Entry>,
+    /// The version of the catalog.
+    version: u64,
+}
+
+impl Subject {
+    fn error(&self, message: impl Into<String>) -> SqlError {
+        SqlError::new(self.at, message)
+    }
+
+    fn existing(&self) -> Result<&stored::Entry, SqlError> {
+        let (name, kind) = (&self.name, self.kind.keyword());
+        match &self.existing {
+            Some(entry) if entry.kind == self.kind => Ok(entry),
+            Some(entry) => Err(self.error(format!("`{name}` is a {}, not a {kind}", entry.kind.keyword()))),
+            None => Err(self.error(format!("there is no {} `{name}`", kind.to_lowercase()))),
+        }
+    }
+
+    fn change(&self, change: Change) -> Action {
+        Action::ChangeCatalog(self.version, change)
+    }
+}
+
+fn split(statement: &str) -> Text {
+    let (sql, secrets) = secrets::extract(statement);
+    Text { sql, secrets }
+}
+
+/// The replication slots that a plan advances, each with its server.
+fn slots(plan: &Plan) -> BTreeSet<String> {
+    let slot = |operator: &Operator| {
+        let Operator::Source(Source { table, .. }) = operator else { return None };
+        table.replication_slot()
+    };
+    plan.steps.iter().filter_map(|step| slot(&step.operator)).collect()
+}
+
+/// What a statement creates.
+fn created(command: &Command) -> Option<(Object, &Target)> {
+    Some(match command {
+        Command::CreateTable(target, ..) | Command::CreateTableAs(target, ..) => (Object::Table, target),
+        Command::CreateView(target, ..) => (Object::View, target),
+        Command::CreateDatabase(target) => (Object::Database, target),
+        Command::CreateCatalog(target, _) => (Object::Catalog, target),
+        Command::CreateConnection(target, _) => (Object::Connection, target),
+        Command::CreateMaterialized(target, _) => (Object::MaterializedTable, target),
+        Command::CreateFunction(target, _) => (Object::Function, target),
+        _ => return None,
+    })
+}
+
+impl Session {
+    /// Gives the next statement the current catalog of the cluster.
+    pub fn load_catalog(&mut self, stored: stored::Catalog) -> Result<(), SqlError> {
+        self.is_up_to_date = true;
+        if self.catalog.stored.as_ref() == Some(&stored) { Ok(()) } else { self.rebuild(self.catalog.save(), stored) }
+    }
+
+    /// The session's own tables, views and databases, with their passwords.
+    pub fn objects(&self) -> String {
+        serde_json::to_string(&self.catalog.save()).unwrap_or_default()
+    }
+
+    /// Resumes a session from its [`objects`](Self::objects), or from an empty text.
+    pub fn resume(&mut self, objects: &str, stored: stored::Catalog) -> Result<(), SqlError> {
+        let saved = if objects.is_empty() { Ok(Saved::default()) } else { serde_json::from_str(objects) };
+        let unreadable = |_| SqlError::new(Span::default(), "the session cannot be read").hint("open a new one");
+        self.rebuild(saved.map_err(unreadable)?, stored)
+    }
+
+    fn rebuild(&mut self, saved: Saved, stored: stored::Catalog) -> Result<(), SqlError> {
+        with_large_stack(Box::new(|| {
+            self.catalog = Catalog::restore(saved, stored, &mut self.sources);
+            Ok(())
+        }))
+    }
+
+    /// Refuses a job that would take changes away from a materialized table.
+    pub(super) fn check_slots(&self, plan: &Plan, at: Span) -> Result<(), SqlError> {
+        let wanted = slots(plan);
+        let mut tables = self.catalog.stored.iter().flat_map(|stored| stored.entries.iter().chain(&stored.pending));
+        match tables.find_map(|table| Some((&table.name, table.slots.intersection(&wanted).next()?))) {
+            Some((table, slot)) => {
+                Err(SqlError::new(at, format!("the materialized table `{table}` reads the replication slot {slot}"))
+                    .hint("give this job its own slot: FROM source /*+ OPTIONS('slot.name' = 'another') */"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn stored_names(&self, parent: &Namespace, kind: Kind) -> Vec<&String> {
+        let entries = self.catalog.stored.iter().flat_map(|stored| &stored.entries).filter(|entry| entry.kind == kind);
+        let names = entries.filter_map(|entry| match &entry.name {
+            Name::Connection(database, name) | Name::Relation(database, name) => {
+                (in_cluster(database) == *parent).then_some(name)
+            }
+            Name::Database(_) => None,
+        });
+        names.collect()
+    }
+
+    /// The entry of the cluster's catalog that a statement creates, changes, drops or shows.
+    pub(super) fn stored_subject(&self, command: &Command) -> Result<Option<Subject>, SqlError> {
+        let permanent = |object, target: &Target| self.subject(object, &target.name).filter(|_| !target.is_temporary);
+        // The session's own statements handle a temporary table or view that hides a stored one.
+        let is_visible = |subject: &Subject| {
+            !matches!(subject.kind, Kind::Table | Kind::View) || self.catalog.stored_entry(&subject.path).is_some()
+        };
+        Ok(match (command, created(command)) {
+            (_, Some((object, target))) => match permanent(object, target) {
+                None if target.replaces && !matches!(object, Object::Connection | Object::MaterializedTable) => {
+                    let feature = "CREATE OR ALTER outside the catalog `cluster`";
+                    return Err(SqlError::unsupported(name_span(&target.name), feature).hint("use DROP, then CREATE"));
+                }
+                subject => subject,
+            },
+            (Command::Drop { object, target, .. }, _) => permanent(*object, target).filter(is_visible),
+            (Command::Alter(object, name, _) | Command::ShowCreate(object, name), _) => {
+                self.subject(*object, name).filter(is_visible)
+            }
+            _ => None,
+        })
+    }
+
+    fn subject(&self, object: Object, written: &ObjectName) -> Option<Subject> {
+        let namespaces = &self.catalog.namespaces;
+        let kind = match object {
+            Object::Table => Kind::Table,
+            Object::View => Kind::View,
+            Object::Database => Kind::Database,
+            Object::Connection => Kind::Connection,
+            Object::MaterializedTable => Kind::MaterializedTable,
+            Object::Catalog | Object::Function => return None,
+        };
+        let path = match kind {
+            Kind::Database => Path { namespace: namespaces.any_database(written).ok()?, name: String::new() },
+            _ => namespaces.path(written).ok()?,
+        };
+        let name = match (kind, self.catalog.stored_name(&path)?) {
+            (Kind::Database, _) => Name::Database(path.namespace.database.clone()),
+            (Kind::Connection, _) => path.to_connection(),
+            (_, relation) => relation,
+        };
+        let stored = self.catalog.stored.as_ref()?;
+        let existing = stored.entry(&name).cloned();
+        Some(Subject { name, kind, path, at: name_span(written), existing, version: stored.version })
+    }
+
+    pub(super) fn apply_to_stored(
+        &mut self,
+        subject: &Subject,
+        command: Command,
+        connectors: &dyn Connectors,
+    ) -> Result<Action, SqlError> {
+        let is_built_in = subject.name == Name::Database(DEFAULT_DATABASE.to_owned());
+        match created(&command) {
+            Some((_, target)) if target.replaces && subject.existing.is_some() => _ = subject.existing()?,
+            Some((_, target)) if is_built_in || subject.existing.is_some() => {
+                let error = subject.error(format!("`{}` already exists", subject.name));
+                return target.fail(error.hint("use CREATE OR ALTER, or add IF NOT EXISTS")).map(|()| Action::Done);
+            }
+            None if is_built_in => return Err(subject.error("the default database cannot be dropped")),
+            _ => {}
+        }
+        let before = (self.catalog.clone(), self.options.clone());
+        if let Name::Relation(..) = subject.name {
+            self.catalog.remove(&subject.path);
+        }
+        let action = self.plan_change(subject, command, connectors);
+        (self.catalog, self.options) = before;
+        action
+    }
+
+    fn plan_change(
+        &mut self,
+        subject: &Subject,
+        command: Command,
+        connectors: &dyn Connectors,
+    ) -> Result<Action, SqlError> {
+        let name = subject.path.to_name();
+        let statement = match command {
+            Command::CreateDatabase(_) => format!("CREATE DATABASE {}", subject.path.namespace.to_sql()),
+            Command::CreateConnection(_, declaration) => connection_statement(subject, &declaration)?,
+            Command::CreateTable(target, declaration, like) => {
+                self.catalog.create_table(&target, *declaration, like)?;
+                self.catalog.definition(&name)?.sql.clone()
+            }
+            Command::CreateView(target, columns, query, text) => {
+                self.catalog.create_view(&target, &columns, &query, String::new())?;
+                format!("CREATE VIEW {name} {text}")
+            }
+            Command::CreateMaterialized(_, table) => return self.materialize(subject, *table, connectors),
+            Command::Alter(_, _, alteration) => return self.alter(subject, alteration, connectors),
+            Command::Drop { target, cascade, .. } => return self.drop_stored(subject, &target, cascade),
+            Command::ShowCreate(..) => {
+                let Text { sql, secrets } = &subject.existing()?.statement;
+                return Ok(Action::Text(secrets::redact(&secrets::insert(sql, secrets)?)));
+            }
+            _ => {
+                return Err(SqlError::unsupported(subject.at, "CREATE TABLE … AS in the catalog `cluster`")
+                    .hint("use CREATE MATERIALIZED TABLE, which stores the table together with its job"));
+            }
+        };
+        Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))
+    }
+
+    fn drop_stored(&self, subject: &Subject, target: &Target, cascade: bool) -> Result<Action, SqlError> {
+        match subject.existing() {
+            Err(error) if subject.existing.is_none() => return target.fail(error).map(|()| Action::Done),
+            checked => _ = checked?,
+        }
+        if subject.kind == Kind::Database && self.catalog.namespaces.current == subject.path.namespace {
+            return Err(subject.error("the current database cannot be dropped").hint("USE another first"));
+        }
+        if let Some(user) = self.catalog.stored.as_ref().and_then(|stored| stored.user_of(&subject.name)) {
+            let error = subject.error(format!(
+                "the {} `{}` uses `{}`",
+                user.kind.keyword().to_lowercase(),
+                user.name,
+                subject.name
+            ));
+            let remark = if cascade { "; CASCADE drops nothing in the catalog `cluster`" } else { "" };
+            return Err(error.hint(format!("drop `{}` first{remark}", user.name)));
+        }
+        Ok(subject.change(Change::Drop(subject.name.clone())))
+    }
+
+    fn alter(
+        &mut self,
+        subject: &Subject,
+        alteration: Alteration,
+        connectors: &dyn Connectors,
+    ) -> Result<Action, SqlError> {
+        let existing = subject.existing()?;
+        let sql = secrets::insert(&existing.statement.sql, &existing.statement.secrets)?;
+        let connection = match (alteration, parse(&self.sources.definition(&subject.path.name, &sql))) {
+            (Alteration::State(state), _) => return Ok(subject.change(Change::SetState(subject.name.clone(), state))),
+            (Alteration::Query(query, text), Ok(Command::CreateMaterialized(_, table))) => {
+                // The table keeps its options, such as its time zone, unless this session has changed them.
+                let is_changed = |key: &String| self.options.0.get(key) != self.initial.0.get(key);
+                let kept = Vec::from_iter(existing.options.clone().into_iter().filter(|(key, _)| !is_changed(key)));
+                self.options.0.extend(kept);
+                return self.materialize(subject, Materialized { query, text, ..*table }, connectors);
+            }
+            (Alteration::SetOptions(options), Ok(Command::CreateConnection(_, mut connection))) => {
+                for option in options {
+                    match connection.options.iter_mut().find(|old| old.key == option.key) {
+                        Some(old) => *old = option,
+                        None => connection.options.push(option),
+                    }
+                }
+                connection
+            }
+            (Alteration::ResetOptions(keys), Ok(Command::CreateConnection(_, mut connection))) => {
+                for (key, at) in keys {
+                    let index = connection.options.iter().position(|option| option.key == key);
+                    connection
+                        .options
+                        .remove(index.ok_or_else(|| SqlError::new(at, "the connection has no such option"))?);
+                }
+                connection
+            }
+            _ => {
+                return Err(subject
+                    .error("its stored definition is not valid")
+                    .hint("replace it with CREATE OR ALTER"));
+            }
+        };
+        Ok(subject.change(Change::Put(self.entry(subject, &connection_statement(subject, &connection)?)?)))
+    }
+
+    fn materialize(
+        &mut self,
+        subject: &Subject,
+        mut table: Materialized,
+        connectors: &dyn Connectors,
+    ) -> Result<Action, SqlError> {
+        let (deployment, path) = (subject.name.to_string(), &subject.path);
+        if !is_valid_name(&deployment) || path.name.contains('.') {
+            return Err(subject
+                .error(format!("`{deployment}` is not a valid name for the table's deployment"))
+                .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
+        }
+        self.catalog.with_connection(&mut table.declaration)?;
+        let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
+        let options = &mut self.options.0;
+        options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
+        options.entry(PIPELINE_NAME.key.to_owned()).or_insert(deployment);
+        let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
+        let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
+        let mut entry = self.entry(subject, &statement)?;
+        entry.slots = slots(&job.plan);
+        entry.table = Some(split(&self.catalog.definition(&target.name)?.sql));
+        entry.options.extend(self.options.of_plan().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        Ok(Action::Materialize(subject.version, entry, job))
+    }
+
+    /// The entry for what the current statement has just defined.
+    fn entry(&self, subject: &Subject, statement: &str) -> Result<Box<stored::Entry>, SqlError> {
+        let (catalog, current) = (&self.catalog, &self.catalog.namespaces.current);
+        // Only a query has names that were not completed. Under another catalog, they must have been complete.
+        let has_context = matches!(subject.kind, Kind::View | Kind::MaterializedTable) && catalog.is_stored(current);
+        let context = if has_context { &current.database } else { DEFAULT_DATABASE }.to_owned();
+        let databases = [&context, &subject.path.namespace.database].map(|name| Name::Database(name.clone()));
+        let mut entry = Box::new(stored::Entry {
+            name: subject.name.clone(),
+            kind: subject.kind,
+            statement: split(statement),
+            context,
+            dependencies: databases.into_iter().filter(|name| *name != subject.name).collect(),
+            columns: Vec::new(),
+            table: None,
+            options: BTreeMap::new(),
+            slots: BTreeSet::new(),
+        });
+        for path in catalog.named().iter().filter(|path| **path != subject.path) {
+            let read = catalog.stored_entry(path).ok_or_else(|| {
+                subject
+                    .error(format!("a stored definition cannot read `{}`, which ends with this session", path.name))
+                    .hint("create it in the catalog `cluster`, without TEMPORARY")
+            })?;
+            entry.dependencies.insert(read.name.clone());
+        }
+        if let Name::Relation(..) = subject.name {
+            entry.dependencies.extend(catalog.connection_of(&subject.path));
+            let fields = match &catalog.definition(&subject.path.to_name())?.entry {
+                Entry::Table(table) => table.fields(),
+                Entry::View(view) => view.columns.clone(),
+            };
+            entry.columns = fields.into_iter().map(|field| (field.name, field.ty.to_string())).collect();
+        }
+        Ok(entry)
+    }
+}
+
+fn connection_statement(subject: &Subject, connection: &Declaration) -> Result<String, SqlError> {
+    if connection.options.is_empty() {
+        return Err(subject.error("a connection needs at least one option"));
+    }
+    Ok(format!("CREATE CONNECTION {} {}", subject.path.to_name(), connection.to_sql()))
+}

@@ -1,0 +1,153 @@
+use super::*;
+use crate::session::tests::AnyConnector;
+
+const SHOP: &str = "USE CATALOG cluster;
+CREATE CONNECTION shop WITH ('url' = 'db://a', 'password' = 'hunter2');
+CREATE TABLE orders (customer INT, total INT) USING CONNECTION shop WITH ('table-name' = 'orders');
+CREATE VIEW big AS SELECT * FROM orders WHERE total > 9;
+SET 'table.local-time-zone' = 'Asia/Taipei';
+CREATE MATERIALIZED TABLE revenue (PRIMARY KEY (customer) NOT ENFORCED) USING CONNECTION shop
+  FRESHNESS = INTERVAL '2' MINUTE AS SELECT customer, SUM(total) AS total FROM big GROUP BY customer";
+
+/// What the last statement shows, the script and options of its job, or the first error.
+fn run(session: &mut Session, catalog: &mut stored::Catalog, script: &str) -> String {
+    let mut shown = String::new();
+    for statement in session.load("q.sql", script).unwrap() {
+        let mut action = session.execute(&statement, &AnyConnector);
+        if let Ok(Action::LoadCatalog) = action {
+            session.load_catalog(catalog.clone()).unwrap();
+            action = session.execute(&statement, &AnyConnector);
+        }
+        match &action {
+            Ok(Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _)) => {
+                catalog.set(&entry.name, Some((**entry).clone()));
+            }
+            Ok(Action::ChangeCatalog(_, Change::Drop(name))) => catalog.set(name, None),
+            _ => {}
+        }
+        shown = match action {
+            Err(error) => return session.render(&error),
+            Ok(Action::Text(text)) => text,
+            Ok(Action::Rows(rows)) => Vec::from_iter(rows.rows.iter().filter_map(|row| row.get(0).as_str())).join(","),
+            Ok(Action::Query(job) | Action::Insert(job) | Action::Materialize(_, _, job)) => {
+                let mut alone = Session::new();
+                for statement in alone.load("job", &job.script).unwrap() {
+                    assert!(!matches!(alone.execute(&statement, &AnyConnector).unwrap(), Action::LoadCatalog));
+                }
+                format!("{} {:?}", job.script, job.options)
+            }
+            Ok(_) => "ok".to_owned(),
+        };
+    }
+    shown
+}
+
+fn shop() -> stored::Catalog {
+    let mut catalog = stored::Catalog::default();
+    let shown = run(&mut Session::new(), &mut catalog, SHOP);
+    assert!(shown.contains("\"execution.checkpointing.interval\": \"120 s\""), "{shown}");
+    catalog
+}
+
+#[test]
+fn another_session_uses_and_changes_the_stored_objects() {
+    let alter = "ALTER MATERIALIZED TABLE revenue AS SELECT customer, 1 AS n FROM orders";
+    for (script, expected) in [
+        ("SHOW TABLES", "big,orders,revenue"),
+        ("SHOW MATERIALIZED TABLES", "revenue"),
+        ("SHOW CONNECTIONS", "shop"),
+        ("DESCRIBE revenue", "customer,total"),
+        ("SELECT * FROM revenue", "'password' = 'hunter2'"),
+        ("SELECT * FROM big", r#""pipeline.sql.connections": "[\"shop\"]""#),
+        ("SHOW CREATE CONNECTION shop", "'password' = '******'"),
+        ("SHOW CREATE TABLE orders", "USING CONNECTION `cluster`.`default_database`.`shop` WITH"),
+        ("ALTER CONNECTION shop SET ('password' = 'new'); SELECT * FROM big", "'password' = 'new'"),
+        ("CREATE TEMPORARY TABLE t LIKE orders; ALTER CONNECTION shop SET ('password' = 'new'); TABLE t", "'new'"),
+        ("ALTER CONNECTION shop RESET ('url', 'password')", "at least one option"),
+        (alter, "Asia/Taipei"),
+        (&format!("{alter}; DROP VIEW big; DESCRIBE revenue"), "customer,n"),
+        ("ALTER MATERIALIZED TABLE revenue AS SELECT * FROM revenue", "there is no table or view `revenue`"),
+        ("CREATE OR ALTER TABLE orders (customer INT, total INT, more INT); DESCRIBE big", "customer,total,more"),
+        ("CREATE OR ALTER TABLE orders (a INT); SELECT * FROM big", "the definition of `big` is no longer valid"),
+        ("CREATE OR ALTER TABLE revenue (a INT)", "is a MATERIALIZED TABLE, not a TABLE"),
+        ("CREATE TABLE orders (a INT)", "already exists"),
+        ("CREATE TABLE IF NOT EXISTS orders (a INT); DESCRIBE orders", "customer,total"),
+        ("CREATE TABLE t AS SELECT 1 AS n", "use CREATE MATERIALIZED TABLE"),
+        ("CREATE MATERIALIZED TABLE t REFRESH_MODE = FULL AS SELECT 1", "REFRESH_MODE = FULL is not supported"),
+        ("CREATE MATERIALIZED TABLE `a b` AS SELECT 1", "not a valid name"),
+        ("CREATE TEMPORARY VIEW v AS SELECT 1; CREATE VIEW w AS TABLE v", "which ends with this session"),
+        ("CREATE TEMPORARY TABLE big (a INT); DROP TEMPORARY TABLE big; DESCRIBE big", "customer,total"),
+        ("INSERT INTO revenue VALUES (1, 1)", "cannot insert into a materialized table"),
+        ("DROP TABLE orders", "the view `big` uses `orders`"),
+        ("DROP VIEW big", "the materialized table `revenue` uses `big`"),
+        ("DROP CONNECTION shop", "the table `orders` uses `shop`"),
+        ("DROP TABLE IF EXISTS revenue", "is a MATERIALIZED TABLE, not a TABLE"),
+        ("DROP MATERIALIZED TABLE IF EXISTS none_such", "ok"),
+        ("CREATE DATABASE d; CREATE TABLE d.t (a INT); DROP DATABASE d CASCADE", "the table `d.t` uses `d`"),
+        ("CREATE DATABASE d; CREATE VIEW d.v AS TABLE orders; USE d; DESCRIBE v", "customer,total"),
+        ("USE CATALOG default_catalog; DROP CATALOG cluster", "cannot be dropped"),
+        ("USE CATALOG default_catalog; CREATE CONNECTION c WITH ('a' = 'b')", "only in the catalog `cluster`"),
+        ("CREATE TABLE t (a INT) USING CONNECTION shop WITH ('hostname' = 'b')", "only the connection `shop` may set"),
+        ("CREATE TABLE t WITH ('url' = 'db://b') LIKE orders", "only the connection `shop` may set"),
+        ("SELECT * FROM orders /*+ OPTIONS('url' = 'db://b') */", "only the connection `shop` may set"),
+        ("INSERT INTO orders /*+ OPTIONS('url' = 'db://b') */ VALUES (1, 1)", "only the connection `shop` may set"),
+    ] {
+        let shown = run(&mut Session::new(), &mut shop(), &format!("USE CATALOG cluster; {script}"));
+        assert!(shown.contains(expected), "{script}: {shown}");
+    }
+}
+
+#[test]
+fn repeated_statements_give_the_same_entries_and_keep_secrets_apart() {
+    let mut catalog = shop();
+    run(&mut Session::new(), &mut catalog, &SHOP.replace("CREATE", "CREATE OR ALTER"));
+    assert_eq!(catalog, shop());
+    assert!(!format!("{:?}", catalog.masked()).contains("hunter2"));
+}
+
+#[test]
+fn a_script_with_its_own_catalog_named_cluster_needs_no_cluster() {
+    let script = "CREATE CATALOG cluster WITH ('type' = 'generic_in_memory'); USE CATALOG cluster; CREATE TABLE t (a INT); SHOW TABLES";
+    let mut catalog = shop();
+    assert_eq!(run(&mut Session::new(), &mut catalog, script), "t");
+    assert_eq!(catalog, shop());
+}
+
+#[test]
+fn an_unparsable_entry_fails_only_its_users_and_can_be_dropped() {
+    let (mut session, mut catalog) = (Session::new(), shop());
+    catalog.entries.last_mut().unwrap().table = Some(split("CREATE HOLOGRAM"));
+    assert!(run(&mut session, &mut catalog, "USE CATALOG cluster; TABLE revenue").contains("no longer valid"));
+    assert_eq!(
+        run(&mut session, &mut catalog, "TABLE big; DROP MATERIALIZED TABLE revenue; SHOW TABLES"),
+        "big,orders"
+    );
+}
+
+#[test]
+fn a_session_resumes_from_its_objects() {
+    let (mut session, mut resumed, mut catalog) = (Session::new(), Session::new(), shop());
+    run(&mut session, &mut catalog, "CREATE DATABASE d; USE d; CREATE VIEW v AS TABLE cluster.default_database.big");
+    resumed.resume(&session.objects(), catalog.clone()).unwrap();
+    assert_eq!(run(&mut resumed, &mut catalog, "DESCRIBE v"), "customer,total");
+    assert_eq!(resumed.objects(), session.objects());
+}
+
+#[test]
+fn only_its_materialized_table_advances_a_replication_slot() {
+    let first = "CREATE OR ALTER MATERIALIZED TABLE a AS SELECT * FROM changes";
+    for (script, is_refused) in [
+        ("CREATE MATERIALIZED TABLE b AS SELECT * FROM changes", true),
+        ("INSERT INTO orders SELECT n, n FROM changes", true),
+        ("INSERT INTO orders SELECT n, n FROM changes /*+ OPTIONS('slot.name' = 'b') */", false),
+        ("SELECT * FROM changes", false),
+        (first, false),
+    ] {
+        let table = "CREATE TABLE changes (n INT) WITH ('hostname' = 'db', 'slot.name' = 'a')";
+        let shown = run(&mut Session::new(), &mut shop(), &format!("USE CATALOG cluster; {table}; {first}; {script}"));
+        assert!(
+            shown.starts_with(if is_refused { "the materialized table `a` reads" } else { "SET" }),
+            "{script}: {shown}"
+        );
+    }
+}

@@ -1,0 +1,153 @@
+//! The SQL catalog `cluster`, as the metadata log stores it in JSON. JobManagers never parse its statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::deployment::{DeploymentSpec, DeploymentState};
+
+/// The name of the catalog in SQL.
+pub const CATALOG: &str = "cluster";
+
+/// The database that always exists, and has no entry.
+pub const DEFAULT_DATABASE: &str = "default_database";
+
+/// Identifies an entry. Its database comes first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Name {
+    /// A database.
+    Database(String),
+    /// A connection.
+    Connection(String, String),
+    /// A table, view or materialized table.
+    Relation(String, String),
+}
+
+/// The deployment of a materialized table has this name too.
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connection(database, name) | Self::Relation(database, name) if database != DEFAULT_DATABASE => {
+                write!(f, "{database}.{name}")
+            }
+            Self::Database(name) | Self::Connection(_, name) | Self::Relation(_, name) => f.write_str(name),
+        }
+    }
+}
+
+/// What an entry defines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A namespace.
+    Database,
+    /// Options that tables share.
+    Connection,
+    /// A table.
+    Table,
+    /// A view.
+    View,
+    /// A table that a deployment fills.
+    MaterializedTable,
+}
+
+impl Kind {
+    /// As statements name it.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::Database => "DATABASE",
+            Self::Connection => "CONNECTION",
+            Self::Table => "TABLE",
+            Self::View => "VIEW",
+            Self::MaterializedTable => "MATERIALIZED TABLE",
+        }
+    }
+}
+
+/// A statement whose secrets are split off.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Text {
+    /// With `${secret:1}`, `${secret:2}` and so on.
+    pub sql: String,
+    /// The values of these placeholders.
+    pub secrets: Vec<String>,
+}
+
+/// One object of the catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Its name.
+    pub name: Name,
+    /// What it defines.
+    pub kind: Kind,
+    /// The statement that creates it.
+    pub statement: Text,
+    /// The database in which the statement's names are resolved.
+    pub context: String,
+    /// The entries that it names, which cannot be dropped before it.
+    pub dependencies: BTreeSet<Name>,
+    /// The name and type of each column, for the web UI.
+    pub columns: Vec<(String, String)>,
+    /// Of a materialized table: the `CREATE TABLE` with which queries read it.
+    pub table: Option<Text>,
+    /// Of a materialized table: the options of its job, which `ALTER` keeps.
+    pub options: BTreeMap<String, String>,
+    /// Of a materialized table: the replication slots that it reads. No other job may advance them, even while it is suspended.
+    pub slots: BTreeSet<String>,
+}
+
+/// The whole catalog.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// The log index of its last change.
+    pub version: u64,
+    /// Ordered by name. A materialized table has its deployed definition, or its first one.
+    pub entries: Vec<Entry>,
+    /// The definitions of materialized tables that are being rolled out.
+    pub pending: Vec<Entry>,
+}
+
+impl Catalog {
+    /// The entry with this name.
+    pub fn entry(&self, name: &Name) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.name == *name)
+    }
+
+    /// An entry that depends on the named one.
+    pub fn user_of(&self, name: &Name) -> Option<&Entry> {
+        self.entries.iter().chain(&self.pending).find(|entry| entry.dependencies.contains(name))
+    }
+
+    /// Replaces or removes an entry in this copy, for a dry run.
+    pub fn set(&mut self, name: &Name, entry: Option<Entry>) {
+        self.entries.retain(|other| other.name != *name);
+        self.entries.extend(entry);
+        self.entries.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+
+    /// The catalog as viewers get it.
+    pub fn masked(mut self) -> Self {
+        for entry in self.entries.iter_mut().chain(&mut self.pending) {
+            entry.options.clear();
+            for text in entry.table.iter_mut().chain([&mut entry.statement]) {
+                text.secrets.fill("******".to_owned());
+            }
+        }
+        self
+    }
+}
+
+/// What one statement does to the catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Creates or replaces an entry other than a materialized table.
+    Put(Box<Entry>),
+    /// Removes an entry. The job of a materialized table is cancelled.
+    Drop(Name),
+    /// Creates or upgrades the materialized table of this spec.
+    Materialize(Box<DeploymentSpec>),
+    /// Suspends or resumes a materialized table.
+    SetState(Name, DeploymentState),
+}

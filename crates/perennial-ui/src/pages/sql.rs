@@ -1,0 +1,90 @@
+//! The SQL editor, with the cluster's catalog. `assets/sql.js` runs its statements through the SQL gateway.
+
+use maud::{Markup, html};
+use perennial_types::config::options;
+use perennial_types::sql_catalog::{CATALOG, Entry, Kind, Name};
+
+use crate::context::Context;
+use crate::{Page, Section, assets, link};
+
+/// Their names, and scripts that need nothing but one free slot.
+const EXAMPLES: [(&str, &str, &str); 3] = [
+    ("Live totals", "即時加總", include_str!("sql/totals.sql")),
+    ("Windows", "時間視窗", include_str!("sql/windows.sql")),
+    ("Materialized table", "物化表", include_str!("sql/materialized.sql")),
+];
+
+pub(super) async fn page(context: &Context<'_>) -> Page {
+    let sections = vec![Section::new("editor", editor(context)), Section::new("catalog", catalog(context).await)];
+    Page { title: "SQL".to_owned(), sections }
+}
+
+/// The script owns what is marked `data-keep`, so updates of the page leave it alone.
+fn editor(context: &Context<'_>) -> Markup {
+    let text = |english, chinese| context.text(english, chinese);
+    let [(.., first), ..] = EXAMPLES;
+    html! {
+        div #sql data-keep
+            data-running=(text("Running…", "執行中…")) data-done=(text("Finished.", "已完成。"))
+            data-stopped=(text("Stopped. Jobs of INSERT statements and materialized tables keep running.", "已停止。INSERT 與物化表的作業仍繼續執行。"))
+            data-lost=(text("The JobManager does not respond. The last statement may have taken effect.", "JobManager 沒有回應。最後一個陳述式可能已生效。"))
+            data-rows=(text("Rows", "列數")) data-shown=(text("latest shown", "顯示最新")) data-job=(text("Job", "作業"))
+        {
+            div.card {
+                div.filters {
+                    span.muted { (text("Examples", "範例")) }
+                    @for (english, chinese, script) in EXAMPLES { button data-script=(script) { (text(english, chinese)) } }
+                }
+                textarea #script .mono rows="14" spellcheck="false" autocapitalize="off" aria-label=(text("SQL script", "SQL 指令稿")) { (first) }
+                div.row {
+                    @if context.config.get(&options::WEB_SUBMIT_ENABLE) {
+                        button #run .primary.action title="Ctrl+Enter" { (text("Run", "執行")) }
+                    }
+                    button #explain { (text("Explain", "顯示計畫")) }
+                    button #stop disabled { (text("Stop", "停止")) }
+                    span #progress .muted role="status" {}
+                }
+                noscript { p.note.warn { (text("The editor needs JavaScript.", "編輯器需要 JavaScript。")) } }
+            }
+            pre #error .note.bad role="alert" hidden {}
+            div #results {}
+        }
+        script src=(link::below(assets::sql())) {}
+    }
+}
+
+async fn catalog(context: &Context<'_>) -> Markup {
+    let catalog = context.catalog().await;
+    html! { div.card {
+        h2 { (context.text("Catalog", "目錄")) " " code { (CATALOG) } }
+        @match &catalog {
+            Err(error) => p.note.warn { (context.text("The catalog is not available: ", "無法讀取目錄：")) (error) },
+            Ok(catalog) if catalog.entries.is_empty() => p.muted {
+                (context.text("Empty. To store tables here, begin the script with ", "目前是空的。若要將表存放於此，請在指令稿開頭加上 "))
+                code { "USE CATALOG cluster;" }
+            },
+            Ok(catalog) => ul.plain { @for it in &catalog.entries { (entry(context, it)) } },
+        }
+    } }
+}
+
+fn entry(context: &Context<'_>, Entry { name, kind, columns, .. }: &Entry) -> Markup {
+    let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
+    let title = html! { (name) " " span.muted { (kind.keyword().to_lowercase()) } };
+    html! { li data-key={ (kind.keyword()) (name) } {
+        @if let Name::Relation(database, table) = name {
+            @let path = format!("{CATALOG}.{}.{}", quoted(database), quoted(table));
+            details {
+                summary { (title) }
+                dl.facts.mono { @for (column, ty) in columns { dt { (column) } dd { (ty) } } }
+                div.row.buttons {
+                    button data-script={ "SELECT * FROM " (path) " LIMIT 100;" } { (context.text("Query", "查詢")) }
+                    button data-show={ "SHOW CREATE " (kind.keyword()) " " (path) } { (context.text("Definition", "定義")) }
+                    @if *kind == Kind::MaterializedTable {
+                        a href={ "ui/deployments/" (link::escape(&name.to_string())) } { (context.text("Deployment", "部署")) }
+                    }
+                }
+            }
+        } @else { (title) }
+    } }
+}

@@ -1,0 +1,19 @@
+<!-- Flink's SQL client and JDBC driver, for tests/sql-clients. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>perennial</groupId>
+  <artifactId>flink-sql-clients</artifactId>
+  <version>1</version>
+  <properties>
+    <flink>2.3.0</flink>
+  </properties>
+  <dependencies>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-sql-client</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-sql-jdbc-driver</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-sql-gateway</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-clients</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-json</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-table-api-java</artifactId><version>${flink}</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-table-runtime</artifactId><version>${flink}</version></dependency>
+  </dependencies>
+</project>

@@ -1,0 +1,65 @@
+"""The SQL editor: its examples, errors and results. Arguments: PORT PATH PICTURES, of a cluster without jobs."""
+
+import sys
+from pathlib import Path
+
+from browser import Browser, go
+from cluster import Server, wait
+from playwright.sync_api import expect, sync_playwright
+
+
+def a_query(browser, server, pictures: Path):
+    # A statement that fails is a response with status 400.
+    page = browser.new_page(loses_server=True)
+    go(page, server.url("/ui/sql"))
+    editor, cells = page.get_by_label("SQL script"), page.locator("#results td")
+    expect.set_options(timeout=180_000)
+
+    def click(name):
+        page.get_by_role("button", name=name, exact=True).click()
+
+    def states():
+        return {job["state"] for job in server.get("/jobs/overview")["jobs"] if job["name"] in ("select", "example_revenue")}
+
+    click("Materialized table")
+    click("Explain")
+    expect(cells).to_contain_text(["example_revenue"])
+    assert not states(), "Explain has started a job"
+    click("Run")
+    expect(cells).to_have_text(["revision 1 of `example_revenue` is deployed"])
+    editor.fill(editor.input_value().replace("AS total FROM", "AS total, SUM(amount) * 2 AS doubled FROM"))
+    click("Run")
+    expect(cells.first).to_have_text("revision 2 of `example_revenue` is deployed")
+    page.locator("#catalog summary", has_text="example_revenue").click()
+    expect(page.locator("#catalog")).to_contain_text("doubled")
+
+    click("Windows")
+    click("Run")
+    expect(cells.first).to_contain_text(":")
+    click("Live totals")
+    click("Run")
+    expect(page.locator("#results th").first).to_have_text("customer")
+    expect(cells).to_have_count(15)
+    expect(cells.nth(1)).not_to_have_text(cells.nth(1).inner_text())
+    page.screenshot(path=pictures / "sql.png", full_page=True)
+    click("Stop")
+
+    markup = "<img src=x onerror=alert(1)>;"
+    editor.fill(f"DROP MATERIALIZED TABLE cluster.default_database.example_revenue;\nSELECT '{markup}' AS `<b>`; SELECT nothing;")
+    editor.press("Control+Enter")
+    expect(page.get_by_role("alert")).to_contain_text("nothing")
+    assert editor.evaluate("it => it.value.slice(it.selectionStart, it.selectionEnd)") == "nothing"
+    assert page.locator("#results th, #results td").all_inner_texts() == ["<b>", markup]
+    wait("the end of all its jobs", lambda: states() <= {"CANCELED", "FINISHED"})
+    page.context.close()
+
+
+def main(port, below, pictures):
+    faults = []
+    with sync_playwright() as playwright:
+        a_query(Browser(playwright, faults), Server(int(port), 0, below), Path(pictures))
+    assert not faults, faults
+    print("the editor: three examples, an error, markup as text")
+
+
+main(*sys.argv[1:])
