@@ -228,7 +228,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
 /// What a TaskManager has in its environment and has inherited as open files stays with it: an executor runs a user's code.
 #[test]
 fn an_executor_has_no_secrets_and_no_inherited_files() -> Result<()> {
-    const MEANT: [&str; 10] = [
+    const MEANT: [&str; 11] = [
         "PATH",
         "SSL_CERT_DIR",
         "SSL_CERT_FILE",
@@ -239,6 +239,7 @@ fn an_executor_has_no_secrets_and_no_inherited_files() -> Result<()> {
         "RUST_LIB_BACKTRACE",
         "TMPDIR",
         "PERENNIAL_CHECKPOINT_KEEPER",
+        "PERENNIAL_RESULT_SOCKET",
     ];
     let mut cluster = cluster().taskmanagers(0, 1).start()?;
     let secret = cluster.dir().join("secret");

@@ -78,10 +78,7 @@ fn call(name: &str, parts: &[String], ty: &DataType) -> String {
             let branches: Vec<String> = branches.chunks(2).map(|branch| branch.join(" THEN ")).collect();
             format!("CASE WHEN {} ELSE {otherwise} END", branches.join(" WHEN "))
         }
-        _ => match user::declaration(name).map_or(0, |declared| declared.version) {
-            0 => format!("{name}({})", parts.join(", ")),
-            version => format!("{name}@{version}({})", parts.join(", ")),
-        },
+        _ => format!("{}({})", user::versioned_name(name), parts.join(", ")),
     }
 }
 

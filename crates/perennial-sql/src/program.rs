@@ -108,7 +108,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::{Duration, SystemTime};
 
-    use perennial_sql_expr::{DataType, Expr, functions, text};
+    use perennial_sql_expr::text;
 
     use super::*;
     use crate::run_script;
@@ -145,6 +145,7 @@ mod tests {
             .version(2)
             .function("or_else", |value: Option<i64>, other: i64| value.unwrap_or(other))
             .function("words", |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned).zip(1..)))
+            .version(3)
             .function("total", |map: BTreeMap<&str, Vec<f64>>| map.values().flatten().sum::<f64>())
             .function("earlier", |time: SystemTime| time - Duration::from_micros(1500))
             .function("to_number", |text: &str| text.parse::<i32>())
@@ -179,7 +180,18 @@ mod tests {
                 "{script}: {answer}"
             );
         }
-        let call = functions::call("DOMAIN", vec![Expr::column(0, DataType::String)]).unwrap();
-        assert_eq!(call.display(&[]), "DOMAIN@2($0)");
+        for (query, expected) in [
+            ("SELECT COUNT(*) FROM t GROUP BY domain(s)", "DOMAIN@2("),
+            ("SELECT COUNT(site) FROM t", "DOMAIN@2("),
+            ("SELECT COUNT(f0) FROM t, LATERAL TABLE(words(s))", "WORDS@3("),
+        ] {
+            let script = format!(
+                "CREATE TABLE t (s STRING, site AS domain(s)) WITH ('connector' = 'datagen');
+                 CREATE TABLE counts WITH ('connector' = 'blackhole') AS {query}"
+            );
+            let job = crate::job::only_insert(&mut Default::default(), "job.sql", &script).unwrap();
+            let definitions = format!("{:?}", crate::definition::of(&job.plan));
+            assert!(definitions.contains(expected), "{query}: {definitions}");
+        }
     }
 }

@@ -204,7 +204,9 @@ pub(crate) async fn configure(call: Call, body: Bytes) -> Result<Json<Done>, Ref
     call.send(SessionAction::CloseOperation(call.operation)).await?;
     match response {
         SessionResponse::Ended(ending) => result::output(ending).map(|_| Json(Done {})),
-        SessionResponse::Page { .. } => Err(Refusal::bad_request("a query does not configure a session")),
+        SessionResponse::Page { .. } => {
+            Err(Refusal::bad_request("configure-session accepts no SELECT; send it to `statements`"))
+        }
         _ => {
             Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the statement has timed out, but may still take effect"))
         }

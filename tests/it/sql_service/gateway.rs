@@ -8,6 +8,8 @@ use super::client::Session;
 use super::{cluster, kill_leader, refusal};
 use crate::LIMIT;
 
+const SLOT_TIMEOUT: &str = "sql-gateway.query.slot-timeout";
+
 const ENDLESS: &str = "CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '100')";
 
 fn wait_state(cluster: &Cluster, job: &str, states: &[&str]) -> Result<()> {
@@ -51,7 +53,7 @@ fn a_session_and_its_query_outlive_leaders_but_not_the_taskmanager() -> Result<(
 #[test]
 fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
     let builder = cluster()?.taskmanagers(1, 2).config("sql-gateway.session.max-num", "1");
-    let builder = builder.config("sql-gateway.query.max-num", "1").config("sql-gateway.query.slot-timeout", "3 s");
+    let builder = builder.config("sql-gateway.query.max-num", "1").config(SLOT_TIMEOUT, "2 min");
     let mut cluster = builder.start()?;
     let session = Session::open(&cluster, "")?;
     ensure!(refusal(Session::open(&cluster, ""))?.contains("429"));
@@ -65,9 +67,8 @@ fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
         let said = refusal(session.start(statement).and_then(|cursor| session.finish(cursor)))?;
         ensure!(said.contains(expected), "{said}");
     }
-    let said = refusal(session.run(&format!("{ENDLESS}; SET 'parallelism.default' = '3'; SELECT * FROM numbers")))?;
-    ensure!(said.contains("no free slots"), "{said}");
-    ensure!(session.run("RESET; SELECT 'a' FROM numbers LIMIT 2")? == r#"[["a"],["a"]]"#);
+    session.run(ENDLESS)?;
+    ensure!(session.run("SELECT 'a' FROM numbers LIMIT 2")? == r#"[["a"],["a"]]"#);
     ensure!(session.run("SELECT * FROM numbers LIMIT 0")? == "[]");
 
     let mut insert = session.start("CREATE TABLE sink WITH ('connector' = 'blackhole') AS SELECT * FROM numbers")?;
@@ -85,6 +86,9 @@ fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
     restart_with(&mut cluster, "sql-gateway.query.idle-timeout")?;
     wait_state(&cluster, &unread.job, &["CANCELED"])?;
     ensure!(refusal(session.finish(unread))?.contains("was not read for"));
+    restart_with(&mut cluster, SLOT_TIMEOUT)?;
+    let said = refusal(session.run("SET 'parallelism.default' = '3'; SELECT * FROM numbers"))?;
+    ensure!(said.contains("no free slots"), "{said}");
     restart_with(&mut cluster, "sql-gateway.session.idle-timeout")?;
     wait_for("the session to expire", LIMIT, || Session::open(&cluster, ""))?;
     ensure!(refusal(session.get(&session.path))?.contains("404"));
@@ -94,5 +98,7 @@ fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
 /// A short timeout from the start would expire at any slow step of the test.
 fn restart_with(cluster: &mut Cluster, timeout: &str) -> Result<()> {
     cluster.set_config(timeout, "100 ms");
-    kill_leader(cluster)
+    kill_leader(cluster)?;
+    cluster.remove_config(timeout);
+    Ok(())
 }

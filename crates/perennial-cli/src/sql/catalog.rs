@@ -38,8 +38,7 @@ pub(super) async fn report(
     let (name, plan) = match outcome {
         CatalogOutcome::Rollout(name, plan) => (name, plan),
         CatalogOutcome::Done(jobs) => {
-            let remedy =
-                "keeps the connection's old options until it is submitted again, or CREATE OR ALTER upgrades it";
+            let remedy = "keeps the connection's old options; submit the job again, or upgrade it with CREATE OR ALTER";
             return Ok(Some(jobs.iter().map(|(job, name)| format!("warning: job {job} ({name}) {remedy}")).collect()));
         }
         _ => return Err(refused("the change was not accepted; try again")),

@@ -75,6 +75,14 @@ pub fn declaration(name: &str) -> Option<&'static Declaration> {
     if let Body::User(function) = find(name)?.body { Some(&function.declaration) } else { None }
 }
 
+/// The name of any function in the texts by which savepoints identify expressions.
+pub fn versioned_name(name: &str) -> String {
+    match declaration(name).map_or(0, |declared| declared.version) {
+        0 => name.to_owned(),
+        version => format!("{name}@{version}"),
+    }
+}
+
 fn check(call: Signature) -> Checked {
     let Declaration { parameters, result, .. } = declaration(call.function.name).ok_or_else(|| call.mismatch())?;
     call.require(call.arguments.len() == parameters.len())?;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use perennial::Key;
+use perennial_sql_expr::functions::user::versioned_name;
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction};
 use perennial_sql_planner::physical::{Lookup, Operator, Source, Step};
@@ -150,7 +151,7 @@ impl Lineage {
             (ExprKind::Call(sign, _), [left, right]) if !sign.starts_with(char::is_alphabetic) => {
                 format!("({left} {sign} {right})")
             }
-            (ExprKind::Call(function, _), _) => format!("{function}({})", operands.join(", ")),
+            (ExprKind::Call(function, _), _) => format!("{}({})", versioned_name(function), operands.join(", ")),
             _ => display(expr),
         })
     }
