@@ -12,6 +12,12 @@ pub fn program(name: &str) -> PathBuf {
     files.find(|file| file.is_file()).unwrap_or_else(|| lacks(name))
 }
 
+/// A directory that `tests/run` installs beside the builds. Unless it contains `file`, this test [fails](lacks) for lack of `name`.
+pub(crate) fn installed(name: &str, directory: &str, file: &str) -> PathBuf {
+    let directory = env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tools").join(directory);
+    if directory.join(file).exists() { directory } else { lacks(name) }
+}
+
 /// Fails this test with one sentence: it needs a program that is not here.
 pub fn lacks(program: &str) -> ! {
     eprintln!("this test needs {program}: `tests/run` installs it or says how");
