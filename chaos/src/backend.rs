@@ -77,7 +77,7 @@ impl Backend {
     /// For faults that only processes of this machine can have. A scenario with such faults is skipped elsewhere.
     pub(crate) fn processes(&mut self) -> Result<&mut Processes> {
         let processes = if let Self::Processes(processes) = self { Some(&mut **processes) } else { None };
-        processes.context("this step needs the backend proc")
+        processes.context("this step needs --backend proc")
     }
 }
 
@@ -86,7 +86,7 @@ impl fmt::Display for Node {
         match self.kind {
             Kind::JobManager | Kind::TaskManager => f.write_str(&self.name),
             Kind::Machine => write!(f, "the machine of {}", self.name),
-            Kind::Executor => write!(f, "the executor on {}", self.name),
+            Kind::Executor => write!(f, "the executor process on {}", self.name),
         }
     }
 }

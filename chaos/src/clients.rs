@@ -60,7 +60,7 @@ impl Clients {
                         self.journal
                             .now()
                             .broken
-                            .get_or_insert(format!("the cluster refused a job of the test's clients: {error}"));
+                            .get_or_insert(format!("the cluster refused a job that a test client submitted: {error}"));
                     }
                     NoAnswer
                 })

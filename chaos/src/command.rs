@@ -73,7 +73,7 @@ fn find_project(options: &mut ChaosRun) -> Result<(), Failure> {
     if choice.risks.is_empty() {
         return Ok(());
     }
-    eprintln!("The copy uses the same outside servers as the original:\n  {}", choice.risks.join("\n  "));
+    eprintln!("The temporary cluster uses the same external servers as the original:\n  {}", choice.risks.join("\n  "));
     ask_to_continue(options)
 }
 
@@ -106,7 +106,7 @@ fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
     let found = words.iter().map(|word| scenario::find(word)).collect::<Result<Vec<_>>>();
     Ok(found
         .map_err(|error| {
-            usage(error).hint("perennial chaos list shows the built-in scenarios, and prints one that you name")
+            usage(error).hint("perennial chaos list shows the built-in scenarios, or prints the one that you name")
         })?
         .concat())
 }
@@ -160,8 +160,8 @@ fn check_planted_bug() -> Result<(), Failure> {
     if let Ok(bug) = std::env::var(planted::VARIABLE) {
         let is_found = |scenario: &Scenario| scenario.file.finds.contains(&bug);
         if !planted::ARE_COMPILED || !scenario::find("all")?.iter().any(is_found) {
-            return Err(usage(anyhow!("this build has no planted bug {bug}"))
-                .hint("planted bugs need the feature planted-bugs"));
+            return Err(usage(anyhow!("this build has no deliberate test bug {bug}"))
+                .hint("deliberate test bugs need a build with the feature planted-bugs"));
         }
     }
     Ok(())
@@ -236,7 +236,7 @@ fn run_all(
 /// Says what will happen to a cluster that already runs, and asks.
 fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
     let driver = options.driver.as_deref().or(options.compose.as_ref().map(|_| Path::new("docker")));
-    let who = driver.map_or("You are asked to inject each fault".to_owned(), |driver| {
+    let who = driver.map_or("You will be asked to inject each fault manually".to_owned(), |driver| {
         format!("{} injects the faults", driver.display())
     });
     eprintln!(

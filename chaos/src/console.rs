@@ -35,7 +35,9 @@ pub(crate) fn ask(question: &str) -> Result<String> {
         match answered.recv_timeout(Duration::from_millis(50)) {
             Ok(Some(line)) => return Ok(line?),
             Err(RecvTimeoutError::Timeout) => {}
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => bail!("cannot ask: standard input is closed"),
+            Ok(None) | Err(RecvTimeoutError::Disconnected) => {
+                bail!("cannot prompt for input: standard input is closed")
+            }
         }
     }
     eprintln!();

@@ -41,11 +41,11 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
             Compose::check(options.compose.as_deref())?;
         }
     } else if script.is_some() || !options.cluster.is_empty() {
-        ensure!(!needs_processes(scenario), "it needs the backend proc");
+        ensure!(!needs_processes(scenario), "the scenario needs --backend proc");
         let is_network = |step: &&Step| matches!(step, Step::Fault(Fault::Network { .. }, _) | Step::Release(..));
         ensure!(
             !needs_own_cluster(scenario) && !scenario.all_steps().iter().any(is_network),
-            "it needs the backend proc or compose"
+            "the scenario needs --backend proc or compose"
         );
     }
     if let Some(script) = script {
@@ -82,19 +82,19 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
 
 fn fits_compose(scenario: &Scenario, has_file: bool, is_running: bool) -> Result<()> {
     let cluster = &scenario.file.cluster;
-    ensure!(!needs_processes(scenario), "it needs the backend proc");
+    ensure!(!needs_processes(scenario), "the scenario needs --backend proc");
     ensure!(
         !scenario.faults().any(|fault| matches!(fault, Fault::Kill(Target::TaskManager | Target::TaskManagers))),
-        "executors cannot outlive their TaskManager in a container; use `kill machine`"
+        "job processes cannot outlive their TaskManager in a container; use `kill machine`"
     );
     ensure!(
         !has_file || (cluster.options.is_empty() && cluster.slots == Setup::default().slots),
-        "it sets the cluster's options or slots; use --backend compose without --compose"
+        "the scenario sets the cluster's options or slots; use --backend compose without --compose"
     );
     let leaves_fault = scenario.all_steps().iter().any(|step| matches!(step, Step::Forget(_)));
     ensure!(
         !is_running || !(needs_own_cluster(scenario) || leaves_fault),
-        "it needs a temporary cluster; add --backend compose to test a copy of the running project"
+        "the scenario needs a temporary cluster; add --backend compose to test a copy of the running project"
     );
     Ok(())
 }
@@ -146,7 +146,7 @@ pub(crate) fn strace() -> Result<()> {
 }
 
 fn root() -> Result<()> {
-    ensure!(rustix::process::geteuid().is_root(), "it needs root");
+    ensure!(rustix::process::geteuid().is_root(), "root privileges are required");
     Ok(())
 }
 

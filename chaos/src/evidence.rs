@@ -241,7 +241,7 @@ impl Evidence {
                 sink_expected: optional(SINK_EXPECTED)?,
             })
         };
-        read().with_context(|| format!("{} is not a stored run", directory.display()))
+        read().with_context(|| format!("{} is not the directory of a recorded chaos run", directory.display()))
     }
 
     /// When a phase began.

@@ -97,7 +97,12 @@ fn shrink(runner: &Runner<'_>, case: Case, failed: &Report, options: &ChaosExplo
         if candidates.is_empty() {
             break;
         }
-        eprintln!("shrinking seed {}: {} of {} parts are left", case.seed, shrinker.len(), case.parts.len());
+        eprintln!(
+            "minimizing the failing scenario of seed {}: {} of {} parts are left",
+            case.seed,
+            shrinker.len(),
+            case.parts.len()
+        );
         let reports = in_parallel(options.parallel, candidates.iter(), |kept| run(runner, "shrunk", &case.with(kept)))?;
         let fails = Vec::from_iter(reports.iter().map(|it| it.judgement.violation() == failed.judgement.violation()));
         let accepted = shrinker.update(&fails);
@@ -105,7 +110,7 @@ fn shrink(runner: &Runner<'_>, case: Case, failed: &Report, options: &ChaosExplo
             let obsolete = if accepted == Some(index) { smallest.replace(report) } else { Some(report) };
             obsolete
                 .map_or(Ok(()), |it| fs::remove_dir_all(it.directory))
-                .context("cannot remove the directory of a run")?;
+                .context("cannot remove the directory of a chaos run")?;
         }
     }
     Ok(smallest.unwrap_or_else(|| failed.clone()))

@@ -158,7 +158,7 @@ impl Now {
 
     fn note(&mut self, written: io::Result<()>) {
         if let Err(error) = written {
-            self.broken.get_or_insert(format!("cannot write the evidence: {error}"));
+            self.broken.get_or_insert(format!("cannot write the chaos run's event log: {error}"));
         }
     }
 }

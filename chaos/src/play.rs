@@ -160,7 +160,7 @@ fn play_phases(plan: Plan<'_>, scratch: &Path, journal: &Journal) -> Result<(Loa
     });
     let kept = keep_logs(scratch, &plan.directory.join("logs"));
     let played = played?;
-    kept.context("cannot keep the logs")?;
+    kept.context("cannot save the logs")?;
     Ok(played)
 }
 
@@ -184,7 +184,7 @@ fn write_expected(plan: Plan<'_>, load: &Load, records: u64) -> Result<(), Stop>
     let job = plan.job.clone().without_own_sinks();
     let expected = job.run_locally(load, records)?;
     require_deterministic(plan, &expected, &job.run_locally(load, records)?)?;
-    Ok(fs::write(file, expected).context("cannot write the evidence")?)
+    Ok(fs::write(file, expected).context("cannot write the recorded test data")?)
 }
 
 /// If two outputs without faults differ, a difference under faults proves nothing.
@@ -197,7 +197,7 @@ fn require_deterministic(plan: Plan<'_>, first: &str, second: &str) -> Result<()
         return Ok(());
     }
     for (name, lines) in [("expected-first.txt", first), ("expected-again.txt", second)] {
-        fs::write(plan.directory.join(name), lines).context("cannot write the evidence")?;
+        fs::write(plan.directory.join(name), lines).context("cannot write the recorded test data")?;
     }
     let advice = match plan.job.sql() {
         Some(_) => "Avoid random datagen fields, processing time and late rows, or use --check",
@@ -286,7 +286,7 @@ impl<'a> Play<'a> {
         let unsteady = |stop| {
             if !is_under_test && let Stop::Failed(why) = stop {
                 let hint =
-                    if why.contains("is not reached") { "; name this machine's address with --listen" } else { "" };
+                    if why.contains("is not reached") { "; specify this machine's address with --listen" } else { "" };
                 Stop::Inconclusive(format!("before the first fault: {why}{hint}"))
             } else {
                 stop
@@ -474,5 +474,7 @@ pub(crate) fn own_address_toward(host: &str) -> Result<IpAddr> {
         UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((host, 9)).and_then(|()| socket.local_addr()))
     };
     let found = toward("0.0.0.0").or_else(|_| toward("::"));
-    Ok(found.with_context(|| format!("there is no route to `{host}`; name this machine's address with --listen"))?.ip())
+    Ok(found
+        .with_context(|| format!("there is no route to `{host}`; specify this machine's address with --listen"))?
+        .ip())
 }

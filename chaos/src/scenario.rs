@@ -239,7 +239,7 @@ impl Scenario {
             ensure!(wanted <= slots, "the load needs {wanted} slots, and the cluster has {slots}");
             ensure!(
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
-                "with `files` the parallelism must divide {KEYS}"
+                "with `files`, the parallelism must be a divisor of {KEYS}"
             );
             ensure!((10..=200).contains(&file.poll.most_ms), "`poll` must be from 10ms to 200ms");
             load.parse_graph()?;
@@ -306,7 +306,7 @@ mod tests {
             ("about: x\nsteps: [deploy brokn]", "`deploy broken`"),
             ("about: x\nsteps: [try heal]", "only a fault"),
             ("about: x\nsteps: [heal]\nload: {graph: [lsit]}", "`lsit`"),
-            ("about: x\nsteps: [{repeat: 2}]", "a block is"),
+            ("about: x\nsteps: [{repeat: 2}]", "a block of steps must be"),
             ("about: x\nsteps: [heal]\nload: {parallelism: 5}", "needs 5 slots"),
         ] {
             let error = format!("{:#}", Scenario::parse("x", text).unwrap_err());

@@ -74,7 +74,13 @@ impl Sql {
         // With `--committed`, the job writes to the real sinks.
         for (table, obstacle) in script.stored_tables(has_directory).into_iter().filter(|_| options.committed.is_none())
         {
-            match options.workload.check.as_ref().map(|_| "--check sees only the results").or(obstacle) {
+            match options
+                .workload
+                .check
+                .as_ref()
+                .map(|_| "--check receives only the results, not the input")
+                .or(obstacle)
+            {
                 Some(why) => untested.push(format!("the sink `{table}`, because {why}")),
                 None => copied.push(table),
             }

@@ -68,7 +68,7 @@ struct Topic {
 
 impl Store {
     pub(crate) fn start(ip: IpAddr, rate: u64, journal: &Journal) -> Result<Self> {
-        let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen at {ip}"))?;
+        let listener = TcpListener::bind((ip, 0)).with_context(|| format!("cannot listen on {ip}"))?;
         sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(ACCEPT_TIMEOUT))?;
         let input = Input { rate, elapsed_us: 0, limit: 0, is_whole: false };
         let topic = Mutex::new(Topic {

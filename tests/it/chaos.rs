@@ -95,7 +95,7 @@ fn a_sql_job_passes_without_flags_and_leaves_its_sinks_alone() -> Result<()> {
     let args = ["run", "--job", "job.sql", "--fault", "kill executor", "--untimed", "-o", "json"];
     let output = chaos(directory.path(), &args)?.output()?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && said.contains("reading the tables back"), "{said}");
+    ensure!(output.status.success() && said.contains("reading the results from the sink tables"), "{said}");
     let printed: serde_json::Value = serde_json::from_slice(&output.stdout)?;
     ensure!(printed["verdict"] == "PASS", "{printed}");
     let run = directory.path().join(printed["runs"][0]["directory"].as_str().context("a directory")?);

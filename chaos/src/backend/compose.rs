@@ -168,7 +168,7 @@ impl Compose {
         // A restarted TaskManager may have taken the address, and so the name, of a stopped one, which still has to be started.
         let named = self.members.iter().enumerate().filter(|(_, member)| member.name == name);
         let found = named.min_by_key(|(_, member)| member.exit.is_some());
-        Ok(found.with_context(|| format!("no container of the project is {name}"))?.0)
+        Ok(found.with_context(|| format!("the Compose project has no container for {name}"))?.0)
     }
 
     fn member(&self, name: &str) -> Result<&Member> {

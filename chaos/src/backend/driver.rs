@@ -137,7 +137,7 @@ impl Driver {
         let done = program.wait(LIMIT, || false);
         // A process that the driver has started belongs to the cluster.
         program.is_released = done.is_ok();
-        done.map(drop).with_context(|| format!("the driver cannot {} {node}", word(act)))
+        done.map(drop).with_context(|| format!("the fault injection script cannot {} {node}", word(act)))
     }
 
     fn start(&self, args: &[&str]) -> Result<Program> {
@@ -146,7 +146,7 @@ impl Driver {
                 Program::start(script.command().args(args).current_dir(directory).envs(environment.iter().cloned()))
             }
             Who::Program(program) => Program::start(Command::new(program).args(args)),
-            Who::Person => anyhow::bail!("there is no driver"),
+            Who::Person => anyhow::bail!("no --driver script was given"),
         }
     }
 }

@@ -83,14 +83,14 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
     }
     if evidence.sink.is_none() && timeline.tasks.iter().any(|(_, task)| task.wraps_sink) {
         findings.push(finding(
-            "the wrapped sink has the results",
-            "it was not read; pass --committed".to_owned(),
+            "the results reach the job's own sink",
+            "the sink was not read; pass --committed".to_owned(),
             false,
         ));
     }
     let first_fault_us = timeline.faults.first().map_or(0, |fault| fault.from_us);
     if timeline.committed().all(|(us, it)| us < first_fault_us || it.lines.is_empty()) {
-        let seen = "there are none; raise --rate or `load.records`".to_owned();
+        let seen = "no results followed a fault; raise --rate or `load.records`".to_owned();
         findings.push(finding("results after a fault are correct", seen, false));
     }
     // The rate of a SQL job is limited by its input, so a window may have results in few checkpoints. Its PASS is then partial.
@@ -115,7 +115,7 @@ fn driver(evidence: &Evidence) -> Option<Finding> {
     }
     let unconfirmed = claims.iter().flatten().next();
     let seen = match unconfirmed {
-        Some(text) => format!("`{text}` had no visible effect; check the driver, or use a longer fault"),
+        Some(text) => format!("`{text}` had no visible effect; check the --driver script, or use a longer fault"),
         None => format!("{} observed", claims.len()),
     };
     (!claims.is_empty()).then(|| finding("each fault takes effect", seen, unconfirmed.is_none()))

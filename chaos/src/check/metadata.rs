@@ -17,10 +17,13 @@ fn one_leader(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let What::View { member, cluster, epoch, leader: Some(leader) } = &event.what else { return None };
         let first = *leaders.entry((cluster, epoch)).or_insert(leader);
         (first != leader).then(|| {
-            format!("at {} {member} names {leader} as leader of epoch {epoch}, but its leader is {first}", at(event.us))
+            format!(
+                "at {} {member} reports {leader} as the leader in Raft term {epoch}, but {first} won that term",
+                at(event.us)
+            )
         })
     });
-    Finding::new("each epoch has one leader", timeline.reigns.len(), "epoch", witness)
+    Finding::new("each leader epoch has one leader", timeline.reigns.len(), "epoch", witness)
 }
 
 /// When the answers about one job came.
@@ -47,13 +50,13 @@ fn linearizable(evidence: &Evidence) -> Finding {
             }
             // An unknown job is wrong only before its cancellation, because the cluster drops ended jobs.
             (Answer::Read(Life::Unknown), None) => {
-                Some("it does not know the job, whose submission was acknowledged".to_owned())
+                Some("the JobManager does not know the job, whose submission was acknowledged".to_owned())
             }
             (Answer::Read(Life::Alive), Some(us)) => {
-                Some(format!("it shows the job as active, although it was cancelled by {}", at(us)))
+                Some(format!("the JobManager shows the job as active, although the job was cancelled by {}", at(us)))
             }
             (Answer::Read(Life::Cancelled), _) if history.cancelling_us.is_none() => {
-                Some("it shows a cancellation that was never requested".to_owned())
+                Some("the JobManager shows a cancellation that was never requested".to_owned())
             }
             _ => None,
         };

@@ -63,15 +63,17 @@ pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String
 fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
     match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
         Some(fault) => format!("the preceding fault on a task: {}, at {}", fault.text, at(fault.from_us)),
-        None => "no fault had hit a task before it".to_owned(),
+        None => "no fault had hit a task before this result".to_owned(),
     }
 }
 
 fn cause_in_job<P>(difference: &Difference<'_, P>) -> Option<String> {
     let cause = match (difference.lost, difference.doubled, difference.foreign) {
         (0, 0, 0) => return None,
-        (0, _, 0) => "a source restores too early an offset, or deduplication state is outside checkpoints",
-        (_, 0, 0) => "a source restores too late an offset, or a buffer or filter has state outside checkpoints",
+        (0, _, 0) => "a source restores an offset that is too early, or deduplication state is outside checkpoints",
+        (_, 0, 0) => {
+            "a source restores an offset that is too late, or a buffer or filter has state outside checkpoints"
+        }
         _ => "state outside checkpoints (a plain field, a static), or a key or result that is not deterministic",
     };
     Some(format!("likely cause: {cause}"))
@@ -92,7 +94,9 @@ fn cause_in_sink(difference: &Difference<'_, ()>, evidence: &Evidence) -> Option
         }
         _ if is_copy => "the sink is not exactly-once, or the last row of a key depends on the order of the input",
         (_, _, 1..) if evidence.run.is_sql => "--committed must print each row as comma-separated columns",
-        (_, _, 1..) => "--committed prints another format than the job's lines, or the sink has partial writes",
+        (_, _, 1..) => {
+            "--committed prints a different format than the job's output lines, or the sink has partial writes"
+        }
         (_, 1.., 0) => "the sink publishes before the commit, or its commit is not idempotent",
         _ => "the sink does not make its data durable at a checkpoint, or drops restored transactions",
     };
@@ -126,8 +130,8 @@ fn results(
         }
         let mut prepared = timeline.transactions.iter().filter(|transaction| transaction.committed_us.is_none());
         let last = prepared.rfind(|transaction| transaction.lines.lines().any(|one| one == line));
-        last.map_or(": no sink prepared it".to_owned(), |last| {
-            format!(": it was prepared {}, and never committed", place(last))
+        last.map_or(": no sink pre-committed this result".to_owned(), |last| {
+            format!(": this result was pre-committed {}, and never committed", place(last))
         })
     };
     finding(rule, difference, place, fate)

@@ -123,7 +123,7 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
     type Change = fn(&mut Evidence);
     let table: &[(Change, Verdict, &str)] = &[
         (|it| remove(it, 2200), Fail, "`c` is lost: it was prepared in checkpoint 3 of sink subtask 0"),
-        (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink prepared it"),
+        (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink pre-committed this result"),
         (|it| it.expected = Some("a\nb\nc\nc\n".into()), Fail, "`c` is lost"),
         (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is duplicated in checkpoint 3"),
         (|it| it.prepared = "a\nx\nc\n".into(), Fail, "`x` is wrong in checkpoint 2"),
@@ -133,7 +133,7 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
         (|it| (it.sink, it.sink_expected) = (Some("x\n".into()), Some("x\n".into())), Pass, ""),
         (|it| (it.sink, it.sink_expected) = (Some(String::new()), Some(String::new())), Inconclusive, "in the sink"),
         (|it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(), Fail, "median pause took 20 ms"),
-        (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "names jm-3 as leader of epoch 2"),
+        (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "reports jm-3 as the leader in Raft term 2"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Unknown))), Fail, "does not know the job"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "never requested"),
         (|it| add(it, 400, request(390, Answer::SubmittedAgain("v".into()))), Fail, "a second job, v"),
@@ -201,7 +201,7 @@ fn lines_of_files_are_expected_up_to_the_highest_number_of_their_subtask() {
         (vec![line(0), line(2), line(4), line(1)], String::new()),
         (vec![line(0), line(4)], format!("`{}` is lost", line(2))),
         (vec![line(1), line(1)], format!("`{}` is duplicated in part-0", line(1))),
-        (vec!["1,1,0".to_owned()], "`1,1,0` is wrong in part-0: no run without faults has it".to_owned()),
+        (vec!["1,1,0".to_owned()], "`1,1,0` is wrong in part-0: no run without faults produces this line".to_owned()),
     ] {
         let evidence =
             Evidence { parts: Some(vec![Part { name: "part-0".into(), lines: lines.join("\n") }]), ..passing() };

@@ -28,7 +28,9 @@ impl Play<'_> {
             ("TaskManagers", taskmanagers, taskmanagers != default.taskmanagers, compose.taskmanager_count()),
         ] {
             if matters && usize::from(wanted) != found {
-                return Err(Stop::Skipped(format!("it needs {wanted} {role}, and the compose file has {found}")));
+                return Err(Stop::Skipped(format!(
+                    "the scenario needs {wanted} {role}, and the compose file has {found}"
+                )));
             }
         }
         Ok(())
@@ -60,11 +62,11 @@ impl Play<'_> {
         let node = |name| Node { kind: Kind::JobManager, name };
         if let Backend::Compose(compose) = &mut self.backend {
             let ended = self.jobmanagers.iter().find(|name| compose.take_exit_code(name).is_some());
-            return ended.cloned().map(node).context("no JobManager has aborted");
+            return ended.cloned().map(node).context("no JobManager has aborted at the crash point");
         }
         let processes = self.backend.processes()?;
         let ended = processes.cluster.ended().into_iter().find(|(name, _)| name.starts_with("jm-"));
-        let crashed = node(ended.context("no JobManager has aborted")?.0);
+        let crashed = node(ended.context("no JobManager has aborted at the crash point")?.0);
         processes.take(&crashed)?;
         Ok(crashed)
     }

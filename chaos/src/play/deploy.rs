@@ -134,9 +134,9 @@ impl Play<'_> {
         let number = self.rollout.revision;
         let last = self.wait(&format!("the outcome of revision {number}"), |play, now| {
             let fresh = now.deployment_status.as_ref().filter(|(asked, _)| *asked > play.changed);
-            let (_, status) = fresh.context("no leader answers")?;
-            let last = status.history.last().context("there is no revision")?;
-            ensure!(last.outcome != RevisionOutcome::InProgress, "its phase is {:?}", status.phase);
+            let (_, status) = fresh.context("no leading JobManager responds")?;
+            let last = status.history.last().context("the deployment has no revision")?;
+            ensure!(last.outcome != RevisionOutcome::InProgress, "the revision's phase is {:?}", status.phase);
             Ok(last.clone())
         })?;
         if last.outcome == RevisionOutcome::Deployed {

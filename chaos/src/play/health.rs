@@ -18,7 +18,7 @@ impl Play<'_> {
     pub(super) fn wait_progress(&mut self) -> Result<(), Stop> {
         let first = self.journal.now().transactions.len();
         let mut unexplained = Instant::now();
-        let cause = self.wait("output or a cause in the health verdict", |play, now| {
+        let cause = self.wait("job output, or a health status that explains why there is none", |play, now| {
             // The barriers of the first may have passed before the fault.
             if now.checkpoints_committed_from(first) >= 2 {
                 return Ok(None);
@@ -42,7 +42,7 @@ impl Play<'_> {
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause
             .map(describe)
-            .with_context(|| format!("the health verdict reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
+            .with_context(|| format!("the health check reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
     }
 
     /// Waits until the verdict has nothing against the JobManagers, their files and the TaskManagers.

@@ -29,9 +29,10 @@ pub(super) fn play(plan: Plan<'_>, scratch: &Path, journal: &Journal) -> Result<
     }
     let (job, copies) = plan.job.with_copies(scratch)?;
     play_phases(Plan { job: &job, ..plan }, scratch, journal)?;
-    let write = |name, rows: &str| fs::write(plan.directory.join(name), rows).context("cannot write the evidence");
+    let write =
+        |name, rows: &str| fs::write(plan.directory.join(name), rows).context("cannot write the recorded test data");
     if let Some((copies, tables)) = copies.zip(expected.tables) {
-        plan.tell(journal, "reading the tables back");
+        plan.tell(journal, "reading the results from the sink tables");
         write(SINK_EXPECTED, &tables)?;
         write(SINK, &read(&*copies)?)?;
     }

@@ -112,7 +112,7 @@ impl Play<'_> {
             Condition::CaughtUp => self.wait_caught_up(),
             Condition::Healthy => self.wait_healthy(),
             Condition::Restart => self.wait("the job to restart", |play, now| {
-                ensure!(play.running(now)?.restarts > play.restarts, "it has not restarted");
+                ensure!(play.running(now)?.restarts > play.restarts, "the job has not restarted");
                 Ok(())
             }),
         }

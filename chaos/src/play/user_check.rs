@@ -36,7 +36,7 @@ fn check(script: &str, results: &Path, reference: &Path, records: u64) -> Result
             Program::start(command.env("RESULTS", absolute(results)?).env("EXPECTED", absolute(reference)?))?;
         match program.wait(TIMEOUT, console::is_interrupted) {
             Ok(_) => Ok(None),
-            Err(error) if program.ended().is_none() => Err(error.context("--check gave no answer")),
+            Err(error) if program.ended().is_none() => Err(error.context("--check returned no result")),
             Err(output) => Ok(Some(output.to_string().chars().take(OUTPUT_MAX).collect())),
         }
     };

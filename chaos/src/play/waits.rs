@@ -159,8 +159,9 @@ impl Play<'_> {
 
     /// The job as it was seen after the last change.
     pub(super) fn running(&self, now: &Now) -> Result<Seen> {
-        let seen = now.seen.clone().filter(|seen| seen.asked > self.changed).context("no leader answers")?;
-        ensure!(seen.status == JobStatus::Running, "it is not running");
+        let seen =
+            now.seen.clone().filter(|seen| seen.asked > self.changed).context("no leading JobManager responds")?;
+        ensure!(seen.status == JobStatus::Running, "the job is not running");
         Ok(seen)
     }
 
@@ -178,7 +179,7 @@ impl Play<'_> {
         let claims = named.filter(|(view, leader)| {
             view.member == **leader || (self.is_given() && !self.jobmanagers.contains(*leader))
         });
-        let (_, leader) = claims.max_by_key(|(view, _)| view.epoch).context("no member is the leader")?;
+        let (_, leader) = claims.max_by_key(|(view, _)| view.epoch).context("no JobManager is the leader")?;
         ensure!(except.iter().all(|node| node.name != *leader), "{leader} is still the leader");
         Ok(leader.clone())
     }
@@ -189,10 +190,10 @@ impl Play<'_> {
             let view = |name: &String| {
                 let view = now.views.values().find(|view| view.member == *name && view.asked > play.changed);
                 let view = view.with_context(|| format!("{name} does not answer"))?;
-                Ok((view.epoch, view.leader.clone().with_context(|| format!("{name} knows no leader"))?))
+                Ok((view.epoch, view.leader.clone().with_context(|| format!("{name} does not know of a leader"))?))
             };
             let views = play.jobmanagers.iter().map(view).collect::<Result<BTreeSet<_>>>()?;
-            ensure!(views.len() == 1, "the members name different leaders: {views:?}");
+            ensure!(views.len() == 1, "the JobManagers report different leaders: {views:?}");
             let registered = play.running(now)?.registered.len();
             ensure!(registered >= play.registered, "{registered} of {} TaskManagers are registered", play.registered);
             let mut subtasks = BTreeSet::new();

@@ -57,10 +57,10 @@ impl Scenario {
                 format!("`{point}` is not a crash point; did you mean `{nearest}`?")
             }
             Step::Arm(..) if self.faults().all(|fault| *fault != Fault::Crash) => {
-                "`arm` needs a `crash` step".to_owned()
+                "an `arm` step, which sets a crash point, needs a `crash` step".to_owned()
             }
             Step::Fault(Fault::Crash, _) if !self.all_steps().iter().any(|step| matches!(step, Step::Arm(..))) => {
-                "`crash` needs an `arm` step".to_owned()
+                "`crash` needs an `arm` step, which sets the crash point".to_owned()
             }
             Step::Wipe(who) if who.may_be_taskmanager(&BTreeSet::new()) => "`wipe` needs a JobManager".to_owned(),
             Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => "`power-off` needs `cluster.disks`".to_owned(),
@@ -88,7 +88,7 @@ impl Scenario {
                 let (role, number) = name.split_once('-')?;
                 let count = if role == "jm" { cluster.jobmanagers } else { cluster.taskmanagers };
                 let exists = number.parse().is_ok_and(|number: u8| (1..=count).contains(&number));
-                (!exists).then(|| format!("the cluster has no `{name}`; its last is `{role}-{count}`"))
+                (!exists).then(|| format!("the cluster has no `{name}`; the last one is `{role}-{count}`"))
             }
             _ => None,
         }
@@ -128,7 +128,7 @@ mod tests {
             ("[arm complted, crash]", "did you mean `completed`?"),
             ("[arm completed]", "needs a `crash`"),
             ("[crash]", "needs an `arm`"),
-            ("[kill jm-9]", "its last is `jm-3`"),
+            ("[kill jm-9]", "the last one is `jm-3`"),
             ("[{any: ['cut leader from jm-1,tm-3']}]", "no `tm-3`"),
             ("[kill follower]\ncluster: {jobmanagers: 1}", "no follower"),
             ("[wipe tm-1]", "needs a JobManager"),

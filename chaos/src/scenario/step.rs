@@ -256,7 +256,9 @@ impl Compiler {
                 Written::Block(Block { repeat: None, each: None, any: Some(steps), steps: None }) => {
                     compiled.push(Step::Any(self.steps(steps, it)?));
                 }
-                Written::Block(_) => bail!("a block is `repeat` with `steps`, `each` with `steps`, or `any` alone"),
+                Written::Block(_) => {
+                    bail!("a block of steps must be `repeat` with `steps`, `each` with `steps`, or `any` alone")
+                }
             }
         }
         Ok(compiled)
@@ -370,7 +372,7 @@ impl Compiler {
             return word.split(',').map(|word| self.target(word)).collect::<Result<_>>().map(Target::Several);
         }
         if let Some(name) = word.strip_prefix('$') {
-            ensure!(self.variables.contains(name), "no `let {name} = …` comes before it");
+            ensure!(self.variables.contains(name), "no `let {name} = …` comes before this step");
             return Ok(Target::Variable(name.to_owned()));
         }
         if word.starts_with("jm-") || word.starts_with("tm-") {

@@ -300,13 +300,13 @@ impl Cluster {
         self.jobmanagers
             .get_mut(index)
             .and_then(Option::as_mut)
-            .with_context(|| format!("jobmanager {index} is not up"))
+            .with_context(|| format!("JobManager {index} is not running"))
     }
 
     /// A TaskManager's process; an error when it is not started.
     pub fn taskmanager(&mut self, index: usize) -> Result<&mut Process> {
         let process = self.taskmanagers.get_mut(index).and_then(Option::as_mut);
-        process.with_context(|| format!("taskmanager {index} is not up"))
+        process.with_context(|| format!("TaskManager {index} is not running"))
     }
 
     /// Every started process.
@@ -480,13 +480,13 @@ impl Cluster {
     /// Takes a JobManager's process out, to be killed or dropped: it counts as not started.
     pub fn take_jobmanager(&mut self, index: usize) -> Result<Process> {
         let process = self.jobmanagers.get_mut(index).and_then(Option::take);
-        process.with_context(|| format!("jobmanager {index} is not up"))
+        process.with_context(|| format!("JobManager {index} is not running"))
     }
 
     /// Takes a TaskManager's process out. Dropping it ends its executors too, killing it does not.
     pub fn take_taskmanager(&mut self, index: usize) -> Result<Process> {
         let process = self.taskmanagers.get_mut(index).and_then(Option::take);
-        process.with_context(|| format!("taskmanager {index} is not up"))
+        process.with_context(|| format!("TaskManager {index} is not running"))
     }
 
     /// Waits until a leader serves and knows every started TaskManager.
@@ -601,7 +601,7 @@ impl Drop for Cluster {
         self.jobmanagers.clear();
         executors.iter().copied().for_each(crate::faults::end);
         // The directory is removed next, here or by its owner. A killed executor can still finish a write to it.
-        let _ = wait_for("the executors to exit", EXIT_LIMIT, || {
+        let _ = wait_for("the job processes to exit", EXIT_LIMIT, || {
             executors.iter().all(|pid| crate::process::has_exited(*pid)).then_some(()).context("some run")
         });
         if std::thread::panicking() || self.keep {

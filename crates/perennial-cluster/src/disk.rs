@@ -99,7 +99,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         let Err(error) = self.detach() else { return };
         // A process that is just ending may still hold it; detached, it goes with its last user.
-        eprintln!("{}: {error:#}; it is released when no process uses it", self.mount.display());
+        eprintln!("{}: {error:#}; the disk is released when no process uses it", self.mount.display());
         let lazily = run("umount", &["-l"], &[&self.mount]);
         let freed = self.device.take().map_or(Ok(String::new()), |device| run("losetup", &["-d", &device], &[]));
         for error in [lazily, freed].into_iter().filter_map(Result::err) {

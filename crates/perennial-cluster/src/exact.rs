@@ -49,7 +49,7 @@ impl<'a, P: Copy> Difference<'a, P> {
         match (self.surplus, self.first_lost) {
             (Some((line, piece, true)), _) => Some(format!("`{line}` is duplicated {}", place(piece))),
             (Some((line, piece, false)), _) => {
-                Some(format!("`{line}` is wrong {}: no run without faults has it", place(piece)))
+                Some(format!("`{line}` is wrong {}: no run without faults produces this line", place(piece)))
             }
             (None, lost) => lost.map(|line| format!("`{line}` is lost{}", fate(line))),
         }
@@ -113,7 +113,7 @@ mod tests {
             ("b\nc", ""),
             ("c", "`b` is lost (1 lost, 0 duplicate, 0 wrong)"),
             ("c\nb\na\nb", "`a` is duplicated in two (0 lost, 2 duplicate, 0 wrong)"),
-            ("b\nx", "`x` is wrong in two: no run without faults has it (1 lost, 0 duplicate, 1 wrong)"),
+            ("b\nx", "`x` is wrong in two: no run without faults produces this line (1 lost, 0 duplicate, 1 wrong)"),
         ] {
             let verified = verify_exact("a\nb\nb\nc\n", [("one", "b\na\n"), ("two", second)]);
             assert_eq!(verified.err().map(|error| error.to_string()).unwrap_or_default(), expect);

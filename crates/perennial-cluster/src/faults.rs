@@ -22,7 +22,8 @@ pub struct MemberView {
 impl MemberView {
     /// What the answer to `/v1/cluster/members` says.
     pub fn read(answer: &Value) -> Result<Self> {
-        let epoch = answer.get("epoch").and_then(Value::as_u64).with_context(|| format!("no epoch in {answer}"))?;
+        let epoch =
+            answer.get("epoch").and_then(Value::as_u64).with_context(|| format!("no leader epoch in {answer}"))?;
         // Members are numbered from 1 in the order of their names.
         let leader = answer.get("leader").and_then(Value::as_u64);
         Ok(Self { epoch, leader: leader.and_then(|id| usize::try_from(id).ok()?.checked_sub(1)) })

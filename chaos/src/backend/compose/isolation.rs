@@ -73,8 +73,8 @@ impl Service {
             || ["configs", "secrets"].iter().any(|key| self.other.contains_key(*key));
         let risks = [
             (self.role().is_none(), "is neither a JobManager nor a TaskManager"),
-            (self.settings().contains("://"), "has a URL among its settings"),
-            (has_mounts, "mounts files, which may name outside servers"),
+            (self.settings().contains("://"), "has a URL in its settings"),
+            (has_mounts, "mounts files, which may refer to external servers"),
             (
                 self.role() == Some(Role::TaskManager) && self.peers().is_empty(),
                 "may join JobManagers outside the file",
@@ -93,7 +93,7 @@ impl Service {
         ensure!(!words(self.get("volumes_from")).contains(&"container"), "`volumes_from` names a container");
         ensure!(words(self.get("devices")).is_empty(), "`devices` are shared with other projects");
         let restores = ["restore-from", "RESTORE_FROM"].iter().any(|key| self.settings().contains(key));
-        ensure!(!restores, "it would run the jobs of the backup in `jobmanager.backup.restore-from`");
+        ensure!(!restores, "the copy would run the jobs of the backup in `jobmanager.backup.restore-from`");
         if let Some(peer) = self.peers().iter().find(|peer| !hosts.contains(*peer)) {
             bail!("the JobManager at {peer} is not a service of the file");
         }
