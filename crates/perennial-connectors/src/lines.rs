@@ -7,7 +7,7 @@ pub const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// A line above [`LINE_BYTES_MAX`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a line is longer than {LINE_BYTES_MAX} bytes; this is not a file of lines")]
+#[error("a line is longer than {LINE_BYTES_MAX} bytes; the file does not seem to be line-delimited")]
 pub struct LineTooLong;
 
 /// Why the next line cannot be had.

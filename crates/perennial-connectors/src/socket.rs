@@ -49,7 +49,7 @@ pub enum SocketError {
     #[error("cannot start the reading thread")]
     Thread(#[source] io::Error),
     /// The reading thread ended without a word: a defect.
-    #[error("the reading thread of {address} is gone")]
+    #[error("the reading thread of {address} has exited")]
     Gone {
         /// The address as it was given.
         address: String,

@@ -127,8 +127,9 @@ impl Start {
 
     /// Why output may be lost, beyond what the sink itself knows, for people.
     pub(crate) fn cause_of_loss(&self) -> Option<&'static str> {
-        (self.output() == PreparedOutput::Doubtful)
-            .then_some("The job may have restarted from a checkpoint older than this savepoint, and discarded them")
+        (self.output() == PreparedOutput::Doubtful).then_some(
+            "The job may have restarted from a checkpoint older than this savepoint, and discarded those records",
+        )
     }
 
     /// What to do when the output has more than is restored, for people.

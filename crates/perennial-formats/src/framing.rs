@@ -23,7 +23,7 @@ pub enum Framing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
     /// A message above [`MESSAGE_BYTES_MAX`].
-    #[error("a message is longer than {MESSAGE_BYTES_MAX} bytes; is this another kind of data?")]
+    #[error("a message is longer than {MESSAGE_BYTES_MAX} bytes; is the data in a different format?")]
     TooLong,
     /// Nothing follows, and a message is not complete.
     #[error("the last message is truncated")]

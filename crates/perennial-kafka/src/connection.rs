@@ -179,7 +179,7 @@ impl Connection {
         let malformed = |reason: &str| self.malformed::<R>(reason);
         // The first field is compared by itself: the rest is only readable if it answers this request.
         if frame.get(..size_of::<i32>()) != Some(&pending.correlation.to_be_bytes()) {
-            return Err(malformed("its correlation ID belongs to another request"));
+            return Err(malformed("the response's correlation ID belongs to another request"));
         }
         let header = R::Response::header_version(pending.version);
         ResponseHeader::decode(&mut frame, header).map_err(|error| malformed(&error.to_string()))?;

@@ -139,7 +139,7 @@ pub enum Failure {
         source: io::Error,
     },
     /// No broker is named.
-    #[error("bootstrap.servers names no Kafka broker")]
+    #[error("bootstrap.servers lists no Kafka broker")]
     NoBootstrap,
     /// The brokers allow no transactions that may be open for so long.
     #[error(

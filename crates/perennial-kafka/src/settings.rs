@@ -134,12 +134,12 @@ const KNOWN: &[(&str, Apply)] = &[
     ("security.protocol", |to, value| to.security.choose_protocol(value)),
     ("sink.transactional-id-prefix", |to, value| match value.text.len() {
         1..=128 => put(&mut to.producer.transactional_id_prefix, Some(value.text.to_owned())),
-        _ => Err(value.invalid("a text of 1 to 128 bytes")),
+        _ => Err(value.invalid("a string of 1 to 128 bytes")),
     }),
     ("socket.connection.setup.timeout.ms", |to, value| value.millis().map(|time| to.dial.connect_timeout = time)),
     ("ssl.enabled.protocols", |to, value| to.security.choose_versions(value)),
     ("ssl.endpoint.identification.algorithm", |to, value| {
-        value.choose(&[("https", false), ("", true)], "https or nothing").map(|any| to.security.any_name = any)
+        value.choose(&[("https", false), ("", true)], "https or an empty value").map(|any| to.security.any_name = any)
     }),
     ("ssl.keystore.location", |to, value| put(&mut to.security.keystore.path, Some(value.text.into()))),
     ("ssl.keystore.password", |to, value| put(&mut to.security.keystore.password, Some(value.text.to_owned()))),

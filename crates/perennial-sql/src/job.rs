@@ -20,11 +20,14 @@ use crate::{Error, execute, gateway, graph, read_script};
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let (name, text) = script(env, args)?;
     let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
-    let values = values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set it to a JSON array of strings"))?;
+    let values =
+        values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set the option to a JSON array of strings"))?;
     let needs_first_version = match args.get("planner") {
         None => false,
         Some("1") => true,
-        Some(_) => return Err(usage("`--planner` takes only the value 1", "remove it to get the current planner")),
+        Some(_) => {
+            return Err(usage("`--planner` takes only the value 1", "remove the flag to get the current planner"));
+        }
     };
     let mut session = Session::new();
     let built = secrets::insert(&text, &values).and_then(|text| {
@@ -77,7 +80,7 @@ fn check_path(step: &Step) -> Result<(), SqlError> {
     let relative = table.option("path").filter(|path| local_path(&path.value).is_ok_and(|path| !path.starts_with('/')));
     relative.map_or(Ok(()), |path| {
         Err(SqlError::new(path.value_span, "a job on a cluster cannot use a relative path")
-            .hint("name an absolute path that all TaskManagers have, or run the statement here with --local"))
+            .hint("specify an absolute path that all TaskManagers can access, or run the statement here with --local"))
     })
 }
 
@@ -124,11 +127,11 @@ fn only_job(session: &mut Session, name: &str, text: &str, accepts_query: bool) 
             Action::LoadCatalog => {
                 return refusal(
                     "the script of a job cannot use the catalog `cluster`",
-                    "declare its tables in the script, or run it with `perennial sql`",
+                    "declare the job's tables in the script, or run the script with `perennial sql`",
                 );
             }
             Action::Query(_) | Action::StopJob { .. } => {
-                return refusal("this statement cannot be part of a job", "run it with `perennial sql`");
+                return refusal("this statement cannot be part of a job", "run the statement with `perennial sql`");
             }
             Action::Warn(warning) => tracing::warn!("{warning}"),
             Action::Quit => break,

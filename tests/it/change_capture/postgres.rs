@@ -132,7 +132,11 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     ensure!(!cluster.rest(&format!("/jobs/{job}/config"))?.to_string().contains("hunter2"));
     submit(verified, "submitted with JobID")?;
     wait_for("the refusal of the second job", LIMIT, || {
-        cluster.processes().find(|it| it.log().contains("another job uses the slot")).map(drop).context("no log has it")
+        cluster
+            .processes()
+            .find(|it| it.log().contains("another job uses the replication slot"))
+            .map(drop)
+            .context("no log has it")
     })?;
     let (leader, _) = cluster.leader(LIMIT)?;
     cluster.jobmanager(leader)?.kill()?;

@@ -212,7 +212,7 @@ impl<S> Running<S> {
         }
         match self.queue.try_recv() {
             Ok(Message::End(Err(error))) => Err(error),
-            _ => Err(failure(reader, "reading has not resumed in time; the TaskManager's log has the cause")),
+            _ => Err(failure(reader, "change capture has not resumed in time; the TaskManager's log has the cause")),
         }
     }
 }
@@ -249,7 +249,7 @@ impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
             // A source that has finished stores nothing.
             let Some(Stored { version, state, .. }) = restored.pop() else { return Ok(()) };
             if version > STATE_VERSION {
-                let problem = format!("its state has version {version}, which needs a newer release");
+                let problem = format!("the source's state has version {version}, which needs a newer release");
                 return Err(SuppressRestarts(failure(&*self.reader, problem)).into());
             }
             self.state = state;
@@ -292,7 +292,7 @@ impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
                 result.map(|()| SourceStatus::Finished)
             }
             Err(TryRecvError::Empty) => Ok(SourceStatus::Wait(POLL_INTERVAL)),
-            Err(TryRecvError::Disconnected) => Err(failure(&*self.reader, "the reader has panicked")),
+            Err(TryRecvError::Disconnected) => Err(failure(&*self.reader, "the CDC reader thread has panicked")),
         }
     }
 

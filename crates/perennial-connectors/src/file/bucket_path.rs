@@ -44,7 +44,7 @@ pub(super) fn sanitize(bucket: String, parts: &PartNames) -> String {
         rest = below;
     }
     path += &escape(rest, parts);
-    WARNING.call_once(|| tracing::warn!("buckets that are not valid, visible paths are renamed; the first: {path}"));
+    WARNING.call_once(|| tracing::warn!("buckets with an invalid or hidden path are renamed; the first: {path}"));
     path
 }
 

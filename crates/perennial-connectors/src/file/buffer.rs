@@ -88,7 +88,7 @@ impl BufferPool {
         let spilled = buffers.filter(|buffer| !buffer.memory.is_empty()).try_for_each(|buffer| self.spill(buffer));
         if let Err(error) = &spilled {
             let directory = self.spill_directory.display();
-            tracing::warn!("the file sink rolls its parts early, because it cannot spill to {directory}: {error}");
+            tracing::warn!("the file sink rolls its part files early, because it cannot spill to {directory}: {error}");
             self.spill.take_if(|spill| spill.used == 0);
         }
         spilled.is_ok()

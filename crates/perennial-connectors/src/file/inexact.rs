@@ -31,8 +31,8 @@ impl Start {
             ));
         }
         let count = match later {
-            0 => "their number is unknown".to_owned(),
-            _ => format!("it has {} of later checkpoints", parts(later)),
+            0 => "the number of records is unknown".to_owned(),
+            _ => format!("the directory has {} from later checkpoints", parts(later)),
         };
         self.refuse(&format!(
             "{} has parts of job {} with records from after checkpoint {checkpoint}{of_job}, which this job would write again; {count}. Write \
@@ -51,7 +51,7 @@ impl Start {
         let what = match self.output() {
             // The job may have gone back behind its savepoint, and have come less far since.
             PreparedOutput::Doubtful => {
-                format!("of later checkpoints than {checkpoint}{of_job}, whose records this job may write again")
+                format!("from checkpoints after {checkpoint}{of_job}, whose records this job may write again")
             }
             PreparedOutput::Promised | PreparedOutput::Committed => {
                 format!("with records from after checkpoint {checkpoint}{of_job}, which this job would write again")

@@ -84,7 +84,7 @@ impl Unsynced {
         let (parts, closed, buckets, rooted) = {
             let mut left = self.left();
             if left.lost {
-                let source = io::Error::other("an earlier sync failed, and its data may be lost");
+                let source = io::Error::other("an earlier fsync failed, and its data may be lost");
                 return Err(FileError::Io { action: "sync", path: directory.to_owned(), source });
             }
             // Until it is known to be otherwise.
@@ -97,7 +97,7 @@ impl Unsynced {
             )
         };
         for part in parts {
-            part.sync_all().map_err(FileError::io("sync a part in", directory))?;
+            part.sync_all().map_err(FileError::io("sync a part file in", directory))?;
         }
         for (path, bytes) in closed {
             reopen(&path, bytes).and_then(|part| part.sync_all()).map_err(FileError::io("sync", &path))?;
@@ -130,7 +130,7 @@ impl Unsynced {
 pub(super) fn reopen(path: &Path, bytes: u64) -> io::Result<File> {
     let file = File::options().append(true).open(path)?;
     match file.metadata()?.len() {
-        length if length < bytes => Err(io::Error::other(format!("it has only {length} of {bytes} bytes"))),
+        length if length < bytes => Err(io::Error::other(format!("the file has only {length} of {bytes} bytes"))),
         _ => Ok(file),
     }
 }

@@ -65,7 +65,7 @@ pub enum KafkaError {
         source: SendError,
     },
     /// Records were not acknowledged. They are written again, from the last checkpoint.
-    #[error("records for the topic {topic} are not acknowledged")]
+    #[error("records for the topic {topic} were not acknowledged by Kafka")]
     Flush {
         /// The topic.
         topic: String,
@@ -115,7 +115,7 @@ pub enum KafkaError {
     },
     /// No checkpoint has been completed for so long that Kafka would abort records of the next one.
     #[error(
-        "a transaction for the topic {topic} is open for {} s, and Kafka aborts it after {} s: no checkpoint may rely \
+        "a transaction for the topic {topic} has been open for {} s, and Kafka aborts it after {} s: no checkpoint may rely \
          on it any more; its records are written again, from the last checkpoint; take checkpoints more often, or \
          increase `transaction.timeout.ms`",
         age.as_secs(), timeout.as_secs()

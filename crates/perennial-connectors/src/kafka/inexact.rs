@@ -32,7 +32,7 @@ impl Output<'_> {
             false => ("at least ", format!(", some of them of job {writer}")),
         };
         let (count, uncounted) = match records {
-            0 => (String::new(), "; their number is unknown"),
+            0 => (String::new(), "; the number of records is unknown"),
             _ => (format!("{least}{records} "), ""),
         };
         format!(

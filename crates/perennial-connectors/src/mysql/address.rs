@@ -17,9 +17,9 @@ const WITHOUT_EFFECT: &str = "allowMultiQueries allowPublicKeyRetrieval autoReco
 pub enum AddressError {
     #[error("is not of the form jdbc:mysql://HOST:PORT/DATABASE, in which special characters are written as %XX")]
     Form,
-    #[error("has the parameter `{0}`, which is not supported, or not with this value")]
+    #[error("has the parameter `{0}`, which is not supported, or has an unsupported value")]
     Parameter(String),
-    #[error("has a parameter that is not supported, or not with this value")]
+    #[error("has a parameter that is not supported or has an unsupported value")]
     UnnamedParameter,
 }
 

@@ -44,7 +44,7 @@ impl From<Error> for Failure {
                 Self::Unavailable(error.to_string())
             }
             Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-                Self::Client("the server does not offer TLS, which the address requires".to_owned())
+                Self::Client("the server does not offer TLS, which the connection URL requires".to_owned())
             }
             other => Self::Client(other.to_string()),
         }

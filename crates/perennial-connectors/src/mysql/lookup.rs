@@ -71,7 +71,9 @@ impl Lookup {
         };
         let mut query = self.table.select(columns) + " WHERE TRUE";
         for (key, value) in self.keys.iter().zip(key) {
-            let column = columns.get(key.column).ok_or_else(|| Failure::Client("a key is not a column".to_owned()))?;
+            let column = columns
+                .get(key.column)
+                .ok_or_else(|| Failure::Client("a lookup key is not a column of the table".to_owned()))?;
             query.extend([" AND ", &quote(&column.name), if key.nulls_match { " <=> " } else { " = " }]);
             column.write_literal(value, &mut query);
         }

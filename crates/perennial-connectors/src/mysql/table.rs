@@ -87,7 +87,10 @@ impl Table {
         let find = |name: &String| {
             all.iter().find(|column| is_same_name(&column.name, name)).cloned().ok_or_else(|| {
                 let known = list(all.iter().map(|column| quote(&column.name)));
-                Failure::unsuitable(format!("{} has no column `{name}`", self.name), format!("this user sees {known}"))
+                Failure::unsuitable(
+                    format!("{} has no column `{name}`", self.name),
+                    format!("the database user can see {known}"),
+                )
             })
         };
         names.iter().map(find).collect()

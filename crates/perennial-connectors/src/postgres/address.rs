@@ -30,7 +30,7 @@ pub(super) enum AddressError {
         "the address is not of the form postgresql://USER:PASSWORD@HOST:PORT/DATABASE, in which special characters are written as %XX"
     )]
     Form,
-    #[error("the address has the parameter `{0}`, which is not supported, or not with this value")]
+    #[error("the address has the parameter `{0}`, which is not supported, or has an unsupported value")]
     Parameter(String),
 }
 

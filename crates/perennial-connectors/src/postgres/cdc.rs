@@ -136,13 +136,13 @@ impl PostgresCdcSources for StreamExecutionEnvironment {
         };
         if let Some(name) = settings.slot.as_ref().filter(|name| !slot::is_valid_name(name)) {
             return refuse(
-                format!("`{name}` is no slot name"),
+                format!("`{name}` is not a valid replication slot name"),
                 "use 1 to 63 lower-case letters, digits and underscores",
             );
         }
         match address::parse(&address) {
             Ok(config) => add_source(self, NAME, PostgresReader { config, settings }, decode),
-            Err(error) => refuse(error.to_string(), "correct the address"),
+            Err(error) => refuse(error.to_string(), "correct the connection URL"),
         }
     }
 }

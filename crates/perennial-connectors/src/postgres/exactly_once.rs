@@ -157,7 +157,7 @@ impl<T> ExactlyOnceSink<T> {
         let known = |writer| self.known.get(writer).copied().unwrap_or_default();
         let later = written.iter().filter(|share| self.start.is_since(checkpoint, &share.written));
         let rows: Option<i64> = later.map(|share| Some((share.rows? - known(&share.writer)).max(0))).sum();
-        let rows = rows.map_or_else(|| " does not say how many".to_owned(), |rows| format!(" has {rows} of them"));
+        let rows = rows.map_or_else(|| " does not say how many rows".to_owned(), |rows| format!(" has {rows} of them"));
         let (server, way_out) = (self.session.server(), self.start.where_to_start());
         let table = &self.settings.name;
         self.start.refuse(&format!("{problem}: {table} in {server}{rows}. Write rows with a key, or {way_out}"))
@@ -184,7 +184,7 @@ impl<T> ExactlyOnceSink<T> {
     fn check_staged(&mut self) -> Result<(), UserError> {
         let count = async |request: &Transaction<'_>| staging::staged_parts(request, &self.writer, self.number).await;
         if self.parts > 0 && self.session.request(count)? != self.parts {
-            let source = "the database has lost staged rows; a restart writes them again".into();
+            let source = "the database has lost pre-committed rows; a restart writes them again".into();
             return Err(PostgresError::Unavailable { server: self.session.server(), source }.into());
         }
         Ok(())
@@ -332,7 +332,11 @@ impl<T> ExactlyOnceSink<T> {
         let writer = self.writer.as_str();
         let discard = async |transaction: &Transaction<'_>| staging::discard(transaction, writer, number).await;
         if let Err(error) = self.session.try_once(discard) {
-            tracing::warn!("rows stay staged in PostgreSQL at {}: {}", self.session.server(), error_chain(&error));
+            tracing::warn!(
+                "pre-committed rows remain in the staging table of PostgreSQL at {}: {}",
+                self.session.server(),
+                error_chain(&error)
+            );
         }
     }
 

@@ -150,7 +150,10 @@ impl<T> PostgresSink<T> {
             }
             Target::Statement(statement) => {
                 let output = Output { statements: vec![statement], key: Vec::new() };
-                ("the tables of its statement".to_owned(), Statements { output, check: Output::default(), table: None })
+                (
+                    "the tables of the sink's SQL statement".to_owned(),
+                    Statements { output, check: Output::default(), table: None },
+                )
             }
             Target::Table(table) => {
                 table.check()?;

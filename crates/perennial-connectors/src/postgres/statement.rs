@@ -40,7 +40,7 @@ impl Table {
             return Err(format!("no columns of {} are specified", self.name));
         }
         match self.key.iter().find(|column| !self.columns.contains(column)) {
-            Some(column) => Err(format!("the column `{column}` of the key is not among those that are written")),
+            Some(column) => Err(format!("the key column `{column}` is not one of the columns that the sink writes")),
             None => Ok(()),
         }
     }

@@ -234,7 +234,7 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
     let problem = |sink: PostgresSink<(u64, u64)>| sink.build().err().unwrap();
     let table = |columns: &[&str]| PostgresSink::table("postgresql://me:secret@db/shop", "t", columns.iter().copied());
     assert_eq!(problem(table(&[])), "no columns of t are specified");
-    assert!(problem(table(&["a"]).with_key(["b"])).contains("the column `b` of the key is not among"));
+    assert!(problem(table(&["a"]).with_key(["b"])).contains("the key column `b` is not one of"));
     assert!(problem(table(&["a"]).with_deletes(|_| true)).contains("deleting rows needs a key"));
     let error = problem(PostgresSink::table("postgresql://me:secret@db:port/shop", "t", ["a"]));
     assert!(error.contains("the address is not of the form") && !error.contains("secret"), "{error}");

@@ -20,7 +20,7 @@ pub(super) struct Written {
 
 /// A message that goes on behind its record.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} bytes are left after the record: the message has another schema, or a header")]
+#[error("{0} bytes are left after the record: the message has a different schema, or a header")]
 struct LeftOver(usize);
 
 impl Written {

@@ -31,7 +31,7 @@ pub(super) const RUST: &str = "org.apache.avro.rust";
 #[error("is damaged, or has another schema: {0}")]
 pub(super) struct Malformed(&'static str);
 
-const CUT_OFF: Malformed = Malformed("it ends in the middle of a value");
+const CUT_OFF: Malformed = Malformed("the data ends in the middle of a value");
 
 impl Types {
     /// Takes a value of this schema, or of a part of it, off the front of `data`.
@@ -67,7 +67,7 @@ struct Reader<'s, 'd> {
 impl<'s, 'd> Reader<'s, 'd> {
     fn value(&mut self, schema: &'s Schema, depth: u8) -> Result<Value<'s>, Malformed> {
         let depth = depth.checked_sub(1).ok_or(Malformed("values are nested too deeply"))?;
-        self.values_left = self.values_left.checked_sub(1).ok_or(Malformed("it has too many values"))?;
+        self.values_left = self.values_left.checked_sub(1).ok_or(Malformed("the data has too many values"))?;
         let time = |number, text: fn(i64) -> String| Value::Logical(Box::new(Time { number, text }));
         Ok(match schema {
             Schema::Null => Value::Null,

@@ -139,7 +139,8 @@ impl ser::SerializeStruct for &mut Fields<'_> {
         match self.header {
             Some(header) if self.row.count != column + 1 || !header.is_empty() && header.get(column) != Some(&name) => {
                 Err(Error::custom(format_args!(
-                    "the field `{name}` does not fill exactly its column of the header: convert lists and nested structs to text"
+                    "the field `{name}` does not map to exactly one column of the header: convert lists and \
+                     nested structs to text"
                 )))
             }
             _ => Ok(()),

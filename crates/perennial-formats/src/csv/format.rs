@@ -152,9 +152,9 @@ impl CsvFormat {
                 "; a field that may be empty is an `Option`".to_owned()
             }
             (CsvRowError::Field { text, .. }, _) if !self.decimal_comma && is_number(text) => {
-                "; if it has a decimal comma: use `with_decimal_comma()`".to_owned()
+                "; if the number has a decimal comma: use `with_decimal_comma()`".to_owned()
             }
-            _ if is_first && !self.header => "; if it is the header: use `with_header()`".to_owned(),
+            _ if is_first && !self.header => "; if this line is the header: use `with_header()`".to_owned(),
             _ => String::new(),
         }
     }

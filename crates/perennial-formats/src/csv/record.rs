@@ -266,7 +266,7 @@ impl<'de> Deserializer<'de> for &mut Fields<'_, '_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
         if self.names.is_empty() {
-            return Err(Misfit::custom("its fields have no names: use `with_header()`"));
+            return Err(Misfit::custom("the row's fields have no names: use `with_header()`"));
         }
         visitor.visit_map(self)
     }

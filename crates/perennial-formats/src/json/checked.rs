@@ -209,7 +209,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Object<A> {
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
         let key = self.entries.next_key_seed(Key { seed, keys: &mut self.keys })?;
         if key.is_none() && self.keys.need_matching() {
-            return Err(A::Error::custom("a key differs from its field in letter case or punctuation"));
+            return Err(A::Error::custom("a JSON key differs from the field name in letter case or punctuation"));
         }
         Ok(key)
     }

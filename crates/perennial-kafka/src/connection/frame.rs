@@ -82,8 +82,8 @@ impl Incoming {
 /// The length of an answer.
 fn checked(bytes: [u8; 4]) -> io::Result<usize> {
     let hint = match bytes {
-        [b'H', b'T', b'T', b'P'] => "an HTTP server listens there, not a Kafka broker",
-        [0x15, 0x03, ..] => "the broker speaks TLS there: set security.protocol to SSL or SASL_SSL",
+        [b'H', b'T', b'T', b'P'] => "an HTTP server listens at this address, not a Kafka broker",
+        [0x15, 0x03, ..] => "the broker uses TLS on this port: set security.protocol to SSL or SASL_SSL",
         _ => match usize::try_from(i32::from_be_bytes(bytes)) {
             Ok(length @ 1..=ANSWER_BYTES_MAX) => return Ok(length),
             _ => "the response has an invalid length",

@@ -135,7 +135,7 @@ impl Connection {
 }
 
 fn connect(broker: &str, dial: &Dial) -> io::Result<Stream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "its host name does not resolve to an address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the broker's host name does not resolve to an address");
     for address in broker.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, dial.connect_timeout) {
             Ok(socket) => {

@@ -101,10 +101,11 @@ impl Stream {
 fn hint(error: io::Error) -> io::Error {
     let text = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "its certificate is signed by an untrusted CA; set ssl.truststore.location to a file with that CA"
+            "the broker's certificate is signed by an untrusted CA; set ssl.truststore.location to a file with that CA"
         }
         Some(Error::AlertReceived(AlertDescription::CertificateRequired | AlertDescription::BadCertificate)) => {
-            "it requires a client certificate; set ssl.keystore.location to a file with the certificate and its key"
+            "the broker requires a client certificate; set ssl.keystore.location to a file with the \
+             certificate and its key"
         }
         _ => return error,
     };

@@ -40,13 +40,13 @@ impl Gap {
         let Range { start, end } = self.log;
         match (reset, self.cause) {
             (Reset::Latest, Cause::Rewritten(Some(common))) => {
-                format!("up to {} records of the log are skipped", (end - common.offset.max(start)).max(0))
+                format!("up to {} records of the partition are skipped", (end - common.offset.max(start)).max(0))
             }
-            (Reset::Latest, _) => format!("up to {} records of the log are skipped", end - start),
+            (Reset::Latest, _) => format!("up to {} records of the partition are skipped", end - start),
             (_, Cause::Rewritten(None)) => {
                 format!("up to {} records are read a second time", self.offset.min(end) - start)
             }
-            _ => "each record of the log is read once".to_owned(),
+            _ => "each record of the partition is read once".to_owned(),
         }
     }
 
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn records_that_are_left_out_or_read_twice_are_counted() {
         for (offset, common, earliest, latest) in [
-            (10, None, "read once", "up to 70 records of the log are skipped"),
-            (80, Some(Position::new(50)), "read once", "up to 40 records of the log are skipped"),
-            (80, None, "up to 60 records are read a second time", "up to 70 records of the log are skipped"),
+            (10, None, "read once", "up to 70 records of the partition are skipped"),
+            (80, Some(Position::new(50)), "read once", "up to 40 records of the partition are skipped"),
+            (80, None, "up to 60 records are read a second time", "up to 70 records of the partition are skipped"),
         ] {
             let gap = Gap::new(TopicPartition { topic: "orders".into(), partition: 1 }, offset, common, 20..90);
             assert!(gap.price(Reset::Earliest).contains(earliest), "{gap}");

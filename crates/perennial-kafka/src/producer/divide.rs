@@ -28,9 +28,9 @@ pub fn name_record(key: Option<&[u8]>, place: impl FnOnce() -> String) -> String
     match key {
         Some(key) => {
             let key: String = String::from_utf8_lossy(key).chars().take(KEY_CHARS_MAX).collect();
-            format!("its key is `{key}`")
+            format!("the record's key is `{key}`")
         }
-        None => format!("it has no key, and is {}", place()),
+        None => format!("the record has no key, and is {}", place()),
     }
 }
 

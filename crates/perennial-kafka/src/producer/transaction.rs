@@ -30,7 +30,7 @@ pub struct PreparedTransaction {
 pub enum EndError {
     /// The transaction has ended otherwise. If it was to be committed, its records are lost.
     #[error(
-        "transaction {} of producer {} in epoch {} has ended with a different outcome: it timed out, or its id was \
+        "transaction {} of producer {} in producer epoch {} has ended with a different outcome: it timed out, or its id was \
          used again",
         transaction.transactional_id, transaction.producer_id, transaction.producer_epoch
     )]
@@ -41,7 +41,7 @@ pub enum EndError {
         source: Error,
     },
     /// Kafka forgets a transaction some days after its end. Nobody can say any more whether it was committed.
-    #[error("Kafka has forgotten transaction {transactional_id}, which ended long ago")]
+    #[error("Kafka no longer knows transaction {transactional_id}, which ended long ago")]
     Forgotten {
         /// `transactional.id`.
         transactional_id: String,

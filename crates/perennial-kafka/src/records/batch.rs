@@ -59,14 +59,14 @@ impl<'a> Iterator for Batches<'a> {
         if magic != MAGIC {
             return Some(Err(match magic {
                 0 | 1 => RecordsError::OldFormat { offset, magic },
-                _ => RecordsError::Damaged { offset, what: "its format is unknown" },
+                _ => RecordsError::Damaged { offset, what: "the batch format is unknown" },
             }));
         }
         let Some(bytes) = usize::try_from(length).ok().and_then(|length| length.checked_add(PREFIX_BYTES)) else {
-            return Some(Err(RecordsError::Damaged { offset, what: "its length is negative" }));
+            return Some(Err(RecordsError::Damaged { offset, what: "the batch length is negative" }));
         };
         if bytes < HEADER_BYTES {
-            return Some(Err(RecordsError::Damaged { offset, what: "it is shorter than its header" }));
+            return Some(Err(RecordsError::Damaged { offset, what: "the batch is shorter than its header" }));
         }
         let (batch, rest) = rest.split_at_checked(bytes)?;
         match Batch::decode(offset, leader_epoch, batch) {
@@ -118,7 +118,7 @@ pub enum Control {
 
 impl<'a> Batch<'a> {
     fn decode(base_offset: i64, leader_epoch: i32, bytes: &'a [u8]) -> Result<Self, &'static str> {
-        const SHORT: &str = "it is shorter than its header";
+        const SHORT: &str = "the batch is shorter than its header";
         let mut cursor = Cursor(bytes.get(CHECKED_FROM - 4..).ok_or(SHORT)?);
         let checksum = u32::from_be_bytes(cursor.array().ok_or(SHORT)?);
         if crc_fast::crc32_iscsi(cursor.0) != checksum {
@@ -135,7 +135,7 @@ impl<'a> Batch<'a> {
         let next_offset = base_offset
             .checked_add(i64::from(last_delta) + 1)
             .filter(|&next| base_offset >= 0 && next > base_offset)
-            .ok_or("its offsets are out of range")?;
+            .ok_or("the batch's offsets are out of range")?;
         Ok(Self {
             base_offset,
             next_offset,
@@ -143,11 +143,11 @@ impl<'a> Batch<'a> {
             producer_id,
             producer_epoch,
             base_sequence,
-            count: count.try_into().map_err(|_| "its record count is negative")?,
+            count: count.try_into().map_err(|_| "the batch's record count is negative")?,
             max_timestamp,
             base_timestamp,
             attributes,
-            compression: Compression::from_attributes(attributes).ok_or("its compression is unknown")?,
+            compression: Compression::from_attributes(attributes).ok_or("the batch's compression is unknown")?,
             body: cursor.0,
         })
     }

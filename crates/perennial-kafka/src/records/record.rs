@@ -122,13 +122,13 @@ impl<'a> Iterator for Records<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let what = match self.left.checked_sub(1) {
             None if self.rest.0.is_empty() => return None,
-            None => "it has data after its last record",
+            None => "the batch has data after its last record",
             Some(left) => match self.decode() {
                 Some(record) => {
                     self.left = left;
                     return Some(Ok(record));
                 }
-                None => "it has an invalid length field",
+                None => "a record has an invalid length field",
             },
         };
         (self.rest, self.left) = (Cursor(&[]), 0);

@@ -126,7 +126,7 @@ impl Block<'_> {
         }
         let arguments = binder.positional(call.arguments)?;
         let Some((value, parameters)) = arguments.split_first() else {
-            return Err(binder.error(format!("{} needs an argument", call.name)).hint("name a column"));
+            return Err(binder.error(format!("{} needs an argument", call.name)).hint("specify a column"));
         };
         let value = self.expr(value)?;
         let ty = result_type(&function, &value.ty).ok_or_else(|| {
@@ -137,7 +137,7 @@ impl Block<'_> {
             };
             binder
                 .error(format!("{} cannot be applied to {}", call.name, value.ty))
-                .hint(format!("convert it, as in CAST(… AS {wanted})"))
+                .hint(format!("convert the argument, as in CAST(… AS {wanted})"))
         })?;
         self.parameters(&mut function, parameters, &ty)?;
         if keeps_nulls && call.null_treatment == Some(ast::NullTreatment::IgnoreNulls) {

@@ -163,7 +163,7 @@ impl<'a> Block<'a> {
             }
             if self.clause != Clause::Where {
                 let error = binder.unsupported(format!("a column of the outer query in {}", self.clause.name()));
-                return Err(error.hint("use it in the subquery's WHERE, or rewrite the subquery as a join"));
+                return Err(error.hint("use the column in the subquery's WHERE, or rewrite the subquery as a join"));
             }
             return Ok((binder.copy(column)?.remap(&|index| OUTER + index), fields));
         }

@@ -40,7 +40,7 @@ impl Block<'_> {
             DataType::Boolean | DataType::Null => binder.cast(bound, &DataType::Boolean),
             other => Err(binder
                 .error(format!("a condition must be BOOLEAN, but this is {other}"))
-                .hint("compare it with a value")),
+                .hint("compare the expression with a value")),
         }
     }
 
@@ -122,7 +122,7 @@ impl Block<'_> {
             Syntax::IsJson { .. } => ("UNIQUE KEYS", "write only IS JSON"),
             Syntax::Collate { .. } => ("COLLATE", "to ignore case, use LOWER"),
             Syntax::OuterJoin(_) => ("the operator (+)", "use LEFT JOIN"),
-            _ => ("this kind of expression", "it is not part of Flink's dialect"),
+            _ => ("this kind of expression", "this syntax is not part of Flink's dialect"),
         };
         self.binder.unsupported(feature).hint(hint)
     }
@@ -179,7 +179,7 @@ impl Block<'_> {
             }
             _ => Err(binder
                 .unsupported(format!("the operator {operator}"))
-                .hint("write it with comparisons, AND and OR")),
+                .hint("write the condition with comparisons, AND and OR")),
         }
     }
 

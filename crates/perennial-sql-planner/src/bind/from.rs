@@ -140,7 +140,7 @@ impl Binder<'_> {
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 return self.table_function(&syntax::function_name(name), args, alias.as_ref(), *with_ordinality);
             }
-            _ => return Err(self.unsupported("this kind of table").hint("write a name or a subquery")),
+            _ => return Err(self.unsupported("this kind of table").hint("write a table name or a subquery")),
         };
         self.aliased(source, alias.as_ref(), as_of)
     }

@@ -60,7 +60,7 @@ impl Block<'_> {
                     let key = block.expr(key)?;
                     if key.ty != DataType::String {
                         let error = binder.error(format!("the key of {name} is {}, not a string", key.ty));
-                        return Err(error.hint("convert it, as in CAST(… AS STRING)"));
+                        return Err(error.hint("convert the key, as in CAST(… AS STRING)"));
                     }
                     binder.call("ARRAY", vec![key, json(block.expr(value)?)?])?
                 }
@@ -113,7 +113,7 @@ impl Block<'_> {
         Err(error.hint(if self.clause == Clause::Where {
             "use HAVING, after GROUP BY"
         } else {
-            "compute it in a subquery or view"
+            "compute the value in a subquery or view"
         }))
     }
 
@@ -161,7 +161,7 @@ fn unknown(binder: Binder, name: &str) -> SqlError {
 /// What to write instead of an aggregate of Flink's that is not implemented.
 fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
-        "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute it from RANK and COUNT(*) OVER (…)",
+        "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute the value from RANK and COUNT(*) OVER (…)",
         "LEAD" => "use LAG with the opposite order",
         "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
         "PERCENTILE" => "count the rows in ranges with COUNT(*) FILTER (WHERE …)",

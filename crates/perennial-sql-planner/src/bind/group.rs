@@ -185,7 +185,7 @@ impl Grouping {
         let Some(positions) = positions.filter(|positions| !positions.is_empty()) else {
             return Err(binder
                 .error("the arguments of GROUPING must be group keys")
-                .hint("repeat expressions of GROUP BY"));
+                .hint("use the same expressions as in GROUP BY"));
         };
         if self.sets.len() == 1 {
             return Ok(build::bigint(0));

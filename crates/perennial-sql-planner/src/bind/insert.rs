@@ -50,7 +50,7 @@ pub(crate) fn insert(
                 let error = binder
                     .at(syntax::path_position(columns))
                     .error(format!("the column `{}` is NOT NULL and gets no value", column.name));
-                Err(error.hint("add it to the list of columns"))
+                Err(error.hint("add the column to the INSERT's column list"))
             }
             None => Ok(build::null(column.ty.clone())),
         }

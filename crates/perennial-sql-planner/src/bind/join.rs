@@ -175,7 +175,7 @@ impl Binder<'_> {
             },
             other if function.is_some() => {
                 let error = at.error(format!("this function returns {other}, so it is not a table function"));
-                return Err(error.hint("call it in SELECT, or let it return a Vec"));
+                return Err(error.hint("call the function in SELECT, or let it return a Vec"));
             }
             other => {
                 let error = at.error(format!("UNNEST needs an ARRAY, MAP or MULTISET, but this is {other}"));

@@ -69,7 +69,7 @@ impl Binder<'_> {
             None => Err(self
                 .at_expr(value)
                 .error(format!("'{text}' is not a valid {keyword}"))
-                .hint(format!("write it like '{example}'"))),
+                .hint(format!("write the literal like '{example}'"))),
         }
     }
 
@@ -81,7 +81,7 @@ impl Binder<'_> {
             (Some(millis), Some(ast::DateTimeField::Millisecond)) => {
                 Ok(Expr::literal(Value::Int(millis), DataType::IntervalMillis))
             }
-            _ => Err(self.error("expected an interval").hint("write it like INTERVAL '5' MINUTE")),
+            _ => Err(self.error("expected an interval").hint("write the interval like INTERVAL '5' MINUTE")),
         }
     }
 
@@ -116,7 +116,7 @@ impl Binder<'_> {
             }
             _ => {
                 let error = binder.error(format!("{what} must be an INTERVAL of days, hours, minutes or seconds"));
-                Err(error.hint("write it like INTERVAL '5' MINUTE"))
+                Err(error.hint("write the interval like INTERVAL '5' MINUTE"))
             }
         }
     }

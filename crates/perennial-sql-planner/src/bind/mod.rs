@@ -122,7 +122,7 @@ impl<'a> Binder<'a> {
     /// Refuses the first of the clauses that is present.
     fn refuse(self, clauses: &[(bool, &str)]) -> Result<()> {
         match clauses.iter().find(|(present, _)| *present) {
-            Some((_, clause)) => Err(self.unsupported(clause).hint("write the query without it")),
+            Some((_, clause)) => Err(self.unsupported(clause).hint("write the query without this clause")),
             None => Ok(()),
         }
     }

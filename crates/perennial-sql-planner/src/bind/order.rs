@@ -106,7 +106,7 @@ impl Stage<'_> {
                     .binder
                     .at_expr(&syntax.expr)
                     .error("with DISTINCT, ORDER BY can use only selected expressions");
-                return Err(error.hint("add it to the select list"));
+                return Err(error.hint("add the expression to the select list"));
             }
         }
         let columns = self.columns(block.outputs.iter().map(|output| &output.expr))?;

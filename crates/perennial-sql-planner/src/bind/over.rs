@@ -70,7 +70,7 @@ impl<'a> Specification<'a> {
             let Some((position, ast::NamedWindowDefinition(_, definition))) = matches.next() else {
                 let error = binder.error(format!("there is no window `{}`", name.value));
                 return Err(error
-                    .hint("define it in a WINDOW clause")
+                    .hint("define the window in a WINDOW clause")
                     .suggest(&name.value, named.iter().map(|window| &window.0.value)));
             };
             binder.refuse(&[(matches.next().is_some(), "a second window of the same name")])?;
@@ -115,7 +115,7 @@ impl Block<'_> {
     pub(super) fn over(&mut self, function: WindowFunction, call: &Call, window: &ast::WindowType) -> Result<Expr> {
         if self.clause != Clause::Select {
             let error = self.binder.error(format!("a function with OVER is not allowed in {}", self.clause.name()));
-            return Err(error.hint("compute it in a subquery, or filter by it with QUALIFY"));
+            return Err(error.hint("compute the function in a subquery, or filter by it with QUALIFY"));
         }
         let specification = Specification::resolve(self.binder, window, self.windows)?;
         // A named window means the same in every clause, so it never sees the names of the select list.

@@ -81,7 +81,7 @@ impl Binder<'_> {
             SetExpr::Query(query) => binder.query(query),
             SetExpr::Values(values) => binder.values(values),
             SetExpr::SetOperation { .. } => binder.nested().set_operations(body),
-            SetExpr::Table(_) => Err(binder.unsupported("TABLE in this place").hint("write SELECT * FROM …")),
+            SetExpr::Table(_) => Err(binder.unsupported("TABLE in this position").hint("write SELECT * FROM …")),
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => Err(binder
                 .unsupported("a data-modifying statement inside a query")
                 .hint("write INSERT INTO t WITH … SELECT …")),

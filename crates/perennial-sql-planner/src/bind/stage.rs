@@ -51,7 +51,9 @@ impl<'a> Stage<'a> {
         if let Some(placeholder) = block.placeholder(part) {
             let binder = block.binder.at(placeholder.span);
             let Deferred::Subquery(subquery) = &placeholder.value else {
-                return Err(binder.error("window functions cannot be nested").hint("compute it in a subquery"));
+                return Err(binder
+                    .error("window functions cannot be nested")
+                    .hint("compute the inner function in a subquery"));
             };
             let result = self.subquery_value(binder, subquery)?;
             self.computed.push((part.clone(), result.clone()));

@@ -37,7 +37,7 @@ impl Block<'_> {
                 .hint("select only one column"));
         };
         if !has_at_most_one_row(&relation) {
-            let error = self.binder.unsupported("a subquery as a value that may have several rows");
+            let error = self.binder.unsupported("a scalar subquery that may return several rows");
             return Err(error.hint("select an aggregate such as MAX(…) without GROUP BY, or use IN or a join"));
         }
         let ty = column.ty.clone();
@@ -65,7 +65,10 @@ impl Block<'_> {
 
     fn subquery(&self, query: &ast::Query) -> Result<Relation> {
         if let Clause::Scalar(clause) = self.clause {
-            return Err(self.binder.unsupported(format!("a subquery in {clause}")).hint("use it in WHERE or SELECT"));
+            return Err(self
+                .binder
+                .unsupported(format!("a subquery in {clause}"))
+                .hint("use the subquery in WHERE or SELECT"));
         }
         let outer = [self.binder.outer, &[self.scope]].concat();
         Binder { outer: &outer, ..self.binder.nested() }.query(query)
@@ -131,7 +134,7 @@ impl Binder<'_> {
         if left.len() != right.len() {
             let error =
                 self.error(format!("the sides of the comparison have {} and {} columns", left.len(), right.len()));
-            return Err(error.hint("give both the same number of columns"));
+            return Err(error.hint("give both sides the same number of columns"));
         }
         left.iter()
             .zip(right)

@@ -116,7 +116,7 @@ impl Binder<'_> {
     pub(super) fn positional(self, arguments: &[ast::FunctionArg]) -> Result<Vec<&Expr>> {
         let exprs = arguments.iter().map(|argument| match argument {
             ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Ok(expr),
-            ast::FunctionArg::Unnamed(_) => Err(self.error("only COUNT(*) takes `*`").hint("name a column")),
+            ast::FunctionArg::Unnamed(_) => Err(self.error("only COUNT(*) takes `*`").hint("specify a column")),
             _ => Err(self.unsupported("a named argument of this function").hint("pass the arguments in order")),
         });
         exprs.collect()

@@ -154,7 +154,7 @@ impl Binder<'_> {
             };
             let Some(slot @ None) = matched.get_mut(position) else {
                 let error = self.at_expr(value).error("the window has too many arguments");
-                return Err(error.hint(format!("its parameters are {}", parameters.join(", "))));
+                return Err(error.hint(format!("the function's parameters are {}", parameters.join(", "))));
             };
             *slot = Some(value);
         }

@@ -81,7 +81,9 @@ fn conflict(at: Span, what: &str) -> SqlError {
 
 pub(super) fn table(name: &str, at: Span, declaration: &Declaration, catalog: &Catalog) -> Result<Table, SqlError> {
     if declaration.columns.is_empty() {
-        return Err(SqlError::new(at, format!("the table `{name}` has no columns")).hint("list them in parentheses"));
+        return Err(
+            SqlError::new(at, format!("the table `{name}` has no columns")).hint("list the columns in parentheses")
+        );
     }
     let mut columns = columns(declaration, catalog)?;
     let primary_key = physical(&columns, &declaration.primary_key, "PRIMARY KEY")?;
@@ -175,9 +177,8 @@ fn watermark(
         return Err(error(format!("a TIMESTAMP(3) or TIMESTAMP_LTZ(3) column, not {}", column.ty)).hint(hint));
     }
     if matches!(column.kind, ColumnKind::Computed(Expr { kind: ExprKind::Call("PROCTIME", _), .. })) {
-        return Err(
-            error("event time, not PROCTIME()".to_owned()).hint("remove it: processing time needs no watermark")
-        );
+        return Err(error("event time, not PROCTIME()".to_owned())
+            .hint("remove the WATERMARK: processing time needs no watermark"));
     }
     let fields: Vec<Field> = columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
     let expr = bind::scalar(&expression.tree, &fields, catalog)?;

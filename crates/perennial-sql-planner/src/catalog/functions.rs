@@ -11,7 +11,7 @@ fn alias(target: &Target) -> Result<String, SqlError> {
     let name = if let [part] = target.name.0.as_slice() { part.as_ident() } else { None };
     name.map(|name| name.value.to_ascii_uppercase()).ok_or_else(|| {
         SqlError::new(name_span(&target.name), "a function belongs to the script, not to a database")
-            .hint("write its name alone")
+            .hint("write the function name without a catalog or database")
     })
 }
 
@@ -34,7 +34,7 @@ impl Catalog {
         let function = registered(&function.to_ascii_uppercase()).ok_or_else(|| {
             let signatures = Vec::from_iter(user::all().iter().map(|function| function.syntax));
             SqlError::new(at, format!("this executable has no function `{function}`")).hint(match signatures.len() {
-                0 => "register it in a crate from `perennial new --sql`, and run the script with that executable"
+                0 => "register the function in a crate from `perennial new --sql`, and run the script with that executable"
                     .to_owned(),
                 _ => format!("it has {}", signatures.join(", ")),
             })

@@ -118,9 +118,10 @@ impl Catalog {
             return Err(SqlError::new(name_span(name), message).hint("drop it and create it again"));
         }
         let hint = match self.stored_name(&path) {
-            Some(_) => "declare it with CREATE TABLE",
+            Some(_) => "declare the table with CREATE TABLE",
             None => {
-                "declare it with CREATE TABLE; outside the catalog `cluster`, tables last only as long as the session"
+                "declare the table with CREATE TABLE; outside the catalog `cluster`, tables last only as \
+                 long as the session"
             }
         };
         self.visible(&path).ok_or_else(|| {

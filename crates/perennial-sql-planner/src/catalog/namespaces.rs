@@ -92,7 +92,7 @@ impl Target {
 
     pub(crate) fn already_exists(&self, name: &str) -> Result<(), SqlError> {
         let error = SqlError::new(name_span(&self.name), format!("`{name}` already exists"));
-        self.fail(error.hint("drop it first, or add IF NOT EXISTS"))
+        self.fail(error.hint("drop the existing one first, or add IF NOT EXISTS"))
     }
 }
 

@@ -121,7 +121,7 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         }
         if enclosing.len() > NESTING_MAX {
             let message = format!("brackets are nested deeper than the limit of {NESTING_MAX}");
-            return Err(SqlError::new(span(token.span), message).hint("move a part into a view"));
+            return Err(SqlError::new(span(token.span), message).hint("move part of the query into a view"));
         }
         if level.depth() > CHAIN_MAX {
             let message = format!("this chain exceeds the limit of {CHAIN_MAX} operators");

@@ -156,7 +156,7 @@ fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
     cursor.refuse("", "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT", "use INSERT INTO a table with a PRIMARY KEY")?;
     let extensions = "ADD JAR, REMOVE JAR, LOAD MODULE, UNLOAD MODULE, USE MODULES";
     cursor.refuse("", extensions, "remove the statement: connectors, formats and functions are built in")?;
-    cursor.refuse("", "COMPILE PLAN, COMPILE AND EXECUTE PLAN, EXECUTE PLAN", "run the INSERT statement itself")?;
+    cursor.refuse("", "COMPILE PLAN, COMPILE AND EXECUTE PLAN, EXECUTE PLAN", "run the INSERT statement directly")?;
     cursor.refuse("", "ANALYZE TABLE, CALL", "remove the statement")
 }
 
@@ -313,7 +313,7 @@ fn show(cursor: &mut Cursor) -> Result<Command, SqlError> {
         () if cursor.accept("CREATE") => return Err(cursor.expected("TABLE, VIEW, MATERIALIZED TABLE or CONNECTION")),
         () => {
             return Err(cursor.expected_one_of(
-                "what to show",
+                "the kind of object to show",
                 "TABLES VIEWS COLUMNS DATABASES CATALOGS CONNECTIONS FUNCTIONS JOBS",
             ));
         }
@@ -401,7 +401,7 @@ fn statement_set(cursor: &mut Cursor) -> Result<Pipeline, SqlError> {
         if !cursor.peek("INSERT") {
             return Err(cursor
                 .expected("INSERT")
-                .hint("a statement set has one or more INSERT statements, then `END;`"));
+                .hint("a statement set must have one or more INSERT statements, then `END;`"));
         }
         inserts.push(insert(cursor)?);
         cursor.end(&Token::SemiColon)?;

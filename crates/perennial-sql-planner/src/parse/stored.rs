@@ -49,7 +49,9 @@ pub(super) fn connection(cursor: &mut Cursor, target: Target) -> Result<Command,
 pub(super) fn materialized_table(cursor: &mut Cursor, target: Target) -> Result<Command, SqlError> {
     let (declaration, like) = table::table(cursor)?;
     if like.is_some() {
-        return Err(SqlError::unsupported(cursor.span(), "LIKE in a materialized table").hint("write the options out"));
+        return Err(
+            SqlError::unsupported(cursor.span(), "LIKE in a materialized table").hint("list the options explicitly")
+        );
     }
     let freshness = cursor.accept("FRESHNESS").then(|| freshness(cursor)).transpose()?;
     if cursor.accept("REFRESH_MODE") {

@@ -142,7 +142,9 @@ fn like(cursor: &mut Cursor) -> Result<Like, SqlError> {
         ];
         let at = cursor.span();
         let Some(feature) = cursor.accept_one(&features) else {
-            return Err(cursor.expected_one_of("a feature of the table", &features.map(|(name, _)| name).join(" ")));
+            return Err(
+                cursor.expected_one_of("a table feature such as OPTIONS", &features.map(|(name, _)| name).join(" "))
+            );
         };
         if like.rules.iter().any(|(_, earlier)| *earlier == feature) {
             return Err(SqlError::new(at, "LIKE names this feature twice"));
@@ -177,7 +179,7 @@ impl Declaration {
         cursor.refuse(
             "the constraint",
             "UNIQUE, FOREIGN KEY, CHECK",
-            "remove it; to use this word as a column name, use backticks",
+            "remove the clause; to use this word as a column name, use backticks",
         )?;
         if name.is_none() && !cursor.peek("PRIMARY KEY") {
             return Ok(false);
@@ -188,7 +190,9 @@ impl Declaration {
         }
         cursor.expect("PRIMARY KEY")?;
         self.primary_key = column.map_or_else(|| cursor.list(Cursor::identifier), |column| Ok(vec![column.clone()]))?;
-        cursor.expect("NOT ENFORCED").map_err(|error| error.hint("add it: a PRIMARY KEY is trusted, not checked"))?;
+        cursor
+            .expect("NOT ENFORCED")
+            .map_err(|error| error.hint("add NOT ENFORCED: a PRIMARY KEY is trusted, not checked"))?;
         Ok(true)
     }
 

@@ -91,8 +91,9 @@ fn refusal(tree: &Tree, mut culprit: &Expr) -> SqlError {
         "`{}` is not deterministic, so an update could not find the row that it replaces",
         culprit.display(&fields)
     );
-    SqlError::new(tree.span, message)
-        .hint("compute it while the rows are still insert-only, or in the outermost SELECT outside the sink's key")
+    SqlError::new(tree.span, message).hint(
+        "compute the value while the rows are still insert-only, or in the outermost SELECT outside the sink's key",
+    )
 }
 
 /// Moves the likes of `NOW() AS updated_at` behind a `Materialize`, which compares whole rows.

@@ -22,7 +22,9 @@ impl Plan {
                     .push(format!("`{uid}` keeps both inputs forever: set 'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
             }
             if keys.is_empty() && *strategy == JoinStrategy::Regular {
-                warnings.push(format!("`{uid}` has no equality to partition by, so one subtask compares all pairs"));
+                warnings.push(format!(
+                    "`{uid}` has no equality condition to partition by, so one subtask compares all pairs"
+                ));
             }
         }
         let assigns_by_clock =
@@ -64,7 +66,7 @@ impl Plan {
         let uid = &self.consumers(step).into_iter().find(counts)?.uid;
         let key = if table.primary_key.is_empty() { "declare a PRIMARY KEY, and " } else { "" };
         Some(format!(
-            "`{uid}` is wrong if `{}` repeats a change or lacks a part of an old row: {key}set '{REPEATED_CHANGES}' to 'true', or to \
+            "`{uid}` gives wrong results if `{}` repeats a change or lacks a part of an old row: {key}set '{REPEATED_CHANGES}' to 'true', or to \
              'false' if that cannot happen",
             table.name
         ))

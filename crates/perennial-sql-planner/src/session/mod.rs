@@ -294,7 +294,7 @@ impl Session {
 
     fn output(&self, insert: &Insert) -> Result<Output, SqlError> {
         let Entry::Table(table) = bind::hinted(&insert.table, &self.catalog)? else {
-            return Err(SqlError::new(insert.span, "cannot insert into a view").hint("name a table"));
+            return Err(SqlError::new(insert.span, "cannot insert into a view").hint("insert into a table instead"));
         };
         let query = bind::insert(&insert.query, &table, &insert.columns, &insert.partition, &self.catalog)?;
         Ok(Output { query, table: Some(table), deduplicate: insert.deduplicate, span: insert.span })

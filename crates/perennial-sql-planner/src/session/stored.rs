@@ -93,7 +93,7 @@ impl Session {
     /// Resumes a session from its [`objects`](Self::objects), or from an empty text.
     pub fn resume(&mut self, objects: &str, stored: stored::Catalog) -> Result<(), SqlError> {
         let saved = if objects.is_empty() { Ok(Saved::default()) } else { serde_json::from_str(objects) };
-        let unreadable = |_| SqlError::new(Span::default(), "the session cannot be read").hint("open a new one");
+        let unreadable = |_| SqlError::new(Span::default(), "the session cannot be read").hint("open a new session");
         self.rebuild(saved.map_err(unreadable)?, stored)
     }
 
@@ -291,8 +291,8 @@ impl Session {
             }
             _ => {
                 return Err(subject
-                    .error("its stored definition is not valid")
-                    .hint("replace it with CREATE OR ALTER"));
+                    .error("the object's stored definition is not valid")
+                    .hint("replace the definition with CREATE OR ALTER"));
             }
         };
         Ok(subject.change(Change::Put(self.entry(subject, &connection_statement(subject, &connection)?)?)))
@@ -346,7 +346,7 @@ impl Session {
             let read = catalog.stored_entry(path).ok_or_else(|| {
                 subject
                     .error(format!("a stored definition cannot read `{}`, which ends with this session", path.name))
-                    .hint("create it in the catalog `cluster`, without TEMPORARY")
+                    .hint("create that object in the catalog `cluster`, without TEMPORARY")
             })?;
             entry.dependencies.insert(read.name.clone());
         }

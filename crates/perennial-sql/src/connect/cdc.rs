@@ -101,7 +101,7 @@ impl Decoder {
         let mut columns = Vec::new();
         for (index, column) in physical(scan.table).filter(|(index, _)| scan.uses(*index)) {
             if !(dialect.is_supported)(&column.ty) {
-                let error = SqlError::unsupported(column.span, format!("the type {} in a captured table", column.ty));
+                let error = SqlError::unsupported(column.span, format!("the type {} in a CDC table", column.ty));
                 return Err(error.hint("declare the column as STRING"));
             }
             columns.push((index, column.name.clone(), column.ty.clone()));
@@ -133,7 +133,8 @@ impl Decoder {
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {
                 let text = String::from_utf8_lossy(bytes);
                 format!(
-                    "the column `{name}` has the value `{text:.60}`, which is no {ty}; declare a wider type, or STRING"
+                    "the column `{name}` has the value `{text:.60}`, which is not a valid {ty}; declare a \
+                     wider type, or STRING"
                 )
             })?;
             set(&mut values, *index, value);

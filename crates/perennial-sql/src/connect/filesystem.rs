@@ -22,8 +22,10 @@ use crate::options::{OptionSpec, Options};
 /// Files up to this size keep the order of their rows, on which `FIRST_VALUE` and deduplication depend.
 const BLOCK_BYTES: u64 = 64 << 20;
 
-const NO_COMPACTION: &str = "remove it; the checkpoint interval and 'sink.rolling-policy.*' decide the size of files";
-const NO_PARTITION_COMMIT: &str = "remove it; files appear with checkpoints, and partitions are not marked as complete";
+const NO_COMPACTION: &str =
+    "remove the option; the checkpoint interval and 'sink.rolling-policy.*' decide the size of files";
+const NO_PARTITION_COMMIT: &str =
+    "remove the option; files appear with checkpoints, and partitions are not marked as complete";
 
 pub(super) const FILESYSTEM: ConnectorSpec = ConnectorSpec {
     name: "filesystem",

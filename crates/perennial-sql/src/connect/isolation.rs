@@ -99,13 +99,13 @@ impl TableCopy {
                 )
             }
             _ if original.columns.iter().any(|column| writes_topic(&column.kind)) => {
-                return Err("a metadata column selects its topics");
+                return Err("a metadata column selects the sink's topics");
             }
             _ if ["format", "key.format", "value.format"].iter().any(uses_registry) => {
-                return Err("it would register a schema");
+                return Err("the sink would register a schema");
             }
             "kafka" | "upsert-kafka" => ("topic", format!("perennial-chaos-{id}-{number}")),
-            _ => return Err("its connector has no temporary tables"),
+            _ => return Err("the connector does not support temporary copies of tables"),
         };
         let mut table = original.clone();
         set(&mut table, key, &location);

@@ -188,7 +188,9 @@ fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<Tabl
         Server::Postgres(address) => address,
         Server::MySql(_) if guarantee == Some(DeliveryGuarantee::ExactlyOnce) => {
             let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for MySQL");
-            return Err(error.hint("remove it, and declare a PRIMARY KEY so that repeated rows replace each other"));
+            return Err(
+                error.hint("remove the option, and declare a PRIMARY KEY so that repeated rows replace each other")
+            );
         }
         Server::MySql(target) => {
             return Ok(TableSink::new(changes, database.mysql_sink(target, &table.primary_key, batching)));

@@ -17,7 +17,7 @@ pub(super) const MYSQL_CDC: ConnectorSpec = ConnectorSpec {
     unsupported: &[
         ("debezium.snapshot.mode", "use 'scan.startup.mode'"),
         ("debezium.database.ssl", "use 'jdbc.properties.sslMode'"),
-        ("debezium.", "remove it; this connector does not use Debezium"),
+        ("debezium.", "remove the option; this connector does not use Debezium"),
         ("scan.startup.specific-offset", "start from a savepoint, or with a snapshot"),
         ("scan.startup.timestamp", "start from a savepoint, or with a snapshot"),
     ],
@@ -56,7 +56,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         if let Some(name) = option.key.strip_prefix("jdbc.properties.") {
             address
                 .set(name, &option.value)
-                .map_err(|_| options.error(&option.key, "is not supported, or not with this value"))?;
+                .map_err(|_| options.error(&option.key, "is not supported, or has an unsupported value"))?;
         }
     }
     if address.time_zone.is_some() && options.text("server-time-zone").is_none() {

@@ -25,7 +25,7 @@ pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
             "debezium.database.sslrootcert",
             "trust the certificate on each TaskManager, or name it there in SSL_CERT_FILE",
         ),
-        ("debezium.", "remove it; this connector does not use Debezium"),
+        ("debezium.", "remove the option; this connector does not use Debezium"),
     ],
     table_keys: |_| Ok(Vec::new()),
     source: Some(source),
@@ -118,6 +118,7 @@ pub(super) fn check_slot(context: &Context<'_>) -> Result<(), SqlError> {
     let Some((table, slot)) = slot_of(context.step).filter(|_| !cdc::is_query(context)) else { return Ok(()) };
     let earlier = context.steps.iter().take_while(|step| step.uid != context.step.uid);
     let Some((other, _)) = earlier.filter_map(slot_of).find(|(_, other)| *other == slot) else { return Ok(()) };
-    let error = Options::new(table, "").error("slot.name", format!("names the slot that `{}` uses", other.name));
-    Err(error.hint("give each table its own slot"))
+    let error =
+        Options::new(table, "").error("slot.name", format!("names the replication slot that `{}` uses", other.name));
+    Err(error.hint("give each table its own replication slot"))
 }

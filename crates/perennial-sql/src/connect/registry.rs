@@ -117,7 +117,7 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     WatermarkOptions::of(table)?;
     if parallelism(table, SCAN_PARALLELISM)?.is_some() && source.changes != Changes::InsertOnly {
         let error = Options::new(table, "").error(SCAN_PARALLELISM.key, "is not supported for a changelog");
-        return Err(error.hint("remove it, and SET 'parallelism.default'"));
+        return Err(error.hint("remove the option, and SET 'parallelism.default'"));
     }
     Ok(source)
 }

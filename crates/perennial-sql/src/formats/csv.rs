@@ -78,7 +78,7 @@ impl Dialect {
         for option in [HEADER, SKIP_FIRST] {
             header |= options.flag(option.key)?;
             if header && format.transport == Transport::Messages {
-                return Err(options.error(option.key, "is only for files"));
+                return Err(options.error(option.key, "is supported only for files"));
             }
         }
         let comment = options.flag(COMMENTS.key)?.then_some(b'#');

@@ -195,7 +195,7 @@ impl Decoder {
     }
 
     fn other_envelope(&self, missing: &'static str) -> RowError {
-        let hint = format!("it may need '{}{}' = '{}'", self.prefix, SCHEMA_INCLUDE.key, !self.has_schema);
+        let hint = format!("the table may need '{}{}' = '{}'", self.prefix, SCHEMA_INCLUDE.key, !self.has_schema);
         RowError::from(Problem::Incomplete(missing)).hint(hint)
     }
 }
@@ -215,7 +215,7 @@ pub(super) fn with_hint(error: RowError, node: &Node) -> RowError {
 
 pub(super) fn encoder(format: &Format<'_>) -> Result<json::Encoder, SqlError> {
     if format.options.flag(SCHEMA_INCLUDE.key)? {
-        return Err(format.options.error(SCHEMA_INCLUDE.key, "is only for reading"));
+        return Err(format.options.error(SCHEMA_INCLUDE.key, "is supported only for reading"));
     }
     json::Encoder::new(format)
 }

@@ -25,7 +25,7 @@ pub(super) enum Problem {
     Header,
     #[error("the header has no column `{name}`, only `{found}`")]
     NotInHeader { name: String, found: String },
-    #[error("none of its columns (`{0}`) is in the table")]
+    #[error("none of the file's columns (`{0}`) is in the table")]
     NoColumn(String),
     #[error("`{0}` contains a delimiter or a line break, and could not be read back")]
     Delimiter(String),

@@ -64,7 +64,7 @@ impl Buffer {
             (self.token, self.is_released) = (request.token, count == 0);
         }
         if request.token != self.token {
-            return Page::Refused(format!("the result is at the token {}; follow `nextResultUri`", self.token));
+            return Page::Refused(format!("the result is at page token {}; follow `nextResultUri`", self.token));
         }
         if self.rows.is_empty() && self.missing != Some(0) {
             return Page::Empty;

@@ -54,7 +54,7 @@ impl Script {
     pub fn declare_functions(json: &str) -> serde_json::Result<()> {
         let declare = |declaration| UserFunction {
             declaration,
-            code: Box::new(|_| Err("its code is in another executable".to_owned())),
+            code: Box::new(|_| Err("the function's code is in another executable".to_owned())),
         };
         user::install(serde_json::from_str::<Vec<_>>(json)?.into_iter().map(declare).collect());
         Ok(())

@@ -111,7 +111,7 @@ fn a_difference_is_named_and_needs_the_flag() {
         ("SELECT [x|y] FROM a", "changes its column n from `x` to `y`"),
         ("SELECT [c|COUNT(*)] * COUNT(*) FROM (SELECT COUNT(*) AS c FROM a) GROUP BY c", "changes its column n"),
         ("[x INT, y|y INT, x] INT: SELECT SUM(x) FROM b", "origin of column x from `field 1` to `field 2`"),
-        ("SELECT [x|SUM(x)] FROM a", "is new, and misses what `source/a` has already read"),
+        ("SELECT [x|SUM(x)] FROM a", "is new, and misses the rows that `source/a` has already read"),
         ("SELECT x FROM a [|; INSERT INTO o SELECT a.y FROM b JOIN a ON a.x = b.x]", "`o#2/join-1` is new"),
         ("[|SELECT COUNT(*) FROM b UNION ALL] SELECT COUNT(*) FROM a", "`o/sink` changes its input"),
         ("SELECT SUM(x) FROM cdc [|; INSERT INTO o SELECT y FROM cdc]", "`o#2/sink` is new"),

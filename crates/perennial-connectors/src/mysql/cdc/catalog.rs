@@ -90,7 +90,7 @@ async fn check_settings(connection: &mut Connection, watched: &Watched) -> Resul
     let wrong = Vec::from_iter(wrong.map(|(name, value)| format!("{name}={value}"))).join(", ");
     if !wrong.is_empty() {
         return Err(CdcError::setup(
-            "the binary log lacks what change capture needs",
+            "the binary log is not configured for change capture",
             format!("configure the server with {wrong}"),
         ));
     }
@@ -110,7 +110,10 @@ async fn check_settings(connection: &mut Connection, watched: &Watched) -> Resul
 /// `definition` is the result of `SHOW CREATE TABLE`, which unlike `information_schema` shows foreign keys to a user who can only read.
 fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError> {
     if !definition.lines().any(|line| line.starts_with(')') && line.contains(" ENGINE=InnoDB")) {
-        return Err(CdcError::setup("the table's engine has no consistent snapshots", "convert it to InnoDB"));
+        return Err(CdcError::setup(
+            "the table's storage engine does not support consistent snapshots",
+            "convert the table to InnoDB",
+        ));
     }
     if let Some(constraint) = definition.lines().find(|line| statement::has_cascade(line)) {
         let problem = format!("MySQL does not log the changes made by {}", constraint.trim_matches([' ', ',']));
@@ -131,7 +134,7 @@ pub(super) async fn check_rights(
     catalog: &Catalog,
     mut connection: Connection,
 ) -> Result<(), CdcError> {
-    let missing = |right| CdcError::setup("the user lacks a right", format!("GRANT {right}"));
+    let missing = |right| CdcError::setup("the database user lacks a required privilege", format!("GRANT {right}"));
     if source.mode != StartupMode::LatestOffset {
         connection.execute(&format!("{} LIMIT 0", source.table.select(&catalog.columns))).await?;
     }

@@ -69,6 +69,6 @@ pub(super) async fn compare(
     if results.len() == keys.len() {
         Ok(results)
     } else {
-        Err(CdcError::Gap("the server cannot compare a key".to_owned()))
+        Err(CdcError::Gap("the MySQL server cannot compare primary key values".to_owned()))
     }
 }

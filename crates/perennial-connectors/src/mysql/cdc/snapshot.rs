@@ -60,7 +60,7 @@ async fn yield_to_ddl(source: &CdcSource, catalog: &Catalog, id: u32) -> Result<
             Err(Failure::Refused { code: 1205, .. }) => {
                 // The connection may be gone already.
                 _ = probe.execute(&format!("KILL {id}")).await;
-                return Err(CdcError::unavailable("the snapshot pauses for a statement that locks the table"));
+                return Err(CdcError::unavailable("the table snapshot is paused for a statement that locks the table"));
             }
             result => result?,
         }

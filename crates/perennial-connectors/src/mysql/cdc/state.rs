@@ -75,7 +75,9 @@ impl State {
     /// is sent again if possible, so that its commit time can be compared.
     pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<GtidSet, CdcError> {
         let Some(passed) = &self.passed else {
-            return Err(CdcError::Gap("the state is that of a snapshot without a position in the log".to_owned()));
+            return Err(CdcError::Gap(
+                "the state comes from a table snapshot that has no binary log position".to_owned(),
+            ));
         };
         let last = GtidSet::from_iter(self.last.iter().map(|last| &last.gtid));
         let partial = GtidSet::from_iter(self.partial.iter().map(|(partial, _)| &partial.gtid));

@@ -112,7 +112,7 @@ impl Watched {
             }
             ["DROP", "INDEX", ..] if is_mentioned() => Effect::Altered,
             ["ALTER", "TABLE", ..] if is_named(from(2)) && has_cascade(statement) => {
-                unlogged("the table got a cascading foreign key, whose changes MySQL does not log")
+                unlogged("the table now has a cascading foreign key, whose changes MySQL does not log")
             }
             ["ALTER", "TABLE", _, rest @ ..] if is_named(from(2)) => {
                 self.alteration(from(if rest.first() == Some(&".") { 5 } else { 3 }))

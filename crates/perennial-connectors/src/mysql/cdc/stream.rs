@@ -70,15 +70,14 @@ pub(super) async fn read(
         };
         match event {
             Ok(Some(event)) => log.apply(&event, feed).await?,
-            Ok(None) => return Err(CdcError::unavailable("the server has ended the binary log's stream")),
+            Ok(None) => return Err(CdcError::unavailable("the server has closed the binary log stream")),
             Err(Failure::Refused { code: 1236, message, .. }) if message.contains("anonymous") => {
                 return Err(without_gtid());
             }
             Err(Failure::Refused { code: 1236, message, .. }) => {
                 // A server that is shutting down fails here, and a purged log gets its own message.
                 log.state.check_history(&mut Box::pin(source.connect()).await?).await?;
-                let remedy =
-                    "resume the job on a server that has the log, or empty its sinks and start it without state";
+                let remedy = "resume the job on a server that has the binary log, or empty the job's sinks and start it without state";
                 return Err(CdcError::setup(format!("the server cannot send its binary log: {message}"), remedy));
             }
             Err(failure) => return Err(CdcError::unavailable(failure)),
@@ -134,7 +133,7 @@ impl Log<'_> {
             Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::ExecuteLoadQueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
-                return Err(unreadable("rows are outside a transaction"));
+                return Err(unreadable("the binary log has rows outside a transaction"));
             }
             Some(EventData::TableMapEvent(map))
                 if is_new && self.catalog.watched.is_table(&map.database_name(), &map.table_name()) =>
@@ -152,7 +151,10 @@ impl Log<'_> {
                 return Err(CdcError::Gap("the server could not log some changes".to_owned()));
             }
             None if !event.header().flags().contains(EventFlags::LOG_EVENT_IGNORABLE_F) => {
-                return Err(unreadable(format!("an event has the unknown type {}", event.header().event_type_raw())));
+                return Err(unreadable(format!(
+                    "a binary log event has the unknown type {}",
+                    event.header().event_type_raw()
+                )));
             }
             _ => {}
         }
@@ -163,14 +165,13 @@ impl Log<'_> {
         let State { last, partial, passed, .. } = &self.state;
         if last.iter().chain(partial.iter().map(|(known, _)| known)).any(|known| known.gtid == id.gtid && *known != id)
         {
-            let problem =
-                "the server has lost transactions that were already read, and has given their GTIDs to others";
+            let problem = "the server has lost transactions that were already read, and has reused their GTIDs";
             return Err(CdcError::Gap(problem.to_owned()));
         }
         let is_repeated = passed.as_ref().is_some_and(|passed| passed.contains(&id.gtid));
         let unfinished =
             self.open.replace(OpenTransaction { id, boundary: Boundary::Statement, is_repeated, images: 0 });
-        unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction has no end")))
+        unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction in the binary log has no end event")))
     }
 
     fn commit(&mut self) {
@@ -182,13 +183,14 @@ impl Log<'_> {
     }
 
     async fn statement(&mut self, database: &str, text: &str) -> Result<(), CdcError> {
-        let open = self.open.as_mut().ok_or_else(|| unreadable("a statement is outside a transaction"))?;
+        let open =
+            self.open.as_mut().ok_or_else(|| unreadable("the binary log has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
             _ if text.starts_with("XA START") => open.boundary = Boundary::XaStart,
             // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
             _ if text.starts_with("ROLLBACK") && open.images > 0 => {
-                return Err(CdcError::Gap("a transaction has rolled back rows that are in the log".to_owned()));
+                return Err(CdcError::Gap("a transaction has rolled back rows that are in the binary log".to_owned()));
             }
             _ if open.is_repeated => {}
             _ => match self.catalog.watched.effect(database, text) {
@@ -223,7 +225,7 @@ impl Log<'_> {
                 return gap("a change was logged with binlog_row_value_options=PARTIAL_JSON");
             }
             Some((id, _)) if *id != open.id => {
-                return gap("this server has logged the table's transactions in another order");
+                return gap("this server has logged the table's transactions in a different order");
             }
             Some((_, count)) => *count,
             None => 0,

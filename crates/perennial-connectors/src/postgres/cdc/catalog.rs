@@ -43,7 +43,7 @@ impl Table {
         );
         let mut table: Self = connection.query(&sql).await?.ok_or_else(|| match known {
             Some(_) => CdcError::Gap("the table was dropped or renamed".to_owned()),
-            None => CdcError::setup("there is no such table", "name one table and its schema, in their exact case"),
+            None => CdcError::setup("there is no such table", "specify one table and its schema, in their exact case"),
         })?;
         let TableIdentity { columns, key, .. } = &mut table.identity;
         let find = |name: &String| match columns.iter().find(|column| column.name == *name) {
@@ -68,13 +68,13 @@ impl Table {
             // Under a deferrable key, two rows can share a key in the middle of a transaction.
             return Err(CdcError::setup(
                 "the table has no primary key, or a deferrable one",
-                "add one that is NOT DEFERRABLE",
+                "add a primary key that is NOT DEFERRABLE",
             ));
         }
         if !expected.is_empty() && key != BTreeSet::from_iter(expected) {
             return Err(CdcError::setup(
                 format!("the table's primary key is ({})", self.key_list()),
-                "declare that key",
+                "declare the same PRIMARY KEY",
             ));
         }
         Ok(())
@@ -92,7 +92,7 @@ impl Table {
         match self.identity.columns.iter().find(|column| self.stored_generated.contains(&column.name)) {
             Some(column) if self.server_version < 18 => Err(CdcError::setup(
                 format!("PostgreSQL before 18 does not publish the generated column `{}`", column.name),
-                "compute it in the job",
+                "compute the column in the job",
             )),
             _ => Ok(()),
         }
@@ -102,7 +102,10 @@ impl Table {
         let alter = |name| format!("ALTER TABLE {name} REPLICA IDENTITY FULL");
         match self.without_full_identity.iter().map(alter).collect::<Vec<_>>().as_slice() {
             [] => Ok(()),
-            all => Err(CdcError::setup("the log would lack old rows", format!("run {}", all.join("; ")))),
+            all => Err(CdcError::setup(
+                "the write-ahead log would lack the old values of changed rows",
+                format!("run {}", all.join("; ")),
+            )),
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) async fn connect(config: &Config, purpose: Purpose) -> Result<Connect
 }
 
 async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection, CdcError> {
-    let user = config.get_user().ok_or_else(|| CdcError::setup("the address has no user", "add one"))?;
+    let user = config.get_user().ok_or_else(|| CdcError::setup("the connection URL has no user", "add one"))?;
     if config.get_channel_binding() == ChannelBinding::Require {
         return Err(CdcError::setup("`channel_binding=require` is not supported", "use `sslmode=verify-full`"));
     }
@@ -78,7 +78,7 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
         Some(Host::Unix(directory)) => {
             return Ok(Connection::new(UnixStream::connect(directory.join(format!(".s.PGSQL.{port}"))).await?));
         }
-        None => return Err(CdcError::setup("the address has no host", "add one")),
+        None => return Err(CdcError::setup("the connection URL has no host", "add one")),
     };
     let target = config.get_hostaddrs().first().map_or_else(|| name.clone(), ToString::to_string);
     let mut socket = TcpStream::connect((target, port)).await?;

@@ -45,7 +45,10 @@ pub(super) async fn check(
             "CREATE PUBLICATION {name} FOR TABLE ONLY {target} WITH (publish_via_partition_root = true{generated})"
         );
         if !table.may_publish {
-            return Err(CdcError::setup("the user may not publish the table", format!("have its owner run {create}")));
+            return Err(CdcError::setup(
+                "the database user may not create a publication for the table",
+                format!("have the table's owner run {create}"),
+            ));
         }
         return Ok(Some(create));
     };
@@ -60,7 +63,10 @@ pub(super) async fn check(
     } else {
         return Ok(None);
     };
-    Err(CdcError::setup(format!("the publication {name} {problem}"), "alter or drop it, or name a new one"))
+    Err(CdcError::setup(
+        format!("the publication {name} {problem}"),
+        "alter or drop the publication, or specify a new one",
+    ))
 }
 
 /// Identifies the catalog rows that publish a table. It differs even after a change that was undone, but not for other tables' changes.

@@ -119,7 +119,7 @@ impl PostgresReader {
             .await?;
         if let Some(create) = publication::check(control, settings, &table).await? {
             if existing.is_some() && settings.mode == StartupMode::LatestOffset {
-                let problem = format!("the slot `{name}` would be older than its publication");
+                let problem = format!("the replication slot `{name}` would be older than its publication");
                 return Err(CdcError::setup(problem, format!("run {}", slot::drop_statement(name))));
             }
             control.execute(&create).await?;
@@ -154,8 +154,8 @@ impl PostgresReader {
         let horizon = state.horizon();
         let (Some(log), Some(name)) = (&mut state.log, &self.settings.slot) else {
             return Err(CdcError::setup(
-                "reading was interrupted, and no permanent slot has kept the log",
-                "start again without state",
+                "reading was interrupted, and no permanent replication slot has retained the write-ahead log",
+                "start the job again without state",
             ));
         };
         let server = ServerLog::identify(replication).await?;
@@ -216,7 +216,7 @@ impl Reader for PostgresReader {
             return self.read_only_snapshot(state, feed).await;
         }
         if settings.slot.is_some() && feed.context.task().checkpointing_interval().is_none() {
-            let problem = "without checkpoints the slot would retain the log until the database's disk is full";
+            let problem = "without checkpoints the replication slot would retain the write-ahead log until the database's disk is full";
             return Err(CdcError::setup(problem, "set execution.checkpointing.interval"));
         }
         let (host, mut control) = self.find_server().await?;
@@ -236,7 +236,8 @@ impl Reader for PostgresReader {
         if settings.slot.is_some() {
             let drop = slot::drop_statement(&name);
             tracing::warn!(
-                "the slot `{name}` retains the database's log even after this job ends; to release it then, run {drop}"
+                "the replication slot `{name}` retains the database's log even after this job ends; to release \
+                 it then, run {drop}"
             );
         }
         table.use_key_operators(&mut control).await?;

@@ -32,7 +32,7 @@ pub(super) async fn create(replication: &mut Connection, name: &str, options: &s
     match replication.execute(&format!("CREATE_REPLICATION_SLOT \"{name}\" {options}")).await {
         Ok(row) => row.get(1).and_then(|text| Lsn::parse(text)).ok_or_else(malformed),
         Err(CdcError::Unavailable(error)) => Err(CdcError::unavailable(format!(
-            "cannot create a slot, which waits for all open write transactions: {error}"
+            "cannot create a replication slot, which waits for all open write transactions: {error}"
         ))),
         Err(error) => Err(error),
     }
@@ -81,8 +81,8 @@ impl<'a> Claim<'a> {
             sleep(Self::PAUSE).await;
         }
         Err(CdcError::setup(
-            format!("another job uses the slot `{}`", self.name),
-            "stop it, or choose another slot name",
+            format!("another job uses the replication slot `{}`", self.name),
+            "stop that job, or choose another slot name",
         ))
     }
 }
@@ -106,7 +106,7 @@ impl Retention {
         self.gauge.set(bytes);
         if bytes > self.warning_bytes {
             tracing::warn!(
-                "the slot `{}` retains {:.1} GB on the database's disk; look for back pressure, restarts, failing checkpoints \
+                "the replication slot `{}` retains {:.1} GB on the database's disk; look for back pressure, restarts, failing checkpoints \
                  and long transactions, and set max_slot_wal_keep_size",
                 slot.slot_name,
                 bytes / 1e9
@@ -137,13 +137,14 @@ impl Slot {
         );
         let Some(slot) = connection.query::<Self>(&sql).await? else { return Ok(None) };
         if slot.is_suitable != Some(true) {
-            let problem = format!("the slot `{name}` is for another database, another plugin or two-phase decoding");
-            return Err(CdcError::setup(problem, "choose another slot name"));
+            let problem =
+                format!("the replication slot `{name}` is for another database, another plugin or two-phase decoding");
+            return Err(CdcError::setup(problem, "choose another replication slot name"));
         }
         if slot.wal_status.as_deref() == Some("lost") || slot.invalidation_reason.is_some() {
             let drop = drop_statement(name);
             return Err(CdcError::Gap(format!(
-                "the server has invalidated the slot `{name}` and purged its log; run {drop}"
+                "the server has invalidated the replication slot `{name}` and purged its log; run {drop}"
             )));
         }
         Ok(Some(slot))
@@ -152,10 +153,10 @@ impl Slot {
     /// The slot, if it still has the log from `position`. Otherwise the server would silently start later.
     pub(super) async fn require(connection: &mut Connection, name: &str, position: Lsn) -> Result<Self, CdcError> {
         let slot = Self::find(connection, name).await?;
-        let slot = slot.ok_or_else(|| CdcError::Gap(format!("the slot `{name}` no longer exists")))?;
+        let slot = slot.ok_or_else(|| CdcError::Gap(format!("the replication slot `{name}` no longer exists")))?;
         match slot.confirmed()? {
             confirmed if confirmed > position => Err(CdcError::Gap(format!(
-                "the slot `{name}` is at {confirmed}, ahead of the job's position {position}: another reader has used it, or \
+                "the replication slot `{name}` is at {confirmed}, ahead of the job's position {position}: another reader has used it, or \
                  the job needs a newer checkpoint"
             ))),
             _ => Ok(slot),
@@ -164,7 +165,9 @@ impl Slot {
 
     pub(super) fn confirmed(&self) -> Result<Lsn, CdcError> {
         let confirmed = self.confirmed_flush_lsn.as_deref().and_then(Lsn::parse);
-        confirmed.ok_or_else(|| CdcError::unavailable(format!("the slot `{}` is still being created", self.slot_name)))
+        confirmed.ok_or_else(|| {
+            CdcError::unavailable(format!("the replication slot `{}` is still being created", self.slot_name))
+        })
     }
 
     /// The previous attempt holds the slot until the server notices its end.
@@ -172,7 +175,7 @@ impl Slot {
         let Some(pid) = self.active_pid else { return Ok(()) };
         let name = &self.slot_name;
         Err(CdcError::unavailable(format!(
-            "the slot `{name}` is in use by process {pid}; each source needs its own slot"
+            "the replication slot `{name}` is in use by process {pid}; each source needs its own slot"
         )))
     }
 }

@@ -37,7 +37,9 @@ pub(super) async fn read(
         }
         // Outside of `select!`, because a cancelled query would leave its answer in the shared connection.
         if control.lock().await.is_true(&is_blocking).await? {
-            return Err(CdcError::unavailable("the snapshot yields to a statement that waits for its lock"));
+            return Err(CdcError::unavailable(
+                "the table snapshot is interrupted, because another statement is waiting for a lock on the table",
+            ));
         }
     }
 }

@@ -110,7 +110,7 @@ impl Stream<'_> {
             while let Some((tag, body)) = input.buffered()? {
                 match tag {
                     b'd' => self.apply(pgoutput::parse(&body).ok_or_else(malformed)?).await?,
-                    b'c' | b'C' => return Err(CdcError::unavailable("the server has ended the replication")),
+                    b'c' | b'C' => return Err(CdcError::unavailable("the server has closed the replication stream")),
                     _ => {}
                 }
                 if self.feed.is_full() {

@@ -18,7 +18,7 @@ fn an_unsuitable_table_is_refused_before_anything_is_created() {
         (PLAIN, "ALTER TABLE @ DROP v, ADD v int GENERATED ALWAYS AS (k) STORED", "generated"),
         (PLAIN, "ALTER TABLE @ ENABLE ROW LEVEL SECURITY", "row-level security"),
         (PLAIN, "REVOKE SELECT ON @ FROM reader", "permission denied"),
-        (PLAIN, "", "have its owner run CREATE PUBLICATION"),
+        (PLAIN, "", "have the table's owner run CREATE PUBLICATION"),
         (PLAIN, "CREATE PUBLICATION @", "does not include the table"),
         (PARTITIONED, "CREATE PUBLICATION @ FOR TABLE @", "publish_via_partition_root"),
         (PLAIN, "CREATE PUBLICATION @ FOR TABLE @ WHERE (k > 0)", "filters rows"),
@@ -37,7 +37,9 @@ fn an_unsuitable_table_is_refused_before_anything_is_created() {
     sql(server, "owned", &format!("{PLAIN} ALTER TABLE @ REPLICA IDENTITY NOTHING"));
     Replica::start(source(server, "owned")).assert_fails("REPLICA IDENTITY FULL");
     server.sql("UPDATE owned SET v = 'b'");
-    for (slot, expected) in [("owned", "set execution.checkpointing.interval"), ("it's", "no slot name")] {
+    for (slot, expected) in
+        [("owned", "set execution.checkpointing.interval"), ("it's", "not a valid replication slot name")]
+    {
         let env = crate::env(1);
         env.read_postgres_changes(source(server, "owned").with_slot(slot)).discard();
         let error = crate::text_of(env.execute("refused").unwrap_err());

@@ -113,7 +113,11 @@ impl<'p> Scram<'p> {
     pub(super) fn verify(&self, signature: &[u8]) -> Result<(), &'static str> {
         let expected = self.expected.as_ref().map(|expected| format!("v={}", BASE64_STANDARD.encode(expected)));
         let is_known = expected.is_some_and(|expected| signature == expected.as_bytes());
-        if is_known { Ok(()) } else { Err("its SCRAM server signature is invalid, so it may not be the real broker") }
+        if is_known {
+            Ok(())
+        } else {
+            Err("the broker's SCRAM server signature is invalid, so it may not be the real broker")
+        }
     }
 }
 

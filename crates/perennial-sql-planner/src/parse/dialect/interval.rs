@@ -77,7 +77,7 @@ pub(super) fn parse(parser: &mut Parser) -> Parsed<Expr> {
     let Some(amount) = amount(text.strip_prefix(['-', '+']).unwrap_or(text), first, last) else {
         let error = SqlError::new(span(token.span), format!("'{text}' is not a valid interval of this unit"));
         return Err(parser_error(
-            error.hint("write it like '1.5' SECOND, '1 02:30' DAY TO MINUTE or '1-6' YEAR TO MONTH"),
+            error.hint("write the interval like '1.5' SECOND, '1 02:30' DAY TO MINUTE or '1-6' YEAR TO MONTH"),
         ));
     };
     Ok(first.literal(sign * amount, token.span))

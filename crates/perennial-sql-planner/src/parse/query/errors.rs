@@ -23,7 +23,7 @@ pub(crate) fn syntax_error(error: ParserError, parser: &Parser) -> SqlError {
     let current = tokens.get(parser.index()).or(tokens.last()).map(|token| span(token.span)).unwrap_or_default();
     let (ParserError::ParserError(text) | ParserError::TokenizerError(text)) = error else {
         let message = format!("the statement is nested deeper than the limit of {RECURSION_MAX}");
-        return SqlError::new(current, message).hint("move a part into a view");
+        return SqlError::new(current, message).hint("move part of the query into a view");
     };
     let Some((message, location)) = split_location(&text) else {
         let last = tokens.last().filter(|_| text.ends_with("EOF"));

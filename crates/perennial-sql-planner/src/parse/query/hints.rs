@@ -33,7 +33,8 @@ pub(super) fn tokens(comment: &str, at: tokenizer::Span, follows_select: bool) -
     match (options.is_empty(), ttls.is_empty()) {
         (true, true) => Ok(Vec::new()),
         (_, false) if !follows_select => {
-            Err(SqlError::new(span(at), "a STATE_TTL hint is not allowed here").hint("put it directly after SELECT"))
+            Err(SqlError::new(span(at), "a STATE_TTL hint is not allowed here")
+                .hint("put the hint directly after SELECT"))
         }
         (true, false) => Ok(vec![Token::Whitespace(Whitespace::MultiLineComment(comment.to_owned()))]),
         (false, _) => Ok(vec![Token::Period, Token::make_word(text, QUOTE)]),
@@ -56,7 +57,7 @@ pub(crate) fn options(part: &Ident) -> Result<Option<Vec<TableOption>>, SqlError
 
 pub(crate) fn misplaced(span: Span) -> SqlError {
     SqlError::new(span, "an OPTIONS hint is not allowed here")
-        .hint("put it directly after the table's name, before its alias")
+        .hint("put the hint directly after the table's name, before its alias")
 }
 
 fn parse(text: &str, at: tokenizer::Span) -> Result<Hints, SqlError> {

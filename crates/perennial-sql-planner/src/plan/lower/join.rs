@@ -105,7 +105,7 @@ impl JoinInputs {
                 .hint("declare both as TIMESTAMP or both as TIMESTAMP_LTZ"));
         }
         if expose_versions(&mut self.right.tree).is_none() {
-            return Err(refuse("is filtered, which would leave outdated versions in force")
+            return Err(refuse("is filtered, which would leave outdated versions in effect")
                 .hint("move the filter into the join's ON or WHERE"));
         }
         self.take_keys(|equality| exprs::injective_source(&equality.right).is_some_and(|column| key.remove(&column)));

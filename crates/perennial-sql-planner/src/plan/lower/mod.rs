@@ -174,7 +174,8 @@ fn check_watermark_calls(input: Stream, exprs: &[Expr], span: Span) -> Result<St
     if is_valid {
         return Ok(input);
     }
-    Err(SqlError::new(span, "CURRENT_WATERMARK needs an event-time attribute").hint("pass the column of WATERMARK FOR"))
+    Err(SqlError::new(span, "CURRENT_WATERMARK needs an event-time attribute")
+        .hint("pass the column declared in WATERMARK FOR"))
 }
 
 fn union(inputs: Vec<Stream>, relation: &Relation) -> Stream {

@@ -17,7 +17,7 @@ pub(super) fn aggregates(
 ) -> Result<Stream, SqlError> {
     if mixes_null_orders && final_order(&input, &over).is_none() {
         return Err(SqlError::unsupported(relation.span, "windows that differ only in NULLS FIRST and NULLS LAST")
-            .hint("compute one of them in a subquery"));
+            .hint("compute one of the windows in a subquery"));
     }
     Ok(lower(input, over, relation))
 }

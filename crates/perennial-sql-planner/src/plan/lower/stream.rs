@@ -191,6 +191,6 @@ impl Stream {
             return Ok(());
         }
         let origin = super::refusals::origin_of_updates(&self.tree);
-        Err(SqlError::new(span, format!("{user} takes only inserts, but {origin} produces updates")).hint(hint))
+        Err(SqlError::new(span, format!("{user} accepts only inserts, but {origin} produces updates")).hint(hint))
     }
 }

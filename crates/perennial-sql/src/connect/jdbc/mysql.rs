@@ -22,7 +22,9 @@ pub(in crate::connect) fn is_supported(ty: &DataType) -> bool {
 pub(super) fn table(options: &Options<'_>, location: &str, columns: Vec<String>) -> Result<mysql::Table, SqlError> {
     let mut address = Address::parse(location).map_err(|error| options.error("url", error))?;
     if address.time_zone.as_deref().is_some_and(|name| Zone::parse(name).is_none()) {
-        return Err(options.error("url", "has an unknown time zone").hint("name one such as UTC or Asia/Shanghai"));
+        return Err(options
+            .error("url", "has an unknown time zone")
+            .hint("specify a time zone such as UTC or Asia/Shanghai"));
     }
     address.user = options.text("username").map(str::to_owned).or(address.user);
     address.password = options.text("password").map(str::to_owned).or(address.password);

@@ -114,7 +114,7 @@ impl<'a> Offsets<'a> {
             Mode::Group if table.option("properties.group.id").is_some() => OffsetsInitializer::committed_offsets(),
             Mode::Group => {
                 let error = options.error("mode", "is `group-offsets`, which needs `properties.group.id`");
-                return Err(error.hint(format!("add the group, or '{prefix}mode' = '{open}'")));
+                return Err(error.hint(format!("add the consumer group, or '{prefix}mode' = '{open}'")));
             }
             Mode::Timestamp => {
                 let millis = options.parse("timestamp-millis", "milliseconds since 1970", non_negative)?;
@@ -159,7 +159,7 @@ enum Metadata {
 enum KeyError {
     #[error("the record has no valid key, which upsert-kafka requires")]
     Missing,
-    #[error("its primary key `{0}` is null")]
+    #[error("the record's primary key `{0}` is null")]
     Null(String),
     #[error("the key at offset {offset} of {topic}-{partition} cannot be read")]
     Invalid { topic: String, partition: i32, offset: i64, source: perennial::UserError },

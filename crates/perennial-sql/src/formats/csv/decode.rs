@@ -235,7 +235,7 @@ impl Decoder {
         let is_enough = |delimiter: &char| row.split(*delimiter).count() >= self.members.len();
         let other =
             [',', ';', '\t', '|'].into_iter().find(is_enough).filter(|_| !is_enough(&format.delimiter.into()))?;
-        Some(format!("it may need '{}{}' = {other:?}", self.dialect.prefix, DELIMITER.key))
+        Some(format!("the table may need '{}{}' = {other:?}", self.dialect.prefix, DELIMITER.key))
     }
 }
 

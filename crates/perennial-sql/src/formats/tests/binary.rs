@@ -40,7 +40,7 @@ fn columns_of_files_are_found_by_name() {
         let mut table = table(name, &[T::Int]);
         table.columns[0].name = written.into();
         let file = write(&table, Files, &[Row::insert(vec![Value::Int(1)])]).unwrap();
-        for (declared, expected) in [("unit_price", "(1)"), ("other", "!none of its columns")] {
+        for (declared, expected) in [("unit_price", "(1)"), ("other", "!none of the file's columns")] {
             table.columns[0].name = declared.into();
             check(&show(&table, &[], &file), expected);
         }

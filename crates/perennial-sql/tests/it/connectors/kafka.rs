@@ -110,7 +110,7 @@ fn keys_of_kafka_connect_are_unwrapped_and_a_null_key_is_an_error() {
     );
     assert_eq!(table(&query), ["1"]);
     write("wrapped", "('{}', '{}')");
-    assert_fails(&query, "its primary key `id` is null");
+    assert_fails(&query, "the record's primary key `id` is null");
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn wrong_options_are_refused_without_a_connection() {
         with("/nonexistent", "b")
     );
     for (rest, expected) in [
-        ("UNION ALL SELECT * FROM b", "names the slot that `a` uses"),
+        ("UNION ALL SELECT * FROM b", "names the replication slot that `a` uses"),
         ("/*+ OPTIONS('decoding.plugin.name' = 'wal2json') */", "pgoutput"),
         ("/*+ OPTIONS('debezium.snapshot.mode' = 'never') */", "use 'scan.startup.mode'"),
         ("/*+ OPTIONS('slot.name' = 'My-Slot') */", "lower-case letters"),
@@ -63,7 +63,10 @@ fn a_keyed_sink_follows_the_table_in_transactions(server: &Server, host: &str) {
     await_rows(&job, &query, &["2|b", "3|It's"]);
     assert_eq!(server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'perennial_staged'"), "1");
     // These queries run while the job holds the named slot.
-    assert_fails(&format!("{} SELECT * FROM t", source("V INT")), "the column `V` has the value `b`, which is no INT");
+    assert_fails(
+        &format!("{} SELECT * FROM t", source("V INT")),
+        "the column `V` has the value `b`, which is not a valid INT",
+    );
     assert_fails(&format!("{} SELECT * FROM t", source("V STRING PRIMARY KEY NOT ENFORCED")), "primary key is (\"k\")");
     job.cancel().unwrap();
 }

@@ -95,7 +95,7 @@ fn a_gap_is_a_named_failure() {
             "binlog_row_metadata",
         ),
         // As a server that has lost the end of its log in a power failure, and has committed as much since.
-        (&format!("RESET BINARY LOGS AND GTIDS; {TABLE}; UPDATE t SET v = 3"), "given their GTIDs to others"),
+        (&format!("RESET BINARY LOGS AND GTIDS; {TABLE}; UPDATE t SET v = 3"), "reused their GTIDs"),
     ] {
         server.sql("RESET BINARY LOGS AND GTIDS");
         let (mirror, job) = running(&server);
