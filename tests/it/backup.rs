@@ -183,7 +183,7 @@ fn a_damaged_backup_starts_no_jobmanager_and_the_restore_can_be_repeated() -> Re
     cluster.run_cli(&["backup", "verify", &backups])?;
     cluster.run_cli(&restore)?;
     belongs_to(data.as_ref(), user)?;
-    fails(cluster.cli(&restore), 6, "has data of a JobManager")?;
+    fails(cluster.cli(&restore), 6, "already contains JobManager data")?;
     cluster.set_config(RESTORE_FROM, &backups);
     cluster.start_jobmanager(0)?;
     cluster.jobmanager(0)?.wait_said(&["restore-from is ignored"], LIMIT)?;

@@ -117,7 +117,7 @@ fn a_wrong_file_changes_nothing_and_a_broken_version_is_rolled_back() -> Result<
     let first = deploy(&cluster, &good, "start", 1)?;
     for (from, to, expected) in [
         ("parallelism", "paralelism", ["job.yaml:5", "did you mean `parallelism`?"]),
-        ("artifact: ", "artifact: missing", ["job.yaml:2", "build it first"]),
+        ("artifact: ", "artifact: missing", ["job.yaml:2", "build the artifact first"]),
         ("exactly_once", "exactly", ["job.yaml:3", "exactly_once"]),
         ("--keys, 10", "--keys, ten", ["job.yaml:4", "keys"]),
         // That job has no operator for the state of `counts`.

@@ -38,7 +38,7 @@ fn however_code_dies_its_cause_is_told_and_the_job_beside_it_does_not_notice() -
         ("open", "TaskFailed", &["panicked: there is nowhere to write to"]),
         ("commit", "TaskFailed", &["panicked: transaction 1 cannot be committed"]),
         ("thread", "TaskFailed", &["the reading thread is gone", "nothing to read at number 100"]),
-        ("abort", "ExecutorFailed", &["killed by signal 6 (SIGABRT: its code aborted"]),
+        ("abort", "ExecutorFailed", &["killed by signal 6 (SIGABRT: the job's code aborted"]),
         ("exit", "ExecutorFailed", &["exited with code 7 unexpectedly"]),
         ("overflow", "ExecutorFailed", &["(SIGABRT: ", "has overflowed its stack"]),
         ("allocate", "ExecutorFailed", &["(SIGABRT: ", "memory allocation of 4611686018427387904 bytes failed"]),

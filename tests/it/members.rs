@@ -66,7 +66,10 @@ fn take_in(cluster: &mut Cluster) -> Result<usize> {
         Ok(())
     })?;
     let added = cluster.run_cli(&["member", "add", &format!("{name}={}", cluster.rpc_address(index)?)])?;
-    assert!(added.contains("jobmanager.raft.peers=") && added.contains("added as a non-voting learner"), "{added}");
+    assert!(
+        added.contains("jobmanager.raft.peers=") && added.contains("added as a non-voting Raft member (learner)"),
+        "{added}"
+    );
     wait_for("the newcomer to be promoted", LIMIT, || {
         cluster.check_alive()?;
         cluster.run_cli(&["member", "promote", &name])

@@ -84,9 +84,9 @@ fn a_copy_waits_for_its_original_and_then_follows_a_later_upgrade() -> Result<()
         copy.config("resourcemanager.provider.command", &format!("touch '{}'", provided.display())).start()?;
     copy.run_cli(&["status", "--wait-healthy", "60s"])?;
     wait_printed(&copy, "list", &format!("would resume from {}/{}", shared.path().display(), upgraded.job))?;
-    refused(&copy, &["backup", "take-over"], &["this is a drill"])?;
+    refused(&copy, &["backup", "take-over"], &["this is a test restore"])?;
     let savepoint = path_in(&original.run_cli(&["savepoint", &upgraded.job, &savepoints])?)?;
-    refused_claim(&copy, &savepoint.display().to_string(), "a restore drill deletes nothing")?;
+    refused_claim(&copy, &savepoint.display().to_string(), "a test restore (jobmanager.backup.drill) deletes nothing")?;
     ensure!(!provided.exists(), "the drill has run its provider");
 
     copy.set_config(DRILL, "false");
@@ -104,7 +104,7 @@ fn a_copy_waits_for_its_original_and_then_follows_a_later_upgrade() -> Result<()
 
     lose(&mut original)?;
     copy.run_cli(&["backup", "take-over"])?;
-    wait_printed(&copy, "status", "its newest version is not in the backup")?;
+    wait_printed(&copy, "status", "the deployment's newest version is not in the backup")?;
     ensure!(copy.executors().is_empty(), "the outdated version runs");
     let job = deploy(&copy, &job_file(&original, 2, 1_000_000), "start", 3)?;
     copy.wait_state(&job, "FINISHED", LIMIT)?;
@@ -136,7 +136,7 @@ fn a_drill_names_a_job_that_cannot_resume_and_an_unreadable_record_stops_only_it
     let mut restored = with_checkpoints_in(shared.path()).config(RESTORE_FROM, &backups).start()?;
     wait_printed(&restored, "list", "cannot read")?;
     restored.run_cli(&["backup", "take-over"])?;
-    wait_printed(&restored, "status", "its newest state is unknown")?;
+    wait_printed(&restored, "status", "the deployment's newest state is unknown")?;
     wait_for("the other job to start", LIMIT, || restored.executors().pop().context("there is no executor"))?;
     restored.wait_state(&idle, "RUNNING", LIMIT)?;
     write(&restored, &job_file(&original, 1, 200))?;

@@ -126,7 +126,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
         Ok(all(&output))
     };
     let said = client(&format!("{endpoint}"), others.path())?;
-    ensure!(said.contains("its certificate is signed by a different CA than ours"), "{said}");
+    ensure!(said.contains("the peer's certificate is signed by a different CA than ours"), "{said}");
     let said = client(&format!("http://{endpoint}"), ours.path())?;
     ensure!(said.contains("this port speaks TLS: use https://"), "{said}");
     let clear = endpoint.clear();

@@ -48,10 +48,11 @@ impl LogFiles {
         let (name, lock) = claim(dir, &wanted)?;
         let rolling = |end: &str| Rolling::open(dir.join(format!("{name}.{end}")), kept, FILE_BYTES_MAX);
         let (mut log, mut output) = (rolling("log")?, rolling("out")?);
-        let lines = LineQueue::start("log-files", "they could not be written to disk", move |kind, line| match kind {
-            Kind::Log => log.write(line),
-            Kind::Output => output.write(line),
-        })?;
+        let lines =
+            LineQueue::start("log-files", "the lines could not be written to disk", move |kind, line| match kind {
+                Kind::Log => log.write(line),
+                Kind::Output => output.write(line),
+            })?;
         Ok(Self { dir: dir.to_owned(), name, lines, _lock: lock })
     }
 
@@ -120,7 +121,7 @@ fn claim(dir: &Path, wanted: &str) -> io::Result<(String, File)> {
             Err(fs::TryLockError::Error(error)) => return Err(error),
         }
     }
-    Err(io::Error::other(format!("{SAME_NAME_MAX} processes write logs called {wanted}")))
+    Err(io::Error::other(format!("{SAME_NAME_MAX} processes already write log files named {wanted}")))
 }
 
 /// A file that makes room for another when it is large.

@@ -39,7 +39,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let free: Vec<u16> = PORTS.map(port).filter(|port| reserve(*port)).take(count).collect();
     match free.len() == count {
         true => Ok(free),
-        false => Err(Error::new(ErrorKind::AddrInUse, format!("no {count} ports of {PORTS:?} are free"))),
+        false => Err(Error::new(ErrorKind::AddrInUse, format!("cannot find {count} free ports in {PORTS:?}"))),
     }
 }
 

@@ -112,7 +112,7 @@ impl TaskGroup {
             let Some((reason, on_error)) = failed else { return };
             match on_error {
                 OnError::StopProcess => {
-                    error!(task = name, reason, "task failed, the process cannot continue");
+                    error!(task = name, reason, "a background task failed, so the process cannot continue");
                     let failure = TaskFailure { task: name, reason };
                     shared.failure.send_modify(|first| _ = first.get_or_insert(failure));
                 }
@@ -139,7 +139,11 @@ impl TaskGroup {
             return;
         }
         for (name, task) in lock(&self.shared).values() {
-            warn!(task = name, grace_ms = grace.as_millis() as u64, "task did not stop in time and is aborted");
+            warn!(
+                task = name,
+                grace_ms = grace.as_millis() as u64,
+                "a background task did not stop in time and is aborted"
+            );
             task.abort();
         }
         self.shared.tracker.wait().await;

@@ -9,7 +9,10 @@ pub(crate) struct Runner;
 
 fn refusal<'a, T>() -> BoxFuture<'a, Result<T, RequestError>> {
     boxed(async {
-        Err(RequestError::refused(ErrorCode::Other, "the leader's binary was built without the feature `sql`"))
+        Err(RequestError::refused(
+            ErrorCode::Other,
+            "the leading JobManager's binary was built without the feature `sql`",
+        ))
     })
 }
 

@@ -92,10 +92,6 @@ fn end_with_parent() -> anyhow::Result<()> {
     };
     set_parent_process_death_signal(Some(Signal::TERM)).context("cannot monitor the parent process")?;
     // It may have ended before it could be followed.
-    anyhow::ensure!(
-        getppid() == Some(parent),
-        "the process {} that started this one has ended",
-        parent.as_raw_nonzero()
-    );
+    anyhow::ensure!(getppid() == Some(parent), "the parent process {} has exited", parent.as_raw_nonzero());
     Ok(())
 }

@@ -66,7 +66,7 @@ async fn relay(
         summaries = match client.watch_once(job).await {
             Ok(Some(summaries)) => summaries,
             Ok(None) => {
-                let reason = format!("job {job} is no longer listed");
+                let reason = format!("job {job} is no longer known to the cluster");
                 _ = sender.send(Err(Unavailable::Store { reason })).await;
                 return;
             }

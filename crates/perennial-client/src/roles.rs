@@ -109,9 +109,12 @@ pub(crate) async fn describe(program: &Path, under: Conditions) -> Result<Artifa
         let printed = String::from_utf8_lossy(&said);
         let problem = match printed.lines().find(|line| !line.trim().is_empty()) {
             Some(line) => {
-                format!("it printed `{}` and no manifest: does its `main` run a `JobRegistry`?", shortened(line))
+                format!(
+                    "the program printed `{}` and no manifest: does its `main` run a `JobRegistry`?",
+                    shortened(line)
+                )
             }
-            None => "it printed nothing".to_owned(),
+            None => "the program printed nothing".to_owned(),
         };
         RoleError::Answer { role: ROLE, problem }
     })
@@ -140,7 +143,7 @@ pub(crate) async fn plan(program: &Path, request: &PlanRequest, under: Condition
     run(ROLE, &mut command, under).await?;
     let answer = read_answer(&exchange.answer()).await.map_err(|error| RoleError::Answer {
         role: ROLE,
-        problem: format!("it exited successfully without writing a job graph: {error}"),
+        problem: format!("the program exited successfully without writing a job graph: {error}"),
     })?;
     read(ROLE, &answer)
 }
@@ -290,7 +293,7 @@ mod tests {
             "cannot list the artifact's jobs: the artifact's output is invalid: it printed `nonsense` and no manifest";
         assert!(error.starts_with(expected), "{error}");
         let error = plan(&program, &PlanRequest::default(), FREELY).await.unwrap_err().to_string();
-        assert!(error.contains("it exited successfully without writing a job graph"), "{error}");
+        assert!(error.contains("the program exited successfully without writing a job graph"), "{error}");
     }
 
     #[tokio::test]

@@ -50,7 +50,7 @@ pub(crate) async fn run(options: Demo, config: &Configuration) -> Result<Exit, F
     // Blocks until all are gone; a second Ctrl-C meanwhile changes nothing, since they are ended in any case.
     drop(stage);
     if options.keep.is_some() {
-        output::line(format_args!("their logs and data are in {}", dir.path.display()))?;
+        output::line(format_args!("the processes' logs and data are in {}", dir.path.display()))?;
     }
     ended
 }
@@ -82,7 +82,7 @@ impl Stage<'_> {
     async fn begin(&mut self, job: &str, args: Vec<String>, what: &str, ends: bool) -> Result<JobId, Failure> {
         let parallelism = (options::PARALLELISM_DEFAULT.key.to_owned(), self.parallelism().to_string());
         let request = PlanRequest { job: Some(job.to_owned()), args, config: BTreeMap::from([parallelism]) };
-        let program = std::env::current_exe().context("cannot find this executable")?;
+        let program = std::env::current_exe().context("cannot find the path of this executable")?;
         // The artifact plans while the cluster elects its leader.
         let prepare = Prepared::new(&program, request, self.config.get(&options::JOBMANAGER_PLAN_TIMEOUT));
         let (prepared, ready) = tokio::join!(prepare, self.cluster.wait_ready(&self.client));
@@ -134,7 +134,7 @@ impl Directory {
         let mut entries = std::fs::read_dir(&path).with_context(|| format!("cannot read {}", path.display()))?;
         if entries.next().is_some() {
             let error = anyhow::anyhow!("{} is not empty", path.display());
-            return Err(Failure::new(Exit::Refused, error).hint("the demo needs an empty directory; name a new one"));
+            return Err(Failure::new(Exit::Refused, error).hint("the demo needs an empty directory; specify a new one"));
         }
         Ok(Self { path, keep: keep.is_some() })
     }

@@ -124,7 +124,8 @@ impl From<Unavailable> for Failure {
     fn from(error: Unavailable) -> Self {
         let hint = match &error {
             Unavailable::Unreachable { .. } => {
-                "start a JobManager (perennial jobmanager), or name one that runs: --endpoints HOST:PORT (PERENNIAL_ENDPOINTS)"
+                "start a JobManager (perennial jobmanager), or specify a running one: --endpoints HOST:PORT \
+                 (PERENNIAL_ENDPOINTS)"
             }
             Unavailable::NoLeader { .. } => {
                 "a majority of the JobManagers must be running; perennial status shows which are"
@@ -157,7 +158,7 @@ impl From<GroupError> for Failure {
         match error {
             GroupError::Unavailable(error) => error.into(),
             GroupError::UnknownMember(_) => Self::new(Exit::NotFound, error)
-                .hint("perennial member list shows the members, perennial tm list the TaskManagers"),
+                .hint("perennial member list shows the JobManagers, perennial tm list the TaskManagers"),
             GroupError::Refused(_) => Self::new(Exit::Refused, error),
         }
     }
@@ -180,7 +181,7 @@ impl From<DeploymentError> for Failure {
         let hint = match error {
             DeploymentError::Unavailable(error) => return error.into(),
             DeploymentError::Busy { .. } => {
-                "perennial deployment list shows its phase; run this again when it has ended, or end it with perennial \
+                "perennial deployment list shows the change in progress; retry when it has finished, or abort it with perennial \
                  deployment abort"
             }
             DeploymentError::CannotRestore { .. } => {
@@ -220,13 +221,13 @@ impl From<PrepareError> for Failure {
         }
         let hint = match &error {
             PrepareError::File(ArtifactFileError::Missing { .. }) => {
-                return Self::new(Exit::NotFound, error).hint("build it first, or correct the path");
+                return Self::new(Exit::NotFound, error).hint("build the artifact first, or correct the path");
             }
             PrepareError::File(ArtifactFileError::NotExecutable { path }) => {
-                format!("if it is a job artifact: chmod +x {}", path.display())
+                format!("if the file is a job artifact: chmod +x {}", path.display())
             }
             PrepareError::File(ArtifactFileError::WrongMachine { .. }) => format!(
-                "build it for the cluster's machines: cargo build --release --target {}-unknown-linux-gnu",
+                "build the artifact for the cluster's machines: cargo build --release --target {}-unknown-linux-gnu",
                 std::env::consts::ARCH
             ),
             PrepareError::File(ArtifactFileError::Read { .. }) => "check the file and its permissions".to_owned(),
@@ -240,7 +241,7 @@ impl From<PrepareError> for Failure {
                 "check the job's arguments, which follow the artifact; run the artifact directly for more details".to_owned()
             }
             PrepareError::Protocol { .. } => {
-                format!("rebuild it with version {} of the library perennial", env!("CARGO_PKG_VERSION"))
+                format!("rebuild the artifact with version {} of the library perennial", env!("CARGO_PKG_VERSION"))
             }
             PrepareError::UnknownJob { path, .. } | PrepareError::AmbiguousJob { path, .. } => {
                 format!("perennial info {path} shows its jobs; choose one with --job-classname NAME")
@@ -254,13 +255,14 @@ impl From<SubmitError> for Failure {
     fn from(error: SubmitError) -> Self {
         let (exit, hint) = match error {
             SubmitError::Unavailable(error) => return error.into(),
-            SubmitError::Upload { source: PutArtifactError::TooLarge { .. }, .. } => {
-                (Exit::Refused, "build it with --release and strip = true, or raise rest.server.max-content-length")
-            }
+            SubmitError::Upload { source: PutArtifactError::TooLarge { .. }, .. } => (
+                Exit::Refused,
+                "build the artifact with --release and strip = true, or raise rest.server.max-content-length",
+            ),
             SubmitError::Upload { source: PutArtifactError::WrongTarget { .. }, .. } => {
-                (Exit::Refused, "build it for the cluster's machines: cargo build --release --target …")
+                (Exit::Refused, "build the artifact for the cluster's machines: cargo build --release --target …")
             }
-            SubmitError::Upload { .. } => (Exit::Refused, "wait until the file is written, then run this again"),
+            SubmitError::Upload { .. } => (Exit::Refused, "wait until the file is written, then run the command again"),
             SubmitError::Submit(SubmitJobError::InvalidGraph { .. }) => {
                 (Exit::Refused, "the artifact's perennial library is faulty or incompatible; rebuild the artifact")
             }
@@ -272,7 +274,7 @@ impl From<SubmitError> for Failure {
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
                 (Exit::Refused, "nothing was changed; perennial status shows the id of this cluster")
             }
-            SubmitError::Submit(_) => (Exit::Refused, "run this again"),
+            SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };
         Self::new(exit, error).hint(hint)
     }
@@ -297,10 +299,10 @@ impl From<DisposeSavepointError> for Failure {
         match error {
             DisposeSavepointError::Unavailable(error) => error.into(),
             DisposeSavepointError::Missing { .. } => {
-                Self::new(Exit::NotFound, error).hint("name the directory that holds the file _metadata")
+                Self::new(Exit::NotFound, error).hint("specify the directory that holds the file _metadata")
             }
             DisposeSavepointError::Refused { .. } => {
-                Self::new(Exit::Refused, error).hint("perennial savepoint inspect PATH shows its contents")
+                Self::new(Exit::Refused, error).hint("perennial savepoint inspect PATH shows the savepoint's contents")
             }
         }
     }
@@ -316,13 +318,15 @@ impl From<RequestSnapshotError> for Failure {
             }
             RequestSnapshotError::NoDirectory { .. } => (
                 Exit::Usage,
-                "name a directory that all JobManagers and TaskManagers reach: perennial savepoint JOB DIR, or set \
+                "specify a directory that all JobManagers and TaskManagers can access: perennial savepoint JOB DIR, or set \
                  execution.checkpointing.savepoint-dir for the cluster",
             ),
             RequestSnapshotError::InvalidDirectory { .. } => {
-                (Exit::Usage, "name a directory that all JobManagers and TaskManagers reach")
+                (Exit::Usage, "specify a directory that all JobManagers and TaskManagers can access")
             }
-            RequestSnapshotError::TooMany { .. } => (Exit::Refused, "wait until some of them have completed"),
+            RequestSnapshotError::TooMany { .. } => {
+                (Exit::Refused, "wait until some of the pending requests have completed")
+            }
         };
         Self::new(exit, error).hint(hint)
     }
@@ -340,7 +344,7 @@ mod tests {
             failure.to_string(),
             "error: cannot upload artifact ./job: it has 7 bytes, more than the limit of 5 bytes \
              (rest.server.max-content-length)\n\
-             hint: build it with --release and strip = true, or raise rest.server.max-content-length"
+             hint: build the artifact with --release and strip = true, or raise rest.server.max-content-length"
         );
         assert_eq!(failure.exit, Exit::Refused);
     }

@@ -43,7 +43,7 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     for path in defaults.into_iter().chain(file(global)) {
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("cannot read configuration file {}", path.display()))
-            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("name another with --config FILE"))?;
+            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify another file with --config FILE"))?;
         loader.file(&path.display().to_string(), &text);
         let masters = path.with_file_name("masters");
         if let Ok(hosts) = std::fs::read_to_string(&masters) {
@@ -255,7 +255,7 @@ mod tests {
             config.set(key, place, Origin::Flag(key.to_owned())).unwrap();
         }
         let told = unserved_places(&config).join("\n");
-        assert!(told.contains("dir: `hdfs:///checkpoints`: no storage of scheme `hdfs`"), "{told}");
+        assert!(told.contains("dir: `hdfs:///checkpoints`: unsupported storage scheme `hdfs`"), "{told}");
         assert!(told.contains("fs.dir: `archives` is not an absolute path") && !told.contains("savepoint"), "{told}");
     }
 

@@ -182,7 +182,7 @@ fn decode(bytes: &[u8]) -> Result<String, u32> {
 
 fn suggestion(key: &str) -> String {
     if key.contains('.') {
-        return "indent it below `options:`".to_owned();
+        return "indent the line below `options:`".to_owned();
     }
     let names = FIELDS.iter().flat_map(|(_, names)| *names);
     let scored = names.map(|name| (strsim::jaro_winkler(&name.to_lowercase(), &key.to_lowercase()), name));
@@ -190,7 +190,7 @@ fn suggestion(key: &str) -> String {
         Some((_, name)) => format!("did you mean `{name}`?"),
         None => {
             let ours: Vec<&str> = FIELDS.iter().filter_map(|(_, names)| names.first().copied()).collect();
-            format!("the fields are {}", ours.join(", "))
+            format!("the valid fields are {}", ours.join(", "))
         }
     }
 }

@@ -85,7 +85,7 @@ pub enum LoadError {
         flag: String,
     },
     /// A variable of ours names no option.
-    #[error("environment variable {variable} names no option{}", nearest.map(|key| format!("; did you mean {} for `{key}`?", variable_of(key))).unwrap_or_default())]
+    #[error("environment variable {variable} does not match any option{}", nearest.map(|key| format!("; did you mean {} for `{key}`?", variable_of(key))).unwrap_or_default())]
     UnknownVariable {
         /// The variable.
         variable: String,
@@ -209,7 +209,7 @@ impl Loader {
                 }
                 None => format!(
                     "{place} asks for several JobManagers, which need no ZooKeeper here: name them all in `jobmanager.raft.peers`, as \
-                     name=host:port,…, at each process. Without it each JobManager is a cluster of its own"
+                     name=host:port,…, at each process. Without it each JobManager is a cluster by itself"
                 ),
             });
         }

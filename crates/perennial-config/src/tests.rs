@@ -195,7 +195,7 @@ fn all_that_is_wrong_is_listed_together() {
     refused(
         loader.finish(),
         "bad value `x` for `rest.port` (config.yaml:2): expected a port, 0 to 65535\n\
-         environment variable PERENNIAL__REST__PROT names no option; did you mean PERENNIAL__REST__PORT for `rest.port`?\n\
+         environment variable PERENNIAL__REST__PROT does not match any option; did you mean PERENNIAL__REST__PORT for `rest.port`?\n\
          `-D rest.port` is not an option: expected -D key=value",
     );
 }

@@ -367,7 +367,7 @@ impl Job {
             Event::TaskManagerUnfit { taskmanager, reason } => {
                 // What was not started there is no failure of the job: it starts elsewhere.
                 if self.stage(&taskmanager) == Some(&Stage::Starting) {
-                    let cause = format!("TaskManager {taskmanager} cannot start executors: {reason}");
+                    let cause = format!("TaskManager {taskmanager} cannot start executor processes: {reason}");
                     self.lose_taskmanager(&taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
                 }
             }

@@ -17,13 +17,13 @@ pub enum GraphError {
     #[error("two vertices have the id {0}")]
     DuplicateVertex(perennial_types::VertexId),
     /// Two operators have one uid: their state could not be told apart.
-    #[error("two operators have the uid `{uid}`; give each its own")]
+    #[error("two operators have the uid `{uid}`; give each a unique uid")]
     DuplicateUid {
         /// The uid.
         uid: String,
     },
     /// A parallelism that cannot be.
-    #[error("`{vertex}` has parallelism {parallelism}, it must be from 1 to its max parallelism {max}")]
+    #[error("`{vertex}` has parallelism {parallelism}, but it must be from 1 to its max parallelism {max}")]
     Parallelism {
         /// Name of the vertex.
         vertex: String,
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(refused(|graph| graph.vertices.clear()), "it has no operators");
         assert_eq!(
             refused(|graph| graph.vertices[0].parallelism = 0),
-            "`map` has parallelism 0, it must be from 1 to its max parallelism 128"
+            "`map` has parallelism 0, but it must be from 1 to its max parallelism 128"
         );
         assert_eq!(
             refused(|graph| graph.vertices[1].id = graph.vertices[0].id),
@@ -150,7 +150,7 @@ mod tests {
                 let operator = OperatorInfo::new("x", "x");
                 graph.vertices.iter_mut().for_each(|vertex| vertex.operators.push(operator.clone()));
             }),
-            "two operators have the uid `x`; give each its own"
+            "two operators have the uid `x`; give each a unique uid"
         );
     }
 }

@@ -12,7 +12,7 @@ pub(crate) fn row(input: &DeriveInput) -> Result<TokenStream> {
     let Data::Struct(data) = &input.data else {
         return Err(Error::new(
             input.ident.span(),
-            "`CsvRow` can be derived for structs: a row always has the same columns",
+            "`CsvRow` can be derived only for structs: a row always has the same columns",
         ));
     };
     let connectors = quote!(::perennial_connectors);

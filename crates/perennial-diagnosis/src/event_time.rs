@@ -38,11 +38,11 @@ fn is_time(watermark: i64) -> bool {
 fn unit(time: i64, now_ms: i64) -> Option<Cause> {
     let is_near = |ms: i64| (OLDEST_MS..now_ms.saturating_add(YEAR_MS)).contains(&ms);
     let (unit, mend) = if is_near(time.saturating_mul(1000)) {
-        ("seconds", "multiply them by 1000")
+        ("seconds", "multiply the timestamps by 1000")
     } else if is_near(time / 1000) {
-        ("microseconds", "divide them by 1000")
+        ("microseconds", "divide the timestamps by 1000")
     } else if is_near(time / 1_000_000) {
-        ("nanoseconds", "divide them by 1,000,000")
+        ("nanoseconds", "divide the timestamps by 1,000,000")
     } else {
         return None;
     };
@@ -58,8 +58,7 @@ fn ahead(time: i64, now_ms: i64) -> Option<Cause> {
         span(ahead),
         utc(time)
     );
-    let next =
-        "Filter such records out before timestamps are assigned. If it is ahead by whole hours, check the time zone.";
+    let next = "Filter such records out before timestamps are assigned. If event time is ahead by whole hours, check the time zone.";
     Some(new_cause("future", cause, next))
 }
 
@@ -75,7 +74,7 @@ pub(super) fn late(vertices: &[Vertex<'_>]) -> Option<Cause> {
     let cause = format!(
         "{name} has dropped {dropped} of {all} records: they arrived after the watermark had passed their window."
     );
-    let next = "Allow more disorder with `for_bounded_out_of_orderness`, and assign timestamps right after the source.";
+    let next = "Allow more out-of-orderness with `for_bounded_out_of_orderness`, and assign timestamps right after the source.";
     Some(new_cause("late-records", cause, next))
 }
 

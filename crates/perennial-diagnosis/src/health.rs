@@ -116,7 +116,7 @@ pub fn with_rollouts(health: ClusterHealth, rollouts: &[(&str, &JobSummary)], no
 pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]) -> ClusterHealth {
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     reasons.extend(blocked.iter().map(|(name, obstacle)| {
-        let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its change");
+        let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its rollout");
         reason
             .detail(format!("it waits for {obstacle}"))
             .next_step("If the cluster that wrote the backup is lost, run `perennial backup take-over`.")
@@ -174,20 +174,20 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
 fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
     if known.taskmanagers.is_empty() {
         let reason = Reason::new(ReasonKind::NoTaskmanager, "", "no TaskManager is registered");
-        return vec![reason.next_step("Start one: `perennial taskmanager`.")];
+        return vec![reason.next_step("Start a TaskManager: `perennial taskmanager`.")];
     }
     let reason = |taskmanager: &TaskManagerSummary| {
         let TaskManagerSummary { id, unfit, heartbeat_age_ms, .. } = taskmanager;
         if let Some(problem) = unfit {
             let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors");
-            let next = format!("Fix the cause, and it offers its slots again: `perennial tm get {id}`.");
+            let next = format!("Fix the cause, and the TaskManager offers its slots again: `perennial tm get {id}`.");
             return Some(reason.detail(first_line(problem)).next_step(next));
         }
         let is_late = Duration::from_millis(*heartbeat_age_ms) > known.heartbeat_timeout / 2;
         is_late.then(|| {
             Reason::new(ReasonKind::TaskmanagerSilent, &id.0, "has missed heartbeats")
                 .detail(format!("none for {}", span(*heartbeat_age_ms)))
-                .next_step("Check its machine and network. After `heartbeat.timeout`, its tasks restart elsewhere.")
+                .next_step("Check the TaskManager's machine and network. After `heartbeat.timeout`, its tasks restart elsewhere.")
         })
     };
     known.taskmanagers.iter().filter_map(reason).collect()

@@ -173,7 +173,10 @@ impl Symptoms<'_> {
         let sink = vertices.iter().find_map(waits)?;
         let (cause, next) = if self.takes_checkpoints {
             let cause = format!("{sink} commits its output with the next checkpoint, and none has completed yet.");
-            (cause, format!("Wait for it, or take one now: `perennial checkpoint {}`.", self.short_id()))
+            (
+                cause,
+                format!("Wait for the next checkpoint, or take one now: `perennial checkpoint {}`.", self.short_id()),
+            )
         } else {
             let exception =
                 if sql::is_sql(self.graph) { "" } else { ", unless `write_as_text` or `write_as_csv` writes it" };

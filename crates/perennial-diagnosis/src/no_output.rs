@@ -37,10 +37,10 @@ fn of(vertex: &Vertex<'_>, operator: &OperatorInfo) -> Option<Cause> {
     let (name, age) = (quoted(&operator.name), span(age_ms));
     let cause = format!("{name} has received {records} records in {age} and emitted none.");
     let next = if is_stateful {
-        "Check when it emits: `emit_at_end` waits for the end of the input, `GlobalWindows` need a trigger, and a \
+        "Check when the operator emits: `emit_at_end` waits for the end of the input, `GlobalWindows` need a trigger, and a \
          join needs matching keys."
     } else {
-        "Check its function: it drops every record."
+        "Check the operator's function: it drops every record."
     };
     Some(new_cause("no-output", cause, next))
 }

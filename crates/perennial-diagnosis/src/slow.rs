@@ -34,7 +34,7 @@ pub(super) fn slowest(graph: &JobGraph, vertices: &[Vertex<'_>], job: &str) -> O
     let vertex = vertices.get(at)?;
     let task = vertex.busiest()?;
     let is_keyed = graph.edges.iter().any(|edge| edge.target == at && edge.ship == ShipStrategy::Hash);
-    let rescale = format!("`perennial rescale {job} -p N` gives it more subtasks.");
+    let rescale = format!("`perennial rescale {job} -p N` gives the operator more subtasks.");
     skew(vertex, task)
         .filter(|_| is_keyed)
         .or_else(|| sink(vertex, task, &rescale))
@@ -69,8 +69,9 @@ fn sink(vertex: &Vertex<'_>, task: &Task<'_>, rescale: &str) -> Option<Cause> {
     let sinks = task.metrics().operators.iter().filter(|one| one.own_value(SINK_WAIT_TIME).is_some());
     let names = sinks.map(|one| vertex.name_of(one)).collect::<Vec<_>>().join(" or ");
     let cause = format!("{names} is the bottleneck: its task waits {waits} % of the time for the sink to write.");
-    let next =
-        format!("Check the system it writes to, or write larger batches. If that system has capacity, {rescale}");
+    let next = format!(
+        "Check the system that the sink writes to, or write larger batches. If that system has capacity, {rescale}"
+    );
     Some(new_cause("slow-sink", cause, next))
 }
 
@@ -108,7 +109,7 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     } else if shared.is_some() {
         format!("{rescale} `slot_sharing_group` gives an operator its own thread.")
     } else {
-        format!("{rescale} If it waits for an external system, batch its requests.")
+        format!("{rescale} If the operator waits for an external system, batch its requests.")
     };
     new_cause(if is_waited_for { "bottleneck" } else { "busy" }, cause, next)
 }

@@ -11,7 +11,7 @@ pub(super) fn is_sql(graph: &JobGraph) -> bool {
 
 /// The next step for a cause, or `None` if it is the same in both languages. `job` is the id as commands take it.
 pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
-    let rescale = format!("`perennial rescale {job} -p N` gives it more subtasks.");
+    let rescale = format!("`perennial rescale {job} -p N` gives the operator more subtasks.");
     let advice = match cause.kind.as_str() {
         "late-records" => {
             "Increase the delay in the table's WATERMARK clause, such as `WATERMARK FOR ts AS ts - INTERVAL '1' MINUTE`."
@@ -31,9 +31,10 @@ pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
         "open-window" => {
             "Only later rows advance the watermark. For earlier results, use a CUMULATE window, or a window over `PROCTIME()`."
         }
-        "no-output" => "Check its conditions: a WHERE clause may match no row, and a join needs matching keys.",
+        "no-output" => "Check the query's conditions: a WHERE clause may match no row, and a join needs matching keys.",
         "hung-function" => {
-            "Check the systems that its tables connect to, and any expensive expression. `perennial log tail NAME` shows whether the thread computes or waits."
+            "Check the systems that the query's tables connect to, and any expensive expression. `perennial log tail \
+             NAME` shows whether the thread computes or waits."
         }
         "skewed-key" => {
             "More subtasks do not help a hot key. Aggregate in two steps: first GROUP BY the key and another column, then by the key."

@@ -175,7 +175,7 @@ pub(super) fn no_input(vertices: &[Vertex<'_>]) -> Option<Cause> {
         0 => format!("{name} has read no record since it started {time} ago: there is nothing for it to read."),
         _ => format!("{name} has read no record in the last {time}: there is nothing new for it to read."),
     };
-    Some(new_cause("no-input", cause, "Check its path or topic, and its start position."))
+    Some(new_cause("no-input", cause, "Check the source's path or topic, and its start position."))
 }
 
 /// A task that has not returned from the job's code for at least `min_ms`.

@@ -98,7 +98,7 @@ impl KeyedBroadcastProcessFunction<u64, u64, Rule, Waiting, Rules, (u64, u64)> f
     ) -> Result<(), UserError> {
         let is_due = |index: &u64| *index as i64 <= timer.timestamp;
         let latest = rules.entries().take_while(|(from, _)| **from <= timer.timestamp).last();
-        let (_, factor) = latest.ok_or("no rule of this time")?;
+        let (_, factor) = latest.ok_or("no rule for this timestamp")?;
         out.extend(waiting.get().iter().filter(|index| is_due(index)).map(|index| (*index, index * factor)));
         waiting.get_mut().retain(|index| !is_due(index));
         if waiting.get().is_empty() {

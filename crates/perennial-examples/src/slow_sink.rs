@@ -12,7 +12,7 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobErr
     if !(rate > 0.0 && rate.is_finite()) {
         return Err(JobError::Argument {
             name: "rate".to_owned(),
-            problem: format!("is {rate}; more than 0 is needed"),
+            problem: format!("is {rate}, but must be greater than 0"),
         });
     }
     env.generate(|index| index)

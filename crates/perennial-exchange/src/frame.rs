@@ -120,10 +120,10 @@ impl Header {
         let [l0, l1, l2, l3, c0, c1, c2, c3, n0, n1, n2, n3, w0, w1, w2, w3, kind, magic @ ..] = *bytes;
         let payload_bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         if magic != *FRAME_MAGIC {
-            return Err("a frame does not begin with a valid header".to_owned());
+            return Err("a network frame does not begin with a valid header".to_owned());
         }
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            return Err(format!("a frame has {payload_bytes} bytes; the limit is {PAYLOAD_BYTES_MAX}"));
+            return Err(format!("a network frame has {payload_bytes} bytes; the limit is {PAYLOAD_BYTES_MAX}"));
         }
         let kind = match kind {
             1 => Kind::Open,
@@ -136,7 +136,7 @@ impl Header {
             8 => Kind::EndOfData,
             9 => Kind::Heartbeat,
             10 => Kind::Reserve,
-            other => return Err(format!("a frame of unknown kind {other}")),
+            other => return Err(format!("a network frame has the unknown kind {other}")),
         };
         let (channel, count) = (u32::from_le_bytes([c0, c1, c2, c3]), u32::from_le_bytes([n0, n1, n2, n3]));
         Ok(Self { payload_bytes, channel, count, credits: u32::from_le_bytes([w0, w1, w2, w3]), kind })
@@ -208,13 +208,13 @@ impl Greeting {
         let (mut magic, mut version, mut job) = ([0; 4], [0; 4], [0; 16]);
         from.read_exact(&mut magic)?;
         if magic != *GREETING_MAGIC {
-            return Err(invalid("it does not speak the protocol of executors"));
+            return Err(invalid("the peer does not speak Perennial's data exchange protocol"));
         }
         from.read_exact(&mut version)?;
         from.read_exact(&mut job)?;
         let version = u32::from_le_bytes(version);
         if version != VERSION {
-            return Err(invalid(format!("it speaks version {version} of the protocol, not {VERSION}")));
+            return Err(invalid(format!("the peer uses version {version} of the protocol, not {VERSION}")));
         }
         Ok(Self { job: JobId::from_bytes(job), from: take_text(from)?, to: take_text(from)? })
     }
@@ -236,7 +236,7 @@ pub(crate) fn read_welcome(from: &mut impl Read) -> io::Result<()> {
     match answer {
         [0] => Ok(()),
         [1] => Err(invalid(format!("it refused: {}", take_text(from)?))),
-        _ => Err(invalid("it does not speak the protocol of executors")),
+        _ => Err(invalid("the peer does not speak Perennial's data exchange protocol")),
     }
 }
 
@@ -260,11 +260,11 @@ fn take_text(from: &mut impl Read) -> io::Result<String> {
     from.read_exact(&mut length)?;
     let length = usize::from(u16::from_le_bytes(length));
     if length > NAME_BYTES_MAX {
-        return Err(invalid("a name is too long"));
+        return Err(invalid("a name in the handshake is too long"));
     }
     let mut text = vec![0; length];
     from.read_exact(&mut text)?;
-    String::from_utf8(text).map_err(|_| invalid("a name is not UTF-8 text"))
+    String::from_utf8(text).map_err(|_| invalid("a name in the handshake is not UTF-8 text"))
 }
 
 #[cfg(test)]

@@ -206,7 +206,7 @@ impl ArtifactHandle {
         if reasons.is_empty() {
             return Err(GetArtifactError::NotFound { digest });
         }
-        let reason = format!("cannot download it from any JobManager that stores it: {}", reasons.join("; "));
+        let reason = format!("cannot download the artifact from any JobManager that stores it: {}", reasons.join("; "));
         Err(Unavailable::Unreachable { reason }.into())
     }
 }
@@ -336,7 +336,7 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, store: Arc<Artifac
                         let recorded = records.into_iter().map(|record| record.digest).collect();
                         store.sweep(&recorded, SWEEP_AGE);
                     }
-                    Err(error) => warn!(%error, "artifacts cannot be read"),
+                    Err(error) => warn!(%error, "cannot read the list of job artifacts"),
                 }
             }
         };

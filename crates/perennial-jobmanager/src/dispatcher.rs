@@ -104,7 +104,7 @@ impl DispatcherHandle {
                         response = client.dispatch(request) => response,
                         // A leader that is paused or cut off would never answer.
                         () = route.over(&self.role) => {
-                            Err(Unavailable::NoLeader { reason: "the leader has changed meanwhile".to_owned() }.into())
+                            Err(Unavailable::NoLeader { reason: "the leader has changed in the meantime".to_owned() }.into())
                         }
                     }
                 }

@@ -128,7 +128,7 @@ impl GroupHandle {
                 // A script replaces the next member as soon as this call returns. The replacement stands if copying fails, because
                 // the empty member may be the only one with free space; the leader then keeps repairing.
                 if let Err(error) = self.bring_files(&replaced.member.name, false).await {
-                    tracing::warn!(jobmanager = who, %error, "files of a replaced member are still under-replicated");
+                    tracing::warn!(jobmanager = who, %error, "files of a replaced JobManager are still under-replicated");
                 }
                 Ok(replaced)
             }
@@ -137,7 +137,7 @@ impl GroupHandle {
 
     /// Tells a member something, here or at its own address. Whoever is asked by a client looks at the other members first.
     async fn instruct_member(&self, who: &str, instruction: Instruction) -> Result<(), GroupError> {
-        let unknown = || GroupError::UnknownMember(format!("the group has no member {who}"));
+        let unknown = || GroupError::UnknownMember(format!("the JobManager Raft group has no member {who}"));
         let member = self.meta.member(who).ok_or_else(unknown)?;
         if self.forwards && instruction == Instruction::Maintenance(true) {
             maintenance::may_begin(&member, &self.meta.members()).await?;
@@ -146,7 +146,7 @@ impl GroupHandle {
             return match self.forwards {
                 true => client(&member.address)?.instruct(Node::JobManager(member.name), instruction).await,
                 false => Err(GroupError::Refused(format!(
-                    "the JobManager at the registered address of {who} is a different member"
+                    "the JobManager at the registered address of {who} is a different Raft member"
                 ))),
             };
         }

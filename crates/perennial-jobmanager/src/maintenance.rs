@@ -87,7 +87,7 @@ pub(crate) async fn may_begin(member: &Member, members: &[Member]) -> Result<(),
                 format!("{name} is unreachable, start it first: no answer within {} s", STATUS_DEADLINE.as_secs())
             }
         };
-        return Err(GroupError::Refused(format!("only one member can be in maintenance at a time: {why}")));
+        return Err(GroupError::Refused(format!("only one JobManager can be in maintenance at a time: {why}")));
     }
     Ok(())
 }

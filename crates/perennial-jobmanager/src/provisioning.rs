@@ -194,13 +194,15 @@ fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
         format!("no new TaskManager has registered for {timeout}")
     } else if !not_stopped.is_empty() {
         format!(
-            "the provider has not stopped the released TaskManagers {}; stop TaskManagers that it did not start",
+            "the TaskManager provider has not stopped the released TaskManagers {}; stop TaskManagers \
+             that it did not start",
             not_stopped.join(", ")
         )
     } else if target.is_churning {
         let busy: Vec<&str> = target.busy.iter().map(|name| name.0.as_str()).collect();
         format!(
-            "the provider keeps starting TaskManagers that are not needed; it does not seem to manage one of [{}]",
+            "the resource provider keeps starting TaskManagers that are not needed; it does not seem \
+             to manage one of [{}]",
             busy.join(", ")
         )
     } else if postponed >= REGISTRATION_TIMEOUT {

@@ -346,7 +346,7 @@ impl ResourceManager {
             with_checkpoints.map(|master| (master.about.submitted_ms, master.about.job)).collect();
         let moving = self.ledger.movable(taskmanager, by_age.into_iter().map(|(_, job)| job).collect());
         let silent_ms = silence.as_millis() as u64;
-        warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager is silent and suspected to have failed");
+        warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager sends no heartbeats and is suspected to have failed");
         for job in moving {
             // A job whose inbox is full waits for heartbeat.timeout instead.
             self.masters
@@ -366,7 +366,7 @@ impl ResourceManager {
         let id = session.taskmanager.clone();
         info!(taskmanager = %id, host = session.host, slots = session.slots, pid = session.pid, "TaskManager registered");
         if let Some(problem) = &session.unfit {
-            warn!(taskmanager = %id, problem, "TaskManager cannot start executors, and offers no slots");
+            warn!(taskmanager = %id, problem, "TaskManager cannot start executor processes, and offers no slots");
         }
         if let Some(old) = self.sessions.insert(Arc::clone(&session)) {
             if old.incarnation != session.incarnation {
@@ -393,7 +393,7 @@ impl ResourceManager {
         });
         match moves.len() {
             0 => {
-                warn!(job_id = %job, ?faults, "too few free slots to move the job away from a fault; it restarts in its current slots")
+                warn!(job_id = %job, ?faults, "too few free slots to move the job away from a suspect TaskManager; it restarts in its current slots")
             }
             slots => info!(job_id = %job, ?faults, slots, "slots of a job move to other TaskManagers to avoid a fault"),
         }

@@ -62,7 +62,7 @@ impl Ended {
 async fn forget(leader: &Leader, ended: &mut Ended) {
     let heads = match leader.meta.state().job_heads() {
         Ok(heads) => heads,
-        Err(error) => return warn!(%error, "jobs cannot be read"),
+        Err(error) => return warn!(%error, "cannot read the jobs from the metadata store"),
     };
     let now = Instant::now();
     ended.look(&heads, now);

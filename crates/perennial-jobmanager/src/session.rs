@@ -180,7 +180,7 @@ impl Session {
     /// Notes how many commands of deposed leaders it has refused.
     pub(crate) fn count_stale(&self, total: u64) {
         if self.stale_commands.swap(total, Ordering::Relaxed) < total {
-            warn!(taskmanager = %self.taskmanager, total, "TaskManager has refused commands of a deposed leader");
+            warn!(taskmanager = %self.taskmanager, total, "TaskManager has refused commands from a former leader");
         }
     }
 

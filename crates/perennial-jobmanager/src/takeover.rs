@@ -83,7 +83,7 @@ impl Takeover {
         match &*self.phase.borrow() {
             Phase::Done => None,
             Phase::Pending(reason) => Some(reason.clone()),
-            Phase::Drill(_) => Some("the end of the drill (jobmanager.backup.drill)".to_owned()),
+            Phase::Drill(_) => Some("the end of the test restore (jobmanager.backup.drill)".to_owned()),
         }
     }
 
@@ -95,9 +95,9 @@ impl Takeover {
         };
         Some(match findings.get(&job) {
             None => format!("{obstacle}; {UNCHECKED}"),
-            Some(Ok(Some(location))) => format!("{obstacle}; it would resume from {location}"),
-            Some(Ok(None)) => format!("{obstacle}; it would start without state"),
-            Some(Err(problem)) => format!("{obstacle}; it could not resume: {problem}"),
+            Some(Ok(Some(location))) => format!("{obstacle}; the job would resume from {location}"),
+            Some(Ok(None)) => format!("{obstacle}; the job would start without state"),
+            Some(Err(problem)) => format!("{obstacle}; the job could not resume: {problem}"),
         })
     }
 }

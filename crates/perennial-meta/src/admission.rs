@@ -139,7 +139,8 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
 pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<KnownMember, String> {
     match known {
         Some(known) if known.directory != greeting.directory => {
-            Err("it was registered with a different data directory, which was removed or replaced".to_owned())
+            Err("the JobManager was registered with a different data directory, which was removed or replaced"
+                .to_owned())
         }
         Some(known) => Ok(known),
         None => Ok(KnownMember { directory: greeting.directory, floor: Floor::default() }),
@@ -151,7 +152,7 @@ pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<K
 fn forgotten(seen: Seen, now: Floor) -> Option<String> {
     let lost = |floor: Floor| {
         format!(
-            "its data directory is at term {} and index {}, but was already at term {} and index {}: an older copy \
+            "its data directory is at Raft term {} and index {}, but was already at term {} and index {}: an older copy \
              was restored or files were lost",
             now.term, now.index, floor.term, floor.index
         )
@@ -194,7 +195,7 @@ pub(crate) async fn greet_all(
         let heard = answers.iter().filter(|(id, answer)| votes(id) || matches!(answer, Greeted::Refused(_)));
         let newest: Vec<Greeted> = heard.map(|(_, answer)| answer.clone()).collect();
         let decision = match members.nodes.is_empty() {
-            true => Decision::Wait("no member of the group is known yet".to_owned()),
+            true => Decision::Wait("no member of the JobManager Raft group is known yet".to_owned()),
             false => decide(directory, &newest),
         };
         let refused = matches!(decision, Decision::Refuse(_));
@@ -223,14 +224,16 @@ async fn greet(
     match answer.and_then(|bytes| wire::decode::<Welcome>(&bytes)) {
         Ok(Welcome { empty, seen, directory, members }) => {
             identity.hear_of(members);
-            let Some(now) = now() else { return Greeted::Unreached("this member's log has failed".to_owned()) };
+            let Some(now) = now() else {
+                return Greeted::Unreached("this JobManager's Raft log has failed".to_owned());
+            };
             if let Some(reason) = forgotten(seen, now) {
                 return Greeted::Refused(format!("{name} refuses this JobManager: {reason}"));
             }
             match remember(marker, peer, directory).await {
                 Ok(()) => Greeted::Welcome { empty },
                 Err(reason) => {
-                    identity.complain(peer, &format!("{name} is not accepted as a peer: {reason}"));
+                    identity.complain(peer, &format!("{name} is not accepted as a Raft peer: {reason}"));
                     Greeted::Unreached(format!("{name}: {reason}"))
                 }
             }
@@ -245,7 +248,7 @@ async fn greet(
 async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 16]) -> Result<(), String> {
     match marker.get().members.get(&peer.0) {
         Some(known) if known.directory == directory => Ok(()),
-        Some(_) => Err("it was registered with a different data directory".to_owned()),
+        Some(_) => Err("the JobManager was registered with a different data directory".to_owned()),
         None => {
             let marker = marker.clone();
             let written = ground::spawn_blocking(move || {
@@ -255,7 +258,7 @@ async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 
                 })
             });
             let written = written.await.map_err(|error| error.to_string())?;
-            written.map_err(|error| format!("its identity could not be saved: {error}"))
+            written.map_err(|error| format!("the JobManager's identity could not be saved: {error}"))
         }
     }
 }

@@ -41,7 +41,7 @@ impl MetaStore {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = elected {
-                tracing::warn!(error, "this JobManager cannot start an election for a later epoch");
+                tracing::warn!(error, "this JobManager cannot start an election for a later leader epoch");
             }
         })
     }

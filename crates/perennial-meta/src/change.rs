@@ -91,17 +91,21 @@ fn may_lead(members: &[Seen], to: Option<&str>) -> Result<Seen, GroupError> {
         // The one that is furthest, and the first of those.
         let best = others.min_by_key(|member| (member.lag.unwrap_or(u64::MAX), member.id));
         return best.cloned().ok_or_else(|| {
-            GroupError::Refused("no other voting member is reachable; start one, or promote a learner".to_owned())
+            GroupError::Refused(
+                "no other voting JobManager is reachable; start one, or promote a non-voting one".to_owned(),
+            )
         });
     };
     let member = find(members, who)?;
     let refused = match member {
         Seen { this: true, name, .. } => format!("{name} leads already"),
         Seen { voter: false, name, .. } => {
-            format!("{name} is a learner and cannot lead; promote it first: perennial member promote {name}")
+            format!(
+                "{name} is a non-voting JobManager and cannot lead; promote it first: perennial member promote {name}"
+            )
         }
         member if !member.is_reached() => {
-            format!("{} {}; start it, or name another member", member.name, member.silent_for())
+            format!("{} {}; start it, or choose another JobManager", member.name, member.silent_for())
         }
         member => return Ok(member.clone()),
     };
@@ -121,8 +125,8 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
         Some(lag) if lag <= PROMOTION_LAG_MAX => Ok(()),
         lag => {
             let lag = lag.map_or_else(
-                || "has replicated no log entries".to_owned(),
-                |lag| format!("is {lag} log entries behind"),
+                || "has replicated no Raft log entries".to_owned(),
+                |lag| format!("is {lag} Raft log entries behind"),
             );
             Err(GroupError::Refused(format!(
                 "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
@@ -153,7 +157,7 @@ fn may_remove(members: &[Seen], member: &Seen) -> Result<(), GroupError> {
     let reached = left.len() - away.len();
     if reached < quorum {
         return Err(GroupError::Refused(format!(
-            "without {} the group would have no quorum: {reached} of its {} members would be reachable, and {quorum} \
+            "without {} the Raft group would have no quorum: {reached} of its {} members would be reachable, and {quorum} \
              are needed; {}; start it, or remove it first",
             member.name,
             left.len(),
@@ -174,20 +178,23 @@ fn may_add(members: &[Seen], name: &str, address: &str) -> Result<Option<GroupMe
     let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(bad));
     if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
         return Err(GroupError::Refused(format!(
-            "`{address}` is not a valid address: expected host:port of its RPC port"
+            "`{address}` is not a valid address: expected host:port of the JobManager's RPC port"
         )));
     }
     if let Some(member) = members.iter().find(|member| member.name == name) {
         return match member.address == address {
             true => Ok(Some(member.member())),
             false => Err(GroupError::Refused(format!(
-                "{name} is a member already, at {}; give the new one another name",
+                "{name} is already in the Raft group, at {}; give the new JobManager another name",
                 member.address
             ))),
         };
     }
     if let Some(member) = members.iter().find(|member| member.address == address) {
-        return Err(GroupError::Refused(format!("{address} is the address of {}; correct it", member.name)));
+        return Err(GroupError::Refused(format!(
+            "{address} is already the address of {}; use another address",
+            member.name
+        )));
     }
     Ok(None)
 }
@@ -275,7 +282,7 @@ impl MetaStore {
             let old = find(&seen, who)?;
             if old.this || self.answers(old.id).await {
                 return Err(GroupError::Refused(format!(
-                    "{} is running and has its data; only a member whose data directory is lost can be replaced",
+                    "{} is running and has its data; only a JobManager whose data directory is lost can be replaced",
                     old.name
                 )));
             }
@@ -313,7 +320,7 @@ impl MetaStore {
                 let (leader, _) = self.hand_over_to(next.id).await?;
                 let reason = match leader == member.id {
                     true => format!("{} did not take over the leadership", next.name),
-                    false => format!("it handed over to {}", self.inner.identity.name(leader)),
+                    false => format!("leadership was transferred to {}", self.inner.identity.name(leader)),
                 };
                 return Err(Unavailable::NoLeader { reason }.into());
             }
@@ -344,7 +351,8 @@ impl MetaStore {
         let Some(cluster) = self.inner.marker.cluster().filter(|_| !members.nodes.is_empty()) else { return Ok(None) };
         // The newest: while a member is replaced, both are there.
         let id = members.nodes.iter().rev().find(|(_, node)| node.name == name).map(|(id, _)| *id);
-        let id = id.ok_or_else(|| GroupError::UnknownMember(format!("the group has no member {name}")))?;
+        let id =
+            id.ok_or_else(|| GroupError::UnknownMember(format!("the JobManager Raft group has no member {name}")))?;
         let index = members.index;
         let member = |(id, node): (u64, crate::members::Node)| GroupMember {
             id: JobManagerId(id),
@@ -365,7 +373,7 @@ impl MetaStore {
         };
         let wait = self.inner.raft.wait(Some(REACHED_WITHIN.saturating_sub(led_for)));
         // Who stays silent is told as such.
-        let _ = wait.metrics(all_heard, "the members answer").await;
+        let _ = wait.metrics(all_heard, "the JobManagers answer").await;
         self.seen_now()
     }
 
@@ -376,7 +384,7 @@ impl MetaStore {
             let last = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&member.0)?.as_ref());
             last.is_some_and(|at| at.elapsed() < asked.elapsed())
         };
-        self.inner.raft.wait(Some(REACHED_WITHIN)).metrics(heard, "the member answers").await.is_ok()
+        self.inner.raft.wait(Some(REACHED_WITHIN)).metrics(heard, "the JobManager answers").await.is_ok()
     }
 
     fn seen_now(&self) -> Result<Vec<Seen>, GroupError> {
@@ -431,12 +439,13 @@ impl MetaStore {
         match tokio::time::timeout(WRITE_DEADLINE, changed).await {
             Ok(Ok(changed)) => Ok(changed),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                Err(GroupError::Refused(format!("the members cannot be changed now: {error}; try again")))
+                Err(GroupError::Refused(format!("the JobManager Raft group cannot be changed now: {error}; try again")))
             }
             Ok(Err(error)) => Err(Unavailable::NoLeader { reason: error.to_string() }.into()),
             Err(_) => Err(Unavailable::Store {
                 reason: format!(
-                    "no quorum confirmed the change within {} s, but it may still take effect; repeat the command",
+                    "no quorum of JobManagers confirmed the change within {} s, but it may still take \
+                     effect; repeat the command",
                     WRITE_DEADLINE.as_secs()
                 ),
             }
@@ -454,7 +463,7 @@ impl MetaStore {
         let led = tokio::time::timeout(TRANSFER_DEADLINE, self.leader_after(term)).await;
         let next = self.inner.identity.name(next);
         let nobody = || Unavailable::NoLeader {
-            reason: format!("{next} did not take over the leadership, and neither did another member"),
+            reason: format!("{next} did not take over the leadership, and neither did another JobManager"),
         };
         led.map_err(|_| nobody())?.ok_or_else(stopped)
     }
@@ -476,7 +485,9 @@ impl MetaStore {
 }
 
 fn under_way() -> GroupError {
-    GroupError::Refused("another change of the group is in progress; try again when it has ended".to_owned())
+    GroupError::Refused(
+        "another change of the JobManager Raft group is in progress; try again when it has ended".to_owned(),
+    )
 }
 
 fn unavailable(error: WriteError) -> GroupError {

@@ -410,7 +410,7 @@ impl Command {
         match bytes {
             [VERSION, body @ ..] => match postcard::take_from_bytes(body) {
                 Ok((command, [])) => Ok(command),
-                Ok((_, rest)) => Err(DecodeCommandError(format!("{} bytes after its end", rest.len()))),
+                Ok((_, rest)) => Err(DecodeCommandError(format!("{} unexpected trailing bytes", rest.len()))),
                 Err(error) => Err(DecodeCommandError(error.to_string())),
             },
             [version, ..] => Err(DecodeCommandError(format!("version {version}, this build reads {VERSION}"))),

@@ -59,12 +59,12 @@ pub enum ConfigError {
     },
     /// It is to join, and does not know whom to ask.
     #[error(
-        "`jobmanager.raft.join` is set, but `jobmanager.raft.peers` names no JobManager of the group to join; set it to some of \
+        "`jobmanager.raft.join` is set, but `jobmanager.raft.peers` names no JobManager of the Raft group to join; set it to some of \
          their addresses"
     )]
     NobodyToJoin,
     /// An entry of the peer list has not the form of one.
-    #[error("`{entry}` in `jobmanager.raft.peers` is not a member: expected `name=host:port` or `host:port`")]
+    #[error("`{entry}` in `jobmanager.raft.peers` is not a valid peer: expected `name=host:port` or `host:port`")]
     BadPeer {
         /// The entry.
         entry: String,
@@ -77,7 +77,7 @@ pub enum ConfigError {
     },
     /// The timers cannot work together.
     #[error(
-        "`jobmanager.raft.heartbeat-interval` must be less than half of `jobmanager.raft.election-timeout.min`, and that less \
+        "`jobmanager.raft.heartbeat-interval` must be less than half of `jobmanager.raft.election-timeout.min`, which must be less \
          than `jobmanager.raft.election-timeout.max`: they are {heartbeat:?}, {min:?} and {max:?}"
     )]
     Timers {
@@ -315,8 +315,11 @@ mod tests {
     #[test]
     fn bad_lists_and_timers_are_refused() {
         for (list, expect) in [
-            ("a", "`a` in `jobmanager.raft.peers` is not a member: expected `name=host:port` or `host:port`"),
-            ("a=b:x", "`a=b:x` in `jobmanager.raft.peers` is not a member: expected `name=host:port` or `host:port`"),
+            ("a", "`a` in `jobmanager.raft.peers` is not a valid peer: expected `name=host:port` or `host:port`"),
+            (
+                "a=b:x",
+                "`a=b:x` in `jobmanager.raft.peers` is not a valid peer: expected `name=host:port` or `host:port`",
+            ),
             ("a=b:1,a=b:2", "`jobmanager.raft.peers` has `a` twice"),
             ("a=b:1,c=b:1", "`jobmanager.raft.peers` has `b:1` twice"),
         ] {

@@ -37,7 +37,7 @@ pub enum OpenError {
     /// A file cannot be read.
     #[error(
         "{} is damaged: {what}; move the directory aside and replace this JobManager: perennial member replace NAME. Without a majority \
-         of other members, restore a backup: perennial backup restore", path.display()
+         of other JobManagers, restore a backup: perennial backup restore", path.display()
     )]
     Damaged {
         /// The file or directory.
@@ -77,7 +77,7 @@ pub enum WriteError {
     #[error("the metadata store is not available: {0}")]
     Unavailable(String),
     /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX). Nothing was written.
-    #[error("the entry has {bytes} bytes, at most {} can be written", crate::COMMAND_BYTES_MAX)]
+    #[error("the Raft log entry has {bytes} bytes, at most {} can be written", crate::COMMAND_BYTES_MAX)]
     TooLarge {
         /// Its size.
         bytes: usize,

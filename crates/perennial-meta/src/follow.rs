@@ -277,7 +277,7 @@ impl Follow {
                 self.identity.set_logged(members, removed);
                 *seen = Some((id, applied));
             }
-            Err(error) => tracing::error!(%error, "the removed members cannot be read"),
+            Err(error) => tracing::error!(%error, "cannot read the list of removed JobManagers"),
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) use message::{
 pub(crate) enum InvalidValue {
     #[error("a Raft vote has no candidate")]
     VoteWithoutMember,
-    #[error("voter {0} of a membership has no address")]
+    #[error("voter {0} of the Raft group has no address")]
     VoterWithoutAddress(u64),
     #[error("a Raft append request has entry {found} where {expected} is expected")]
     EntryOutOfOrder { found: u64, expected: u64 },

@@ -85,7 +85,7 @@ impl Identity {
     fn caller(&self, from: &RaftIdentity) -> String {
         match from.group == self.group {
             true => self.name(from.from),
-            false => format!("member {} of another peer list", from.from.0),
+            false => format!("JobManager {} of a different Raft peer list", from.from.0),
         }
     }
 
@@ -171,12 +171,12 @@ impl Identity {
         if self.is_for_predecessor(from) {
             self.check_removed(from.from)?;
             // A refusal would end the caller, whose membership is merely outdated.
-            return Err(RaftRpcError::NotReady(format!("{} has replaced member {}", self.name, from.to.0)));
+            return Err(RaftRpcError::NotReady(format!("{} has replaced JobManager {}", self.name, from.to.0)));
         }
         let checked = self.mismatch(from).map_or(Ok(()), |reason| Err(RaftRpcError::Refused(reason)));
         let checked = checked.and_then(|()| self.check_removed(from.from));
         if let Err(RaftRpcError::Refused(reason) | RaftRpcError::Removed(reason)) = &checked {
-            self.complain(from.from, &format!("a call of {} was refused: {reason}", self.caller(from)));
+            self.complain(from.from, &format!("a Raft request from {} was refused: {reason}", self.caller(from)));
         }
         checked
     }
@@ -216,7 +216,7 @@ impl Identity {
             (Some(_), None) if from.group != self.group => {
                 let members: Vec<String> = self.members().nodes.values().map(|node| node.name.clone()).collect();
                 return Some(format!(
-                    "{this} and the caller have different lists of members: {this} has already bootstrapped a group \
+                    "{this} and the caller have different lists of members: {this} has already bootstrapped a Raft group \
                      of {}, and a changed list does not change that group. Add the caller to the group, and start it \
                      again: perennial member add NAME=HOST:PORT",
                     members.join(", ")
@@ -224,7 +224,8 @@ impl Identity {
             }
             _ if from.group != self.group => {
                 return Some(format!(
-                    "{this} and the caller have different lists of members; make `jobmanager.raft.peers` equal"
+                    "{this} and the caller have different lists of members; make \
+                     `jobmanager.raft.peers` the same on both"
                 ));
             }
             // This log does not even have the cluster's name yet, and members can be added as soon as there is one.
@@ -242,7 +243,10 @@ impl Identity {
             ));
         }
         if from.from == self.this || !known {
-            return Some(format!("{} is not a peer in this group; check `jobmanager.resource-id`", self.caller(from)));
+            return Some(format!(
+                "{} is not a peer in this JobManager Raft group; check `jobmanager.resource-id`",
+                self.caller(from)
+            ));
         }
         None
     }

@@ -38,10 +38,12 @@ pub(crate) async fn find_place(config: &MetaConfig) -> Place {
         let waiting = match ask_all(config).await {
             Round::Found(place) => return place,
             Round::NotAdded => {
-                format!("the group has no member {name} yet; add it: perennial member add {name}={address}")
+                format!(
+                    "the JobManager Raft group has no member {name} yet; add it: perennial member add {name}={address}"
+                )
             }
             Round::NoGroup(reasons) => format!(
-                "no JobManager of {} belongs to a group yet: {reasons}; retrying every second",
+                "no JobManager of {} belongs to a Raft group yet: {reasons}; retrying every second",
                 peer_list(&config.peers)
             ),
         };
@@ -101,7 +103,7 @@ async fn ask(peer: &Peer, name: &str) -> Round {
     match answer {
         Some(Ok(Some(place))) => Round::Found(place),
         Some(Err(GroupError::UnknownMember(_))) => Round::NotAdded,
-        Some(Ok(None)) => Round::NoGroup(format!("{} belongs to no group", peer.address)),
+        Some(Ok(None)) => Round::NoGroup(format!("{} belongs to no Raft group", peer.address)),
         Some(Err(error)) => Round::NoGroup(error.to_string()),
         None => Round::NoGroup(format!("{}: no answer in time", peer.address)),
     }

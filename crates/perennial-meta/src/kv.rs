@@ -109,7 +109,7 @@ pub(crate) trait Kind {
                 Self::NAME,
                 Self::VERSION
             ))),
-            [] => Err(StateError(format!("a stored {} has no bytes", Self::NAME))),
+            [] => Err(StateError(format!("a stored {} is empty", Self::NAME))),
         }
     }
 }

@@ -161,7 +161,7 @@ impl LogStore {
     pub(crate) async fn sync(&self) -> io::Result<()> {
         let (reply, durable) = oneshot::channel();
         self.inner.submit(&mut self.inner.lock(), Waiter::Caller(reply))?;
-        durable.await.map_err(|_| io::Error::other("the metadata log writer has stopped"))?
+        durable.await.map_err(|_| io::Error::other("the Raft log writer has stopped"))?
     }
 
     /// Resolves when the log takes nothing any more, with the reason.
@@ -253,7 +253,7 @@ impl State {
 }
 
 fn closed() -> io::Error {
-    io::Error::other("the metadata log is closed")
+    io::Error::other("the Raft log is closed")
 }
 
 impl Flush {
@@ -293,7 +293,7 @@ impl Drop for Flush {
     /// The worker ended without a result.
     fn drop(&mut self) {
         for waiter in self.waiters.drain(..) {
-            waiter.tell(Err(io::Error::other("the metadata log writer has stopped")));
+            waiter.tell(Err(io::Error::other("the Raft log writer has stopped")));
         }
     }
 }
@@ -316,7 +316,7 @@ impl Drop for Inner {
         if let Some(wal) = state.wal.take() {
             let closing = std::thread::Builder::new().name("meta-log-close".to_owned()).spawn(move || drop(wal));
             if let Err(error) = closing {
-                tracing::warn!(%error, "the metadata log was not closed cleanly");
+                tracing::warn!(%error, "the Raft log was not closed cleanly");
             }
         }
     }

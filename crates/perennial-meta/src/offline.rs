@@ -166,12 +166,12 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
         let dir = config.data_dir.join("meta");
         let used = std::fs::read_dir(&config.data_dir).is_ok_and(|mut entries| entries.next().is_some());
         if used {
-            let what = format!("{} is not empty; name a new directory", config.data_dir.display());
+            let what = format!("{} is not empty; specify a new directory", config.data_dir.display());
             return Err(OpenError::Refused(what));
         }
         let Some(this) = config.founder() else {
             let peers = peer_list(&config.peers);
-            return Err(OpenError::Refused(format!("{} is not one of the members {peers}", config.name)));
+            return Err(OpenError::Refused(format!("{} is not one of the JobManagers {peers}", config.name)));
         };
         let source = SnapshotFile::open(path.to_owned()).map_err(damaged(path))?;
         let snapshot = summary(path, &source)?;
@@ -301,7 +301,7 @@ pub fn recover_quorum(data_dir: &Path, mode: RecoverMode) -> BoxFuture<'_, Resul
         let newest = last.max(snapshot.as_ref().and_then(|file| file.meta.last_log_id));
         let Some(newest) = newest else {
             return Err(OpenError::Refused(format!(
-                "{} has no entries: nothing can be recovered from it",
+                "{} has no Raft log entries: nothing can be recovered from it",
                 dir.display()
             )));
         };
@@ -318,7 +318,7 @@ pub fn recover_quorum(data_dir: &Path, mode: RecoverMode) -> BoxFuture<'_, Resul
         let members = filed(Members::read(&members, &[]));
         let this = members.iter().find(|member| member.id.0 == held.member).cloned().ok_or_else(|| {
             OpenError::Refused(format!(
-                "{} belongs to member {}, which is not in its group",
+                "{} belongs to JobManager {}, which is not in its Raft group",
                 dir.display(),
                 held.member
             ))

@@ -39,11 +39,14 @@ impl MetaStore {
             match tokio::time::timeout(SNAPSHOT_DEADLINE, written).await {
                 Ok(written) => written.map_err(store)?,
                 Err(_) => {
-                    return Err(store(format!("no snapshot was written within {} s", SNAPSHOT_DEADLINE.as_secs())));
+                    return Err(store(format!(
+                        "no metadata snapshot was written within {} s",
+                        SNAPSHOT_DEADLINE.as_secs()
+                    )));
                 }
             }
             let current = self.inner.raft.get_snapshot().await.map_err(|error| store(error.to_string()))?;
-            let file = current.ok_or_else(|| store("there is no snapshot".to_owned()))?.snapshot.file;
+            let file = current.ok_or_else(|| store("there is no metadata snapshot".to_owned()))?.snapshot.file;
             let size = file.metadata().map_err(|error| store(error.to_string()))?.len();
             Ok(SnapshotContent { size, bytes: chunks(file) })
         })

@@ -120,7 +120,7 @@ impl Service {
         match *self.gate.borrow() {
             Gate::Open => Ok(()),
             Gate::Closed => Err(RaftRpcError::NotReady(format!(
-                "{} waits for its peers to agree that its data directory is complete",
+                "{} is waiting for the other JobManagers to confirm that its data directory is complete",
                 self.identity.name(self.identity.this())
             ))),
         }
@@ -187,7 +187,10 @@ impl Service {
         let remember = judge(known, &greeting).map_err(|reason| {
             self.identity.complain(
                 from.from,
-                &format!("{} may not participate in the group: {reason}", self.identity.name(from.from)),
+                &format!(
+                    "{} may not participate in the JobManager Raft group: {reason}",
+                    self.identity.name(from.from)
+                ),
             );
             RaftRpcError::Refused(reason)
         })?;
@@ -199,7 +202,7 @@ impl Service {
             })
         });
         let io = |error: &dyn std::fmt::Display| {
-            RaftRpcError::NotReady(format!("could not save the caller's identity: {error}"))
+            RaftRpcError::NotReady(format!("could not save the calling JobManager's identity: {error}"))
         };
         remembered.await.map_err(|error| io(&error))?.map_err(|error| io(&error))?;
         let members = {

@@ -114,7 +114,7 @@ impl SnapshotDir {
         let newest = self.newest()?;
         let stem = newest.as_ref().and_then(|path| path.file_stem()).and_then(|stem| stem.to_str());
         let index = stem.and_then(|stem| stem.split_once('-')).map(|(_, index)| u64::from_str_radix(index, 16));
-        index.unwrap_or(Ok(0)).map_err(|_| damaged("its name is not a log id"))
+        index.unwrap_or(Ok(0)).map_err(|_| damaged("the file name is not a Raft log id"))
     }
 
     /// Writes the whole state beside its place. The state must not change meanwhile.
@@ -236,9 +236,9 @@ impl<R: Read> SnapshotReader<R> {
     pub(crate) fn over(input: R) -> io::Result<Self> {
         let mut input = Checked::new(input);
         if input.bytes::<5>()? != MAGIC {
-            return Err(damaged("it is not a snapshot in a format that this version reads"));
+            return Err(damaged("the file is not a snapshot in a format that this version reads"));
         }
-        let header = input.part()?.ok_or_else(|| damaged("its header is empty"))?;
+        let header = input.part()?.ok_or_else(|| damaged("the snapshot's header is empty"))?;
         let invalid = |error: &dyn std::fmt::Display| damaged(format!("its header: {error}"));
         let meta: format::SnapshotMeta = postcard::from_bytes(&header).map_err(|error| invalid(&error))?;
         let meta = SnapshotMeta::try_from(meta).map_err(|error| invalid(&error))?;
@@ -294,7 +294,7 @@ impl<R: Read> Checked<R> {
     fn read_part(&mut self, length: u32) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity((length as usize).min(PREALLOCATED_BYTES_MAX));
         if self.inner.by_ref().take(length.into()).read_to_end(&mut bytes)? < length as usize {
-            return Err(damaged("it is truncated"));
+            return Err(damaged("the snapshot is truncated"));
         }
         self.crc.update(&bytes);
         Ok(bytes)
@@ -310,7 +310,7 @@ fn damaged(what: impl Into<String>) -> io::Error {
 }
 
 fn cut_short(error: io::Error) -> io::Error {
-    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("it is truncated") } else { error }
+    if error.kind() == io::ErrorKind::UnexpectedEof { damaged("the snapshot is truncated") } else { error }
 }
 
 impl From<StateError> for io::Error {

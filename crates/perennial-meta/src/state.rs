@@ -91,14 +91,14 @@ impl StateDb {
     /// Opens the state; deletes what is not usable and starts empty.
     pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
         if rebuild_mark(dir).exists() {
-            tracing::warn!(dir = %dir.display(), "the metadata state had a read error; it is rebuilt from snapshot and log");
+            tracing::warn!(dir = %dir.display(), "the metadata state had a read error; it is rebuilt from the Raft snapshot and log");
             remove(dir)?;
         }
         let reason = match open_checked(dir) {
             Ok(state) => return Ok(state),
             Err(reason) => reason,
         };
-        tracing::warn!(dir = %dir.display(), reason, "the metadata state is not usable; it is rebuilt from snapshot and log");
+        tracing::warn!(dir = %dir.display(), reason, "the metadata state is not usable; it is rebuilt from the Raft snapshot and log");
         remove(dir)?;
         open_checked(dir).map_err(|what| OpenError::Damaged { path: dir.to_owned(), what })
     }

@@ -89,7 +89,8 @@ impl Storage {
         let floor = marker.get().floor;
         if !floor.admits(now) {
             let what = format!(
-                "it is at term {} and index {}, but its marker file shows that it was already at term {} and index {}",
+                "the directory is at Raft term {} and index {}, but its marker file shows that it was already at \
+                 term {} and index {}",
                 now.term, now.index, floor.term, floor.index
             );
             return Err(OpenError::Behind { path: dir, what });
@@ -158,7 +159,7 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
             (None, Some(founder)) => (None, founder.id, group_hash(&config.peers)),
             (None, None) => {
                 let (name, peers) = (&config.name, peer_list(&config.peers));
-                return Err(OpenError::Refused(format!("{name} is not one of the members {peers}")));
+                return Err(OpenError::Refused(format!("{name} is not one of the JobManagers {peers}")));
             }
         };
         let marker = Marker {
@@ -182,7 +183,10 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
     // Once the group is founded, its log says who is in it; before that, and for markers without a name, the list does.
     if (unnamed || marker.cluster.is_none()) && marker.group != group_hash(&config.peers) {
         let names: Vec<&str> = config.peers.iter().map(|peer| peer.name.as_str()).collect();
-        return Err(foreign("a group with other members".to_owned(), format!("in a group of {}", names.join(", "))));
+        return Err(foreign(
+            "a Raft group of other JobManagers".to_owned(),
+            format!("in a Raft group of {}", names.join(", ")),
+        ));
     }
     if unnamed {
         let this = config.founder().map(|founder| founder.id);
@@ -229,11 +233,11 @@ fn open_state(dir: &Path, marker: &MarkerFile, now: Floor) -> Result<StateDb, Op
     let alone = state.membership().map_err(damaged)?.membership().voter_ids().count() <= 1;
     let foreign = cluster.is_some() && marker.cluster().is_some() && cluster != marker.cluster();
     if alone && !foreign && applied > now.index {
-        let what = format!("the log ends at index {}, but entry {applied} was committed and applied", now.index);
+        let what = format!("the Raft log ends at index {}, but entry {applied} was committed and applied", now.index);
         return Err(OpenError::Behind { path: dir.with_file_name("log"), what });
     }
     if foreign || applied > now.index {
-        tracing::warn!(dir = %dir.display(), applied, "the metadata state does not match the log; it is rebuilt");
+        tracing::warn!(dir = %dir.display(), applied, "the metadata state does not match the Raft log; it is rebuilt");
         return state.reset();
     }
     if cluster.is_some() && marker.cluster().is_none() {

@@ -467,7 +467,7 @@ impl MetaStore {
             let (log, state) = (inner.log.clone(), inner.state.clone());
             let closed = ground::spawn_blocking(move || {
                 if let Err(error) = log.close() {
-                    tracing::warn!(%error, "cannot save the position of the metadata log at shutdown");
+                    tracing::warn!(%error, "cannot save the position of the Raft log at shutdown");
                 }
                 state.flush()
             });
@@ -534,7 +534,7 @@ impl Drop for Inner {
 }
 
 fn no_quorum() -> WriteError {
-    WriteError::Unavailable(format!("no quorum answered within {} s", WRITE_DEADLINE.as_secs()))
+    WriteError::Unavailable(format!("no quorum of JobManagers answered within {} s", WRITE_DEADLINE.as_secs()))
 }
 
 /// Starts openraft and the tasks beside it, on the runtime it is called on. `known` are the members as a member that joins
@@ -718,7 +718,9 @@ async fn note(log: LogStore, fatal: watch::Sender<Option<String>>, stop: Cancell
         }
         let noting = log.clone();
         if let Ok(Err(error)) = ground::spawn_blocking(move || noting.note()).await {
-            fatal.send_replace(Some(format!("the metadata store has failed: the marker was not written: {error}")));
+            fatal.send_replace(Some(format!(
+                "the metadata store has failed: the data directory's marker file was not written: {error}"
+            )));
             return;
         }
     }
@@ -787,7 +789,7 @@ impl Joining {
                          JobManager: perennial member replace {name}. It joins at its next start"
                     ),
                     false => format!(
-                        "{reason}; this JobManager must not join the group with the data directory {dir}: remove it \
+                        "{reason}; this JobManager must not join the Raft group with the data directory {dir}: remove it \
                          and replace this JobManager: perennial member replace {name}"
                     ),
                 };
@@ -826,7 +828,7 @@ impl Joining {
         match self.raft.initialize(members).await {
             // Founded by another member meanwhile, with the same list.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(format!("the group could not be bootstrapped: {error}")),
+            Err(error) => Err(format!("the JobManager Raft group could not be bootstrapped: {error}")),
         }
     }
 }

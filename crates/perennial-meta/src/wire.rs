@@ -19,11 +19,11 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RaftRpcErro
     match bytes {
         [VERSION, body @ ..] => match postcard::take_from_bytes(body) {
             Ok((value, [])) => Ok(value),
-            Ok((_, rest)) => Err(malformed(format!("has {} bytes after its end", rest.len()))),
+            Ok((_, rest)) => Err(malformed(format!("has {} unexpected trailing bytes", rest.len()))),
             Err(error) => Err(malformed(format!("is not readable: {error}"))),
         },
         [version, ..] => Err(malformed(format!("has version {version}, this build supports {VERSION}"))),
-        [] => Err(malformed("has no bytes".to_owned())),
+        [] => Err(malformed("is empty".to_owned())),
     }
 }
 

@@ -60,7 +60,7 @@ pub trait ArtifactGateway: Send + Sync + 'static {
     ///
     /// By default every piece is refused, for implementations that only have `put`.
     async fn put_piece(&self, _artifact: PutArtifact, _at: u64, _piece: Bytes) -> Result<u64, PutArtifactError> {
-        Err(Unavailable::Denied { reason: "this gateway does not accept artifacts in chunks".to_owned() }.into())
+        Err(Unavailable::Denied { reason: "this endpoint does not accept artifacts in chunks".to_owned() }.into())
     }
 
     /// Reads an artifact. The reader checks the digest.

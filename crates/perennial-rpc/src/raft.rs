@@ -59,7 +59,7 @@ pub enum RaftCall {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaftRpcError {
     /// It was not reached, or its answer was lost.
-    #[error("member {} is unreachable: {reason}", peer.0)]
+    #[error("JobManager {} is unreachable: {reason}", peer.0)]
     Unreachable {
         /// The peer.
         peer: JobManagerId,
@@ -67,13 +67,13 @@ pub enum RaftRpcError {
         reason: String,
     },
     /// It did not answer in time.
-    #[error("member {} did not answer in time", peer.0)]
+    #[error("JobManager {} did not answer in time", peer.0)]
     Timeout {
         /// The peer.
         peer: JobManagerId,
     },
     /// It does not take part now; ask again later.
-    #[error("not participating in the group yet: {0}")]
+    #[error("not participating in the JobManager Raft group yet: {0}")]
     NotReady(String),
     /// It will not talk to this sender until a person has changed something.
     #[error("refused: {0}")]

@@ -386,7 +386,7 @@ pub enum CommandDone {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// A leader of a higher epoch has spoken. The sender is deposed and must stop commanding.
-    #[error("stale: this TaskManager follows {seen}")]
+    #[error("stale leader: this TaskManager already follows {seen}")]
     Stale {
         /// The highest token seen.
         seen: Fence,

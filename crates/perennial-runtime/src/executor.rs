@@ -77,7 +77,7 @@ pub enum ExecutorError {
     },
     /// The data port cannot be had.
     #[error(
-        "cannot listen on {address} for the job's other executors (`taskmanager.bind-host`, `taskmanager.data.port`)"
+        "cannot listen on {address} for the job's other processes (`taskmanager.bind-host`, `taskmanager.data.port`)"
     )]
     DataPort {
         /// Address and first port.
@@ -86,7 +86,7 @@ pub enum ExecutorError {
         source: std::io::Error,
     },
     /// Executors are to speak TLS, and there is no certificate for it.
-    #[error("cannot set up TLS with the job's other executors")]
+    #[error("cannot set up TLS with the job's other processes")]
     Security(#[source] SecurityError),
     /// The system gave no thread.
     #[error("cannot start a thread")]
@@ -348,7 +348,10 @@ impl Executor<'_> {
             self.tasks.obey(action)
         } else {
             self.stale_commands += 1;
-            tracing::warn!("a command of {fence} was refused, because the leader is now {}", self.fence);
+            tracing::warn!(
+                "a command from the former leader {fence} was refused, because the leader is now {}",
+                self.fence
+            );
             Err(CommandError::Stale { seen: self.fence })
         };
         self.pass_on();
@@ -363,7 +366,7 @@ impl Executor<'_> {
                     tracing::error!("execution {attempt} failed: {failure}");
                 }
                 FromExecutor::Checkpoint(CheckpointReport { attempt, checkpoint, result: Err(reason), .. }) => {
-                    tracing::warn!("no checkpoint {checkpoint} of {attempt}: {reason}");
+                    tracing::warn!("cannot take checkpoint {checkpoint} of {attempt}: {reason}");
                 }
                 _ => {}
             }

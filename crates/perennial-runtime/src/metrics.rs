@@ -69,7 +69,7 @@ impl MetricGroup {
         if metrics.len() < METRICS_MAX {
             metrics.insert(name.to_owned(), metric);
         } else {
-            tracing::warn!("metric `{name}` is not shown: an operator may have {METRICS_MAX} metrics of its own");
+            tracing::warn!("metric `{name}` is not shown: an operator may have at most {METRICS_MAX} custom metrics");
         }
     }
 

@@ -69,7 +69,7 @@ pub enum TaskError {
         source: UserError,
     },
     /// The job's code and its JobGraph do not belong together.
-    #[error("the job is not the one that was planned: {reason}")]
+    #[error("the job graph differs from the one that was submitted: {reason}")]
     WrongJob {
         /// What differs.
         reason: String,

@@ -129,7 +129,7 @@ impl Uploads {
         };
         let reason = match thread.waiting.try_send(Work::Write(Box::new(taken), directory)) {
             Ok(()) => return Ok(()),
-            Err(TrySendError::Full(_)) => "too many snapshots wait for the storage",
+            Err(TrySendError::Full(_)) => "too many snapshots are waiting to be written to checkpoint storage",
             Err(TrySendError::Disconnected(_)) => "the checkpoint upload thread has ended",
         };
         Err(declined(reason.to_owned()))

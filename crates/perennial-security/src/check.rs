@@ -13,7 +13,7 @@ use crate::SecurityError;
 use crate::credentials::{Identity, provider};
 use crate::files::Store;
 
-const RENEW: &str = "replace it, or run `perennial tls renew` if `perennial tls init` made it";
+const RENEW: &str = "replace the certificate, or run `perennial tls renew` if `perennial tls init` made it";
 
 /// A side of a connection between two processes of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub(crate) fn unusable_pair(identity: &Identity, error: &Error) -> SecurityError
     match error {
         Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
             let reason = format!(
-                "its first certificate does not match the private key in {}; use the key that the certificate was issued for, \
+                "the file's first certificate does not match the private key in {}; use the key that the certificate was issued for, \
                  and put CA certificates after it",
                 key.display()
             );
@@ -119,10 +119,10 @@ fn describe(error: &Error) -> String {
     let Error::InvalidCertificate(defect) = error else { return error.to_string() };
     match defect {
         CertificateError::ExpiredContext { time, not_after } => {
-            format!("a certificate in it expired {} ago by this machine's clock; {RENEW}", between(*not_after, *time))
+            format!("a certificate in the file expired {} ago by this machine's clock; {RENEW}", between(*not_after, *time))
         }
         CertificateError::NotValidYetContext { time, not_before } => format!(
-            "a certificate in it is not valid for another {}; correct this machine's clock, or {RENEW}",
+            "a certificate in the file is not valid for another {}; correct this machine's clock, or {RENEW}",
             between(*time, *not_before)
         ),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
@@ -133,7 +133,7 @@ fn describe(error: &Error) -> String {
         }
         // rustls passes these on as opaque errors of its verifier.
         CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
-            "its first certificate is a CA certificate (CA:TRUE); use a certificate that this CA has signed".to_owned()
+            "the file's first certificate is a CA certificate (CA:TRUE); use a certificate that this CA has signed".to_owned()
         }
         CertificateError::Other(other) if other.to_string().contains("UnsupportedCertVersion") => {
             "the certificate is not X.509 version 3; issue it with an extension, such as extendedKeyUsage=serverAuth,clientAuth"

@@ -27,20 +27,21 @@ pub fn explain(error: io::Error) -> io::Error {
 }
 
 fn meaning(error: &Error) -> Option<String> {
-    let renew = "`perennial tls renew` creates a new one, and processes reload it automatically";
+    let renew = "`perennial tls renew` creates a new certificate, and processes reload it automatically";
     Some(match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is signed by a different CA than ours; all processes and clients need the same ca.crt".to_owned()
+            "the peer's certificate is signed by a different CA than ours; all processes and clients \
+             need the same ca.crt".to_owned()
         }
         Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            format!("its certificate has expired; {renew}")
+            format!("the peer's certificate has expired; {renew}")
         }
         Error::InvalidCertificate(error @ CertificateError::NotValidForNameContext { .. }) => format!(
             "{error}; connect to one of these names, or create a certificate for this one: perennial tls renew \
              --hosts NAME,…"
         ),
         Error::NoCertificatesPresented => {
-            "it presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled".to_owned()
+            "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled".to_owned()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             "it refused our certificate, which is signed by a different CA than its own; all processes need the same \
@@ -48,7 +49,8 @@ fn meaning(error: &Error) -> Option<String> {
         }
         Error::AlertReceived(Alert::CertificateExpired) => format!("it refused our certificate, which has expired; {renew}"),
         Error::AlertReceived(Alert::CertificateRequired) => {
-            "it accepts only processes of the cluster, which present a certificate signed by its CA (security.ssl.dir)".to_owned()
+            "the peer accepts only processes of the cluster, which present a certificate signed by its \
+             CA (security.ssl.dir)".to_owned()
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "it does not speak TLS; name a REST port as http://HOST:PORT, and give all processes of a cluster the same security.ssl options"

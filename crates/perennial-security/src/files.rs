@@ -105,7 +105,9 @@ impl Store {
         };
         match found {
             Ok(found) if !found.is_empty() => Ok(found),
-            Ok(_) => Err(SecurityError::unusable(&self.path, "it has no certificate (-----BEGIN CERTIFICATE-----)")),
+            Ok(_) => {
+                Err(SecurityError::unusable(&self.path, "the file has no certificate (-----BEGIN CERTIFICATE-----)"))
+            }
             Err(error) => Err(SecurityError::unusable(&self.path, error.to_string())),
         }
     }
@@ -114,11 +116,11 @@ impl Store {
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, SecurityError> {
         match self.read()? {
             Content::Pem(text) => PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
-                let reason = format!("it has no private key (-----BEGIN PRIVATE KEY-----): {error}");
+                let reason = format!("the file has no private key (-----BEGIN PRIVATE KEY-----): {error}");
                 SecurityError::unusable(&self.path, reason)
             }),
             Content::Pkcs12(entries) => {
-                entries.key.ok_or_else(|| SecurityError::unusable(&self.path, "it has no private key"))
+                entries.key.ok_or_else(|| SecurityError::unusable(&self.path, "the file has no private key"))
             }
         }
     }
@@ -129,7 +131,7 @@ impl Store {
         // Some of a system's are of forms that nobody uses any more.
         let (added, _) = roots.add_parsable_certificates(self.certificates()?);
         match added {
-            0 => Err(SecurityError::unusable(&self.path, "it contains no CA certificate")),
+            0 => Err(SecurityError::unusable(&self.path, "the file contains no CA certificate")),
             _ => Ok(roots),
         }
     }
@@ -144,8 +146,8 @@ fn pkcs12(store: &Store, bytes: &[u8]) -> Result<Entries, SecurityError> {
     let password = store.password.as_deref().unwrap_or_default();
     let read = KeyStore::from_pkcs12(bytes, password).map_err(|error| {
         let reason = match store.password {
-            Some(_) => format!("it cannot be read as PKCS#12 with the password that is set for it: {error}"),
-            None => format!("it is PKCS#12, and cannot be read without its password, which is not set: {error}"),
+            Some(_) => format!("the file cannot be read as PKCS#12 with the password that is set for it: {error}"),
+            None => format!("the file is PKCS#12, and cannot be read without its password, which is not set: {error}"),
         };
         SecurityError::unusable(&store.path, reason)
     })?;

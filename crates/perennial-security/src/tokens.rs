@@ -105,7 +105,7 @@ impl FromStr for TokenEntry {
         let byte = |digits: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = digits.0.iter().map(byte).collect();
         let digest = bytes.filter(|_| digits.1.is_empty()).and_then(|bytes| bytes.try_into().ok());
-        let digest = digest.ok_or("the SHA-256 of a token has 64 hexadecimal digits")?;
+        let digest = digest.ok_or("the SHA-256 of a token must have 64 hexadecimal digits")?;
         Ok(Self { name: name.to_owned(), role: role.parse()?, digest })
     }
 }

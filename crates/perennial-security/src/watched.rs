@@ -55,7 +55,7 @@ impl<T> Watched<T> {
                     current.value = Arc::new(value);
                 }
                 Err(error) if has_changed => {
-                    warn!(%error, "the changed files cannot be used; their previous contents stay in effect")
+                    warn!(%error, "the changed certificate or token files cannot be used; their previous contents stay in effect")
                 }
                 Err(_) => {}
             }

@@ -200,7 +200,7 @@ enum Swept {
 
 /// Entries were promised and will not come.
 #[derive(Debug, thiserror::Error)]
-#[error("the task ended before its snapshot did")]
+#[error("the task ended before its snapshot was complete")]
 struct BrokenOff;
 
 /// Entries are not what they were packed as.

@@ -173,7 +173,7 @@ impl Run {
         buffer: &'b mut Vec<u8>,
     ) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
         self.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
-        let cut_off = || self.damaged(extent.start, "an entry is truncated");
+        let cut_off = || self.damaged(extent.start, "a state entry is truncated");
         let (mut rest, mut parts, mut lengths) = (self.checked(buffer, extent.start)?, Located::default(), None);
         while !rest.is_empty() {
             // Most entries have the lengths of the entry before. Then the processor knows where the next entry is, and reads ahead.
@@ -276,7 +276,7 @@ struct Footer {
 impl Footer {
     fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
         if bytes < HEAD_BYTES + FOOTER_BYTES {
-            return Err(damaged(path, 0, "it is too short for a sorted state file"));
+            return Err(damaged(path, 0, "the file is too short for a sorted state file"));
         }
         let footer_at = bytes - FOOTER_BYTES;
         match read(0..HEAD_BYTES).map_err(StateFileError::Read)?.as_chunks().0 {
@@ -288,12 +288,12 @@ impl Footer {
                 return Err(damaged(
                     path,
                     0,
-                    &format!("it does not begin with the header of a sorted state file of version {RUN_VERSION}"),
+                    &format!("the file does not begin with the header of a sorted state file of version {RUN_VERSION}"),
                 ));
             }
         }
         let footer = read(footer_at..bytes).map_err(StateFileError::Read)?;
-        let end = || damaged(path, footer_at, "it does not end with the footer of a sorted state file");
+        let end = || damaged(path, footer_at, "the file does not end with the footer of a sorted state file");
         let (numbers, rest) = footer.split_at_checked(24).ok_or_else(end)?;
         let (&[index_at, blocks, entries], &[crc, END_MAGIC]) = (numbers.as_chunks().0, rest.as_chunks().0) else {
             return Err(end());
@@ -342,7 +342,7 @@ impl Tail {
             return Err(damaged(path, index_at, "the checksum of the index is wrong"));
         }
         if !offsets.is_sorted() {
-            return Err(damaged(path, index_at, "the blocks are not contiguous"));
+            return Err(damaged(path, index_at, "the state file's blocks are not contiguous"));
         }
         Ok(Self { ranks, offsets, filter: Filter(filter), entries })
     }

@@ -112,7 +112,10 @@ impl LocalDirectory {
         if Path::new(path).components().all(|part| matches!(part, Component::Normal(_))) {
             Ok(self.root.join(path))
         } else {
-            Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{path}` is not a path below a directory")))
+            Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("`{path}` is not a relative path inside the storage directory"),
+            ))
         }
     }
 

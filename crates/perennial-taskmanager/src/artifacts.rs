@@ -181,7 +181,7 @@ impl ArtifactCache {
                     reasons.push(format!("{address}: {reason}"));
                 }
                 Ok(Err(Refused::Transfer(reason))) => reasons.push(format!("{address}: {reason}")),
-                Err(_) => reasons.push(format!("{address}: not complete after {} s", FETCH_TIMEOUT.as_secs())),
+                Err(_) => reasons.push(format!("{address}: download not complete after {} s", FETCH_TIMEOUT.as_secs())),
             }
             remove(&partial);
         }

@@ -292,7 +292,7 @@ impl Courier {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        Err(Declined::Failed(format!("cannot upload its files to any JobManager: {}", reasons.join("; "))))
+        Err(Declined::Failed(format!("cannot upload the checkpoint's files to any JobManager: {}", reasons.join("; "))))
     }
 
     async fn put(&self, of: &Parcel, digest: FileDigest, jobmanagers: &[String]) -> Result<(), Declined> {

@@ -364,7 +364,7 @@ impl<S: Sink> Supervisor<S> {
                     }
                     Err(reason) => StartEnd::Failed(format!("executor refused: {reason}")),
                 },
-                Err(error) => StartEnd::Failed(format!("executor does not answer: {error}{}", self.last_words())),
+                Err(error) => StartEnd::Failed(format!("the job's process does not answer: {error}{}", self.last_words())),
             },
             ended = process.ended() => return Err(StartEnd::Failed(format!("executor {ended}{}", self.last_words()))),
             end = stopped(&mut self.orders, &self.leave) => end,
@@ -384,7 +384,7 @@ impl<S: Sink> Supervisor<S> {
     async fn clean(&self) {
         let files = self.files.clone();
         if let Err(error) = perennial_base::spawn_blocking(move || files.clean()).await {
-            warn!(job = %self.job, %error, "cannot delete the files of an executor");
+            warn!(job = %self.job, %error, "cannot delete the files of a job's process");
         }
     }
 }
@@ -418,7 +418,7 @@ async fn stopped(orders: &mut mpsc::Receiver<Order>, leave: &CancellationToken) 
 async fn end(mut process: Process) {
     process.kill();
     if tokio::time::timeout(KILL_TIMEOUT, process.ended()).await.is_err() {
-        warn!(pid = process.pid(), "process was killed and has not ended");
+        warn!(pid = process.pid(), "the job's process was killed but has not exited");
     }
 }
 
@@ -427,12 +427,13 @@ fn check(hello: &Hello, record: &Record) -> Result<(), String> {
     let ours = ProtocolRange::OURS;
     if hello.protocol < ours.min {
         return Err(format!(
-            "it speaks protocol {} and this TaskManager {} to {}; build the job with a newer library",
+            "the job's process uses protocol {}, but this TaskManager supports {} to {}; build the job \
+             with a newer library",
             hello.protocol, ours.min, ours.max
         ));
     }
     if hello.job != record.job {
-        return Err(format!("it runs job {} instead of {}", hello.job, record.job));
+        return Err(format!("the process runs job {} instead of {}", hello.job, record.job));
     }
     if i64::from(hello.pid) != i64::from(record.pid) {
         return Err(format!("process {} answers instead of {}", hello.pid, record.pid));

@@ -64,12 +64,14 @@ fn examine(directories: &[PathBuf]) -> Result<(), String> {
         fs::write(&probe, [0; 4096]).and_then(|()| fs::remove_file(&probe)).map_err(|error| unusable(&error))?;
         let disk = rustix::fs::statvfs(directory).map_err(|error| unusable(&error))?;
         if disk.f_flag.contains(StatVfsMountFlags::NOEXEC) {
-            return Err(unusable(&"its file system is mounted `noexec`; set process.working-dir to another"));
+            return Err(unusable(
+                &"the directory's file system is mounted `noexec`; set process.working-dir to another file system",
+            ));
         }
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if free < FREE_BYTES_MIN {
             let (free, wanted) = (ByteSize(free), ByteSize(FREE_BYTES_MIN));
-            return Err(unusable(&format_args!("its disk has {free} free, and executors need {wanted}")));
+            return Err(unusable(&format_args!("the disk has {free} free, and job processes need {wanted}")));
         }
     }
     Ok(())

@@ -178,7 +178,7 @@ impl TaskManagerHandle {
             let all_gone = match tokio::time::timeout(STOP_TIMEOUT, stopped).await {
                 Ok(told) => told.is_ok(),
                 Err(_) => {
-                    warn!("not all executors have ended");
+                    warn!("not all job processes have exited");
                     false
                 }
             };
@@ -187,7 +187,7 @@ impl TaskManagerHandle {
             if let Some(dir) = temporary
                 && let Err(error) = std::fs::remove_dir_all(&dir)
             {
-                warn!(dir = %dir.display(), %error, "temporary working directory not removed");
+                warn!(dir = %dir.display(), %error, "cannot remove the temporary working directory");
             }
         })
     }

@@ -424,7 +424,7 @@ impl Owner {
     /// It has looked at itself, or executors fail to start: the leader hears of it by a new registration.
     fn examined(&mut self, found: Result<(), String>) {
         if let Err(problem) = &found {
-            error!(problem, "no executor can be started here, so no slots are offered");
+            error!(problem, "no job process can be started here, so no slots are offered");
         } else if self.fitness.is_known() {
             info!("executors can be started here");
         }
@@ -480,7 +480,7 @@ impl Owner {
     fn drain(&mut self, stream: StreamId, fence: Fence, on: bool) {
         if !self.fence.admit(fence) {
             let (seen, jobmanager) = (self.fence, self.address(stream));
-            return warn!(jobmanager, %fence, %seen, "drain request from a deposed leader ignored");
+            return warn!(jobmanager, %fence, %seen, "ignored a drain request from a former leader");
         }
         info!(on, "told whether to offer no slots");
         self.is_drained = on;
@@ -558,7 +558,7 @@ impl Owner {
             && now.saturating_duration_since(peer.heard) > self.settings.heartbeat_timeout
         {
             let silent_ms = peer.heard.elapsed().as_millis() as u64;
-            warn!(jobmanager = %peer.stream.address, silent_ms, "leader is silent, reconnecting");
+            warn!(jobmanager = %peer.stream.address, silent_ms, "no heartbeat from the leading JobManager, reconnecting");
             self.give_up(leader);
         }
         if let Some((stream, _)) = self.retry.take_if(|(_, at)| now >= *at) {

@@ -261,7 +261,7 @@ impl fmt::Display for Declined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(reason) | Self::BaseGone(reason) => f.write_str(reason),
-            Self::Leaderless => f.write_str("no leader was reachable while it waited for barriers"),
+            Self::Leaderless => f.write_str("no leader was reachable while the task waited for barriers"),
         }
     }
 }

@@ -45,7 +45,7 @@ pub enum DecodeError {
 /// structs and enums made of those.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a `Record`: it cannot be sent between tasks or be kept in state",
-    note = "for a type of your own, add `#[derive(Clone, Record)]`; its fields are then records too"
+    note = "for a type of your own, add `#[derive(Clone, Record)]`; its fields must implement `Record` too"
 )]
 pub trait Record: Clone + Send + Sync + 'static {
     /// Encoded size in bytes when it is the same for every value.

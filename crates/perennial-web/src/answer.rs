@@ -52,7 +52,7 @@ impl IntoResponse for Refusal {
 }
 
 /// What can be done while there is no leader.
-const WITHOUT_LEADER: &str = "for the last known jobs and members on this JobManager, add ?stale=true, or use \
+const WITHOUT_LEADER: &str = "for the last known jobs and Raft members on this JobManager, add ?stale=true, or use \
                               perennial list --stale, perennial status --stale";
 
 /// Of a read.

@@ -141,7 +141,8 @@ pub(crate) async fn disposal_status(
     Path(trigger): Path<String>,
 ) -> Result<Json<Operation<Savepoint>>, Refusal> {
     let request = trigger_id(&trigger)?;
-    let unknown = || Refusal::not_found(format!("There is no disposal with triggerId={request} at this JobManager"));
+    let unknown =
+        || Refusal::not_found(format!("There is no savepoint disposal with triggerId={request} at this JobManager"));
     let failure = web.disposals.find(request).ok_or_else(unknown)?;
     let failure_cause = failure.map(|reason| cause("SavepointDisposalFailed", &reason));
     let operation = Some(Savepoint { location: None, failure_cause });

@@ -213,7 +213,7 @@ impl StreamExecutionEnvironment {
         if path.is_file() {
             return Ok(path);
         }
-        let remedy = "attach it: `perennial run --files FILE`, `perennial standalone-job --jars JOB,FILE`; without a cluster, run the job in the file's directory";
+        let remedy = "attach the file: `perennial run --files FILE`, `perennial standalone-job --jars JOB,FILE`; without a cluster, run the job in the file's directory";
         Err(JobError::job(format!("no file `{name}` is attached to the job"), remedy))
     }
 
@@ -288,7 +288,7 @@ impl StreamExecutionEnvironment {
         self.fail(JobError::operator(
             operator,
             problem,
-            "name an absolute path that all TaskManagers have, such as a mounted one",
+            "specify an absolute path that all TaskManagers can access, such as a shared mount",
         ));
         path.to_owned()
     }

@@ -254,8 +254,8 @@ impl<T> WindowAssigner<T> for GlobalWindows {
 
 fn millis(what: &str, time: Duration) -> Result<i64, String> {
     match i64::try_from(time.as_millis()) {
-        Ok(0) => Err(format!("its {what} of {time:?} is less than a millisecond")),
+        Ok(0) => Err(format!("the window's {what} of {time:?} is less than a millisecond")),
         Ok(ms) => Ok(ms),
-        Err(_) => Err(format!("its {what} of {time:?} is out of range")),
+        Err(_) => Err(format!("the window's {what} of {time:?} is out of range")),
     }
 }

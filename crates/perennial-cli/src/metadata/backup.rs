@@ -78,7 +78,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
                 start += &format!(" -D {key}={value}");
             }
             restore(&backup, if skip_damaged { OnDamage::Skip } else { OnDamage::Fail }, &config).await?;
-            output::line(format_args!("start it with the same configuration: {start}"))?;
+            output::line(format_args!("start the JobManager with the same configuration: {start}"))?;
         }
     }
     Ok(Exit::Done)

@@ -31,11 +31,12 @@ pub(crate) async fn run(command: RecoverCommand) -> Result<Exit, Failure> {
         found.last,
     );
     if found.committed < found.last {
-        plan += &format!("\nentries after {} count as committed, even if no quorum stored them", found.committed);
+        plan +=
+            &format!("\nRaft log entries after {} count as committed, even if no quorum stored them", found.committed);
     }
     plan += &format!(
         "\ndelete the data directories of {} before adding them again with perennial member add NAME=HOST:PORT",
-        if others.is_empty() { "the other members".to_owned() } else { others.join(", ") }
+        if others.is_empty() { "the other JobManagers".to_owned() } else { others.join(", ") }
     );
     output::line(plan)?;
     if !i_accept_data_loss {

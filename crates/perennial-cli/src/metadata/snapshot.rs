@@ -17,7 +17,7 @@ use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
 const NOT_INSIDE: &str =
-    "the snapshot has no checkpoint files, savepoints or artifacts: perennial backup create copies them too";
+    "the metadata snapshot has no checkpoint files, savepoints or artifacts: perennial backup create copies them too";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     match command {
@@ -59,7 +59,7 @@ async fn save(file: &Path, global: &Global, config: &Configuration) -> Result<()
     };
     std::fs::rename(&beside, file).with_context(|| format!("could not rename {}", beside.display()))?;
     output::line(format_args!(
-        "saved {} bytes as of log index {} (term {}) to {}\nsha256 {}\n{NOT_INSIDE}{}",
+        "saved {} bytes as of Raft log index {} (term {}) to {}\nsha256 {}\n{NOT_INSIDE}{}",
         summary.bytes,
         summary.index,
         summary.term,

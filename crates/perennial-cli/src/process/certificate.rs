@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub(super) async fn watch() {
     loop {
         if let Some(end) = transport::certificate_end().filter(|end| end.is_soon(unix_ms())) {
-            warn!(certificate = %end, "a certificate must be renewed: once it expires, other processes reject this one");
+            warn!(certificate = %end, "a certificate must be renewed: once it expires, other processes reject this process");
         }
         tokio::time::sleep(DAY).await;
     }

@@ -38,7 +38,7 @@ impl Archives {
         if directories.is_empty() {
             let nothing =
                 anyhow::anyhow!("no archive directory is configured: historyserver.archive.fs.dir is not set");
-            let hint = "name the directory that the JobManagers have as jobmanager.archive.fs.dir: perennial history-server \
+            let hint = "specify the JobManagers' jobmanager.archive.fs.dir: perennial history-server \
                         -D historyserver.archive.fs.dir=/archives";
             return Err(Failure::new(Exit::Usage, nothing).hint(hint));
         }
@@ -130,7 +130,7 @@ async fn refresh(archives: &Arc<Archives>, history: &Arc<History>) {
     let (archives, history) = (Arc::clone(archives), Arc::clone(history));
     let looked = perennial_base::spawn_blocking(move || {
         for (directory, error) in archives.look() {
-            warn!(directory, %error, "archives cannot be listed");
+            warn!(directory, %error, "cannot list the job archives");
         }
         for (job, read) in history.set_jobs(archives.jobs().into_iter()) {
             match read {

@@ -68,7 +68,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let jobmanager = started.map_err(|error| {
         let hint = match &error {
             StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 picks a free port",
-            StartError::Config(_) => "jobmanager.raft.peers lists all members as name=host:port, jobmanager.resource-id says which one this is",
+            StartError::Config(_) => "jobmanager.raft.peers lists all JobManagers as name=host:port, jobmanager.resource-id selects this JobManager's entry",
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => "is jobmanager.data-dir mounted? Each JobManager needs a jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
             StartError::Meta(_) | StartError::Files { .. } => {

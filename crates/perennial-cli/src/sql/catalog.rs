@@ -38,7 +38,8 @@ pub(super) async fn report(
     let (name, plan) = match outcome {
         CatalogOutcome::Rollout(name, plan) => (name, plan),
         CatalogOutcome::Done(jobs) => {
-            let remedy = "keeps the connection's old options; submit the job again, or upgrade it with CREATE OR ALTER";
+            let remedy =
+                "keeps the connection's old options; submit the job again, or upgrade the job with CREATE OR ALTER";
             return Ok(Some(jobs.iter().map(|(job, name)| format!("warning: job {job} ({name}) {remedy}")).collect()));
         }
         _ => return Err(refused("the change was not accepted; try again")),
@@ -46,7 +47,8 @@ pub(super) async fn report(
     let status = dispatcher.deployments().await?.into_iter().find(|it| it.name == *name && !it.is_deleting);
     let is_first = status.as_ref().is_some_and(|status| status.revision.is_none());
     let revision = status.and_then(|status| status.history.into_iter().find(|it| it.number == plan.revision));
-    let revision = revision.ok_or_else(|| refused(format!("the materialized table `{name}` was dropped meanwhile")))?;
+    let revision =
+        revision.ok_or_else(|| refused(format!("the materialized table `{name}` was dropped in the meantime")))?;
     let (subject, reason) = (format!("revision {} of `{name}`", plan.revision), revision.reason.unwrap_or_default());
     let state = match (revision.outcome, plan.action) {
         (RevisionOutcome::InProgress, _) => return Ok(None),

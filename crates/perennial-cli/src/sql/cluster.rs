@@ -134,7 +134,7 @@ impl<'a> Cluster<'a> {
                     client.upload_for_job(&prepared.artifact).await?
                 }
                 CatalogOutcome::Busy if busy_since.is_none() => {
-                    eprintln!("waiting for another change of the materialized table");
+                    eprintln!("waiting for another change of the materialized table to finish");
                     busy_since = Some(Instant::now());
                 }
                 CatalogOutcome::Busy if busy_since.is_some_and(|it| it.elapsed() < BUSY_TIMEOUT) => {

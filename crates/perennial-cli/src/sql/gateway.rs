@@ -208,7 +208,9 @@ impl Runner {
             let outcome = dispatcher.request(request::ChangeCatalog(change.clone())).await.map_err(request_error)?;
             match (outcome, prepared.take()) {
                 (CatalogOutcome::UnknownArtifact, Some(prepared)) => self.upload(prepared).await?,
-                (CatalogOutcome::Outdated | CatalogOutcome::Busy, _) => return Err(retry("the catalog is changing")),
+                (CatalogOutcome::Outdated | CatalogOutcome::Busy, _) => {
+                    return Err(retry("the catalog is being changed by another statement"));
+                }
                 (accepted, _) => return Ok(Started::Waiting(Wait::Change(accepted))),
             }
         }
@@ -229,7 +231,7 @@ async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> R
 }
 
 async fn poll(dispatcher: &dyn DispatcherGateway, wait: &Wait) -> Result<Option<Output>, RequestError> {
-    let unlisted = || refused("the job is no longer listed");
+    let unlisted = || refused("the job is no longer known to the cluster");
     match wait {
         Wait::Change(outcome) => Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() {
             0 => Output::default(),

@@ -40,32 +40,31 @@ const UNUSED: [Unused; 10] = [
     Unused {
         commands: &["jobmanager", "standalone-job"],
         flags: ENDPOINTS,
-        reason: "it starts a JobManager\n\
-                 hint: set its own address with --host and --webui-port, and its group with -D jobmanager.raft.peers=…",
+        reason: "it starts a JobManager\nhint: set its own address with --host and --webui-port, and its Raft peers with -D jobmanager.raft.peers=…",
         is_ignored_in_front: false,
     },
     Unused {
         commands: &["history-server"],
         flags: ENDPOINTS,
-        reason: "it reads archives and does not contact a cluster\nhint: set -D historyserver.archive.fs.dir=DIR",
+        reason: "this command reads archives and does not contact a cluster\nhint: set -D historyserver.archive.fs.dir=DIR",
         is_ignored_in_front: false,
     },
     Unused {
         commands: &["chaos run"],
         flags: ENDPOINTS,
-        reason: "it starts its own cluster\nhint: test a running cluster with --cluster HOST:PORT,…",
+        reason: "this command starts its own cluster\nhint: test a running cluster with --cluster HOST:PORT,…",
         is_ignored_in_front: false,
     },
     Unused {
         commands: &["demo", "chaos explore", "chaos replay"],
         flags: ENDPOINTS,
-        reason: "it starts its own cluster",
+        reason: "this command starts its own cluster",
         is_ignored_in_front: false,
     },
     Unused {
         commands: &["config"],
         flags: ENDPOINTS,
-        reason: "it reads the configuration of this machine\nhint: the web UI shows the configuration of a cluster",
+        reason: "this command reads the configuration of this machine\nhint: the web UI shows the configuration of a cluster",
         is_ignored_in_front: true,
     },
     Unused {
@@ -86,7 +85,7 @@ const UNUSED: [Unused; 10] = [
             "version",
         ],
         flags: ENDPOINTS,
-        reason: "it does not contact a cluster",
+        reason: "this command does not contact a cluster",
         is_ignored_in_front: true,
     },
     Unused {
@@ -105,19 +104,19 @@ const UNUSED: [Unused; 10] = [
             "version",
         ],
         flags: CONFIGURATION,
-        reason: "it does not depend on the configuration",
+        reason: "this command does not depend on the configuration",
         is_ignored_in_front: true,
     },
     Unused {
         commands: &["demo failover"],
         flags: &[("once", "--once")],
-        reason: "it kills the leader repeatedly\nhint: use --times 1",
+        reason: "this command kills the leader repeatedly\nhint: use --times 1",
         is_ignored_in_front: false,
     },
     Unused {
         commands: &["demo failover"],
         flags: &[("input", "--input")],
-        reason: "it generates its own input",
+        reason: "this command generates its own input",
         is_ignored_in_front: false,
     },
 ];

@@ -28,8 +28,9 @@ pub(crate) fn check(file: &Path) -> Result<(), Failure> {
     let text = text.map_err(|error| Failure::of_file(Exit::Failed, error))?;
     let mut loader = Loader::new();
     loader.file(&file.display().to_string(), &text);
-    let wrong =
-        |errors| Failure::new(Exit::Usage, errors).hint("perennial config explain KEY shows what an option takes");
+    let wrong = |errors| {
+        Failure::new(Exit::Usage, errors).hint("perennial config explain KEY shows which values an option accepts")
+    };
     let loaded = loader.finish().map_err(wrong)?;
     loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     // A process starts without them. Whoever has a file checked wants to know.
@@ -51,7 +52,7 @@ fn list(pattern: &str, format: Format) -> Result<(), Failure> {
     let found: Vec<&AnyOption> = options::all().filter(matches).collect();
     if found.is_empty() {
         let error = anyhow::anyhow!("no option has `{pattern}` in its name or description");
-        return Err(Failure::new(Exit::NotFound, error).hint("perennial config list shows all of them"));
+        return Err(Failure::new(Exit::NotFound, error).hint("perennial config list shows all options"));
     }
     let answer = found.iter().map(|option| {
         json!({ "key": option.key, "default": option.default, "form": option.expected, "meaning": option.doc })

@@ -84,7 +84,7 @@ async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &C
     let mut answer = Answer { name, plan, outcome: None, reason: None, job: None, savepoint: None };
     let details = format!("perennial deployment get {} shows its revisions", answer.name);
     if !options.dry_run {
-        let continues = format!("the change continues without this command; {details}");
+        let continues = format!("the change continues in the background; {details}");
         let mut signals = StopSignals::listen()?;
         tokio::select! {
             followed = follow(client, &mut answer, options.detached) => {
@@ -222,7 +222,7 @@ async fn follow(client: &Client, answer: &mut Answer, is_detached: bool) -> Resu
 fn describe(phase: Option<RolloutPhase>) -> &'static str {
     match phase {
         Some(RolloutPhase::Rescaling) => "rescaling",
-        Some(RolloutPhase::Preparing) => "reserving slots and starting executors",
+        Some(RolloutPhase::Preparing) => "reserving slots and starting the job's processes",
         Some(RolloutPhase::Savepoint) => "taking a savepoint",
         Some(RolloutPhase::Checkpoint) => "taking a final checkpoint",
         Some(RolloutPhase::Switching) => "switching versions",

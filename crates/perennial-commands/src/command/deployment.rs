@@ -60,7 +60,7 @@ async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Fai
         match revision.map(|revision| revision.outcome) {
             Some(RevisionOutcome::InProgress) if start.elapsed() > timeout => {
                 let error = anyhow!("revision {number} of {name} is still being rolled back");
-                return Err(Failure::new(Exit::TimedOut, error).hint("the rollback continues without this command"));
+                return Err(Failure::new(Exit::TimedOut, error).hint("the rollback continues in the background"));
             }
             Some(RevisionOutcome::InProgress) => tokio::time::sleep(POLL).await,
             Some(RevisionOutcome::Deployed) => {
@@ -80,7 +80,7 @@ async fn delete(client: &Client, name: &str, timeout: Duration) -> Result<(), Fa
     while client.deployments().await?.iter().any(|status| status.name == name && status.is_deleting) {
         if start.elapsed() > timeout {
             let error = anyhow!("the job of deployment {name} has not ended yet");
-            return Err(Failure::new(Exit::TimedOut, error).hint("the deletion continues without this command"));
+            return Err(Failure::new(Exit::TimedOut, error).hint("the deletion continues in the background"));
         }
         tokio::time::sleep(POLL).await;
     }

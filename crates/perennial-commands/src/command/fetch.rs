@@ -87,18 +87,19 @@ fn agent(uri: &Uri, config: &Configuration) -> Result<Agent> {
 fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()> {
     let response = match agent.get(uri).call() {
         Err(ureq::Error::TooManyRedirects) => bail!("too many redirects"),
-        Err(ureq::Error::RequireHttpsOnly(next)) => bail!("it redirects from HTTPS to the insecure URL {next}"),
+        Err(ureq::Error::RequireHttpsOnly(next)) => bail!("the server redirects from HTTPS to the insecure URL {next}"),
         response => response?,
     };
     // `https_only` does not cover a chain of redirects that starts without TLS.
     let history = response.get_redirect_history().unwrap_or_default();
     if let Some(next) = history.iter().skip_while(|uri| !is_https(uri)).find(|uri| !is_https(uri)) {
-        bail!("it redirects from HTTPS to the insecure URL {next}");
+        bail!("the server redirects from HTTPS to the insecure URL {next}");
     }
-    ensure!(response.status() == StatusCode::OK, "the server answers {}", response.status());
+    ensure!(response.status() == StatusCode::OK, "the server responded with {}", response.status());
     let mut file = File::create(to).with_context(|| format!("cannot write {}", to.display()))?;
     let mut body = response.into_body().into_reader().take(bytes_max.saturating_add(1));
-    let size = io::copy(&mut body, &mut file).with_context(|| format!("cannot download it to {}", to.display()))?;
+    let size =
+        io::copy(&mut body, &mut file).with_context(|| format!("cannot download the file to {}", to.display()))?;
     ensure!(size <= bytes_max, "it {}", too_large(bytes_max));
     Ok(())
 }

@@ -44,7 +44,7 @@ impl Jar {
             Some((scheme, rest)) => {
                 if !["http", "https"].contains(&scheme) {
                     // Asks no server, but knows what cannot be reached.
-                    let hint = "name a local file, such as /opt/job, or an https:// address";
+                    let hint = "specify a local file, such as /opt/job, or an https:// address";
                     Places::default().open(named).map_err(|error| usage(error.to_string(), hint))?;
                 }
                 let path = rest.split_once('/').map_or("", |(_, path)| path);
@@ -130,7 +130,7 @@ fn join(program: &Path, files: Vec<(String, PathBuf)>, artifact: PathBuf, bytes_
     let program = open(program)?;
     let files = files.into_iter().map(|(name, path)| Ok((name, open(&path)?))).collect::<Result<Vec<_>>>()?;
     let limit = options::REST_MAX_CONTENT_LENGTH.key;
-    ensure!(bytes <= bytes_max.0, "the job's files have {bytes} bytes together, more than {bytes_max} ({limit})");
+    ensure!(bytes <= bytes_max.0, "the job's files total {bytes} bytes, more than {bytes_max} ({limit})");
     let written = File::options().write(true).create(true).truncate(true).mode(0o700).open(&artifact);
     let written = written.and_then(|mut written| attach_files(program, files, &mut written));
     written.with_context(|| format!("cannot write {}", artifact.display()))?;
@@ -206,7 +206,7 @@ mod tests {
             (&["/opt/job", "http://host/a/job?version=2"][..], "two files are named `job`"),
             (&["https://host/"], "`https://host/` has no file name"),
             (&["https://host"], "has no file name"),
-            (&["gs://bucket/job"], "no storage of scheme `gs`"),
+            (&["gs://bucket/job"], "unsupported storage scheme `gs`"),
             #[cfg(not(feature = "s3"))]
             (&["s3://bucket/job"], "without the feature `s3`"),
         ] {
@@ -237,6 +237,6 @@ mod tests {
         let flag = perennial_types::config::Origin::Flag("test".to_owned());
         config.set(options::REST_MAX_CONTENT_LENGTH.key, "15 b", flag).unwrap();
         let refused = both.artifact(&directory, &config).await.unwrap_err().to_string();
-        assert!(refused.contains("16 bytes together") && refused.contains("max-content-length"), "{refused}");
+        assert!(refused.contains("total 16 bytes") && refused.contains("max-content-length"), "{refused}");
     }
 }

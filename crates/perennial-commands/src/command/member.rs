@@ -19,12 +19,16 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
         MemberCommand::Add { member } => {
             let Some((name, address)) = member.split_once('=') else {
                 let error = anyhow::anyhow!("`{member}` is not a valid member: expected NAME=HOST:PORT");
-                return Err(Failure::new(Exit::Usage, error).hint("PORT is the new member's jobmanager.rpc.port"));
+                return Err(Failure::new(Exit::Usage, error).hint("PORT is the new JobManager's jobmanager.rpc.port"));
             };
             let change = MemberChange::Add { name: name.trim().to_owned(), address: address.trim().to_owned() };
             let added = client.change_member(change).await?;
             let name = &added.member.name;
-            let how = if added.was_so { "is already a member" } else { "added as a non-voting learner" };
+            let how = if added.was_so {
+                "is already a member of the JobManager Raft group"
+            } else {
+                "added as a non-voting Raft member (learner)"
+            };
             output::line(format_args!("{} {how}", who(&added.member)))?;
             let peers: Vec<String> = match endpoint::newest(&client).await {
                 Some(status) => {
@@ -35,7 +39,7 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
             };
             let (host, port) = added.member.address.rsplit_once(':').unwrap_or((&added.member.address, "6123"));
             output::line(format_args!(
-                "start it on its machine, with an empty data directory:\n  perennial jobmanager -D jobmanager.resource-id={name} \\\n    \
+                "start the new JobManager on its machine, with an empty data directory:\n  perennial jobmanager -D jobmanager.resource-id={name} \\\n    \
                  -D jobmanager.rpc.address={host} -D jobmanager.rpc.port={port} \\\n    \
                  -D jobmanager.raft.peers={}\nthen make it a voter: perennial member promote {name}",
                 peers.join(",")
@@ -43,13 +47,17 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
         }
         MemberCommand::Promote { member } => {
             let promoted = client.change_member(MemberChange::Promote(member)).await?;
-            let how = if promoted.was_so { "is already a voter" } else { "is now a voter" };
+            let how = if promoted.was_so {
+                "is already a voter in the JobManager Raft group"
+            } else {
+                "is now a voter in the JobManager Raft group"
+            };
             output::line(format_args!("{} {how}", who(&promoted.member)))?;
         }
         MemberCommand::Replace { member } => {
             let new = client.change_member(MemberChange::Replace(member)).await?;
             output::line(format_args!(
-                "{} replaces the lost member: start it as before, with an empty data directory",
+                "{} replaces the lost JobManager: start it as before, with an empty data directory",
                 who(&new.member)
             ))?;
         }

@@ -104,7 +104,7 @@ impl Dependencies {
         let Some(named) = named else {
             let none =
                 || Failure::new(Exit::Usage, anyhow!("this binary was built without the bundled library sources"));
-            let hint = "name Perennial's repository or a checkout of it: --perennial URL";
+            let hint = "specify Perennial's repository or a checkout of it: --perennial URL";
             return has_sources.then_some(Self::Sources).ok_or_else(|| none().hint(hint));
         };
         let crates = fs::canonicalize(Path::new(named).join("crates")).ok();

@@ -71,7 +71,7 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
 }
 
 async fn details(client: &Client, job: JobId) -> Result<JobDetails, Failure> {
-    let gone = || Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is no longer listed"));
+    let gone = || Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is no longer known to the cluster"));
     client.ask(query::Job(job)).await?.ok_or_else(gone)
 }
 

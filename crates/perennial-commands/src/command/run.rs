@@ -214,7 +214,7 @@ pub fn restore_settings(flags: &Restore, config: &Configuration) -> Result<Optio
             let problem = anyhow::anyhow!(
                 "--allowNonRestoredState and --claimMode need a savepoint or checkpoint to restore from"
             );
-            return Err(Failure::new(Exit::Usage, problem).hint("name it with --fromSavepoint PATH"));
+            return Err(Failure::new(Exit::Usage, problem).hint("specify one with --fromSavepoint PATH"));
         }
         return Ok(None);
     };
@@ -295,7 +295,7 @@ pub(super) async fn wait_until_ended(
     let goes_on = format!("the job keeps running; perennial list shows it, perennial cancel {job} ends it");
     let end = async {
         let Some(mut summaries) = client.watch_job(job).await? else {
-            return Err(Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is not listed")));
+            return Err(Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is not known to the cluster")));
         };
         let mut told = Told::default();
         while let Some(summary) = summaries.next().await {

@@ -140,7 +140,7 @@ fn read(places: &Places, path: &str) -> Result<Found, Failure> {
     match read {
         Ok((metadata, states)) => Ok((place, metadata, states)),
         Err(error @ MetadataError::Missing { .. }) => {
-            Err(Failure::new(Exit::NotFound, error).hint("name the directory that holds the file _metadata"))
+            Err(Failure::new(Exit::NotFound, error).hint("specify the directory that holds the file _metadata"))
         }
         Err(error) if is_denied(&error) => Err(Failure::new(Exit::Denied, error)),
         Err(error) => Err(Failure::new(Exit::Refused, error)),
@@ -160,7 +160,7 @@ fn get(places: &Places, path: &str, directory: &str) -> Result<Exit, Failure> {
     let refused = |error: std::io::Error| Failure::new(Exit::Refused, anyhow::anyhow!("{}", error_chain(&error)));
     if !places.open(&to).and_then(|to| to.list("")).map_err(refused)?.is_empty() {
         let problem = anyhow::anyhow!("{to} is not empty");
-        return Err(Failure::new(Exit::Refused, problem).hint("name a directory that does not exist yet"));
+        return Err(Failure::new(Exit::Refused, problem).hint("specify a directory that does not exist yet"));
     }
     copy_files(places, &place, &metadata, &to, &|| true).map_err(refused)?;
     write_metadata(places, &to, stand_alone(metadata)).map_err(refused)?;
@@ -269,7 +269,9 @@ async fn check(
             warn(&taken, &graph);
             Ok(Exit::Done)
         }
-        Err(error) => Err(Failure::new(Exit::Refused, anyhow::anyhow!("the job cannot start from it: {error}"))),
+        Err(error) => {
+            Err(Failure::new(Exit::Refused, anyhow::anyhow!("the job cannot start from this savepoint: {error}")))
+        }
     }
 }
 
@@ -277,7 +279,7 @@ async fn check(
 fn fate(fit: &OperatorFit) -> [String; 4] {
     let count = |count: Option<u32>| count.map_or_else(|| "-".to_owned(), |count| count.to_string());
     let fate = match (fit.taken, fit.wanted) {
-        (Some(_), Some(_)) if fit.values == Values::Converted => "restored, its values converted to their new type",
+        (Some(_), Some(_)) if fit.values == Values::Converted => "restored, with values converted to the new type",
         (Some(_), Some(_)) if fit.values == Values::Unreadable => "cannot be read",
         (Some(taken), Some(wanted)) if taken == wanted => "restored",
         (Some(_), Some(_)) => "restored and spread anew",

@@ -19,10 +19,10 @@ pub struct StopSignals {
 impl StopSignals {
     /// Begins to listen; from here on the signals no longer end the process by themselves.
     pub fn listen() -> anyhow::Result<Self> {
-        let terminate = signal(SignalKind::terminate()).context("cannot listen to SIGTERM")?;
-        let interrupt = signal(SignalKind::interrupt()).context("cannot listen to SIGINT")?;
-        let hangup = signal(SignalKind::hangup()).context("cannot listen to SIGHUP")?;
-        let quit = signal(SignalKind::quit()).context("cannot listen to SIGQUIT")?;
+        let terminate = signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
+        let interrupt = signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
+        let hangup = signal(SignalKind::hangup()).context("cannot install a handler for SIGHUP")?;
+        let quit = signal(SignalKind::quit()).context("cannot install a handler for SIGQUIT")?;
         Ok(Self { terminate, interrupt, hangup, quit })
     }
 
@@ -46,7 +46,7 @@ impl StopSignals {
         tokio::select! {
             () = work => {}
             (name, code) = self.next() => {
-                eprintln!("second {name}: exiting immediately");
+                eprintln!("received a second {name}: exiting immediately");
                 std::process::exit(code);
             }
         }

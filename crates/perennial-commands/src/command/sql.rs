@@ -34,7 +34,7 @@ pub fn warn(warnings: Vec<String>, parallelism: u32, config: &Configuration) {
 }
 
 pub(super) fn executable() -> anyhow::Result<PathBuf> {
-    std::env::current_exe().context("cannot find this executable")
+    std::env::current_exe().context("cannot find the path of this executable")
 }
 
 /// Plans a job of this executable.
@@ -51,7 +51,7 @@ pub async fn submit(
 ) -> Result<JobId, Failure> {
     let client = settings::client(global, config)?;
     let prepared = run::connect_during(&client, Box::pin(prepare(request, config))).await.map_err(|failure| {
-        let hint = "name a running cluster with -m HOST:PORT, or run the statement in this process with --local";
+        let hint = "specify a running cluster with -m HOST:PORT, or run the statement in this process with --local";
         if failure.is_unavailable() { failure.hint(hint) } else { failure }
     })?;
     let accepted = restore.as_ref().filter(|restore| restore.allow_non_restored);

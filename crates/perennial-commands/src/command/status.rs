@@ -189,11 +189,11 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster:
     match age_ms {
         Some(age_ms) => {
             format!(
-                "stale: read from {from} at log index {applied}; it last heard from a leader {} ago",
+                "stale: read from {from} at Raft log index {applied}; it last heard from a leader {} ago",
                 age_of(*age_ms)
             )
         }
-        None => format!("stale: read from {from} at log index {applied}; it has not heard from a leader yet"),
+        None => format!("stale: read from {from} at Raft log index {applied}; it has not heard from a leader yet"),
     }
 }
 
@@ -203,7 +203,7 @@ fn tables(seen: &Seen) -> String {
     parts.push(output::highlight(&seen.summary(), &std::io::stdout()) + &verdict::details(health));
     let id = cluster.cluster.map_or_else(|| "not bootstrapped".to_owned(), |cluster| cluster.to_string());
     let from = cluster.name_of(cluster.from);
-    parts.push(format!("cluster {id}, as {from} sees it at log index {}\n", cluster.applied));
+    parts.push(format!("cluster {id}, as {from} sees it at Raft log index {}\n", cluster.applied));
     let members = health.members.iter().map(|member| {
         let role = match (health.leader == Some(JobManagerId(member.id)), member.voter) {
             (true, _) => "leader",

@@ -101,7 +101,7 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
         voters.len() / 2 + 1
     );
     let start = match missing.as_slice() {
-        [] => "all are reachable: wait for the election, or check their logs".to_owned(),
+        [] => "all JobManagers are reachable: wait for the election, or check their logs".to_owned(),
         [one] => format!("start {one}, or name its endpoint with --endpoints"),
         many => format!("start one of {}, or name its endpoint with --endpoints", many.join(", ")),
     };

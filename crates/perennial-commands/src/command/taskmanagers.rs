@@ -52,7 +52,7 @@ fn answer(at: &TaskManagerSummary) -> Value {
 fn list(taskmanagers: &[TaskManagerSummary], format: Format) -> Result<(), Failure> {
     if taskmanagers.is_empty() && format.is_for_people() {
         output::line("No TaskManagers.")?;
-        eprintln!("hint: start one: perennial taskmanager");
+        eprintln!("hint: start a TaskManager: perennial taskmanager");
         return Ok(());
     }
     let answers: Vec<Value> = taskmanagers.iter().map(answer).collect();

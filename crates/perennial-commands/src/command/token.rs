@@ -18,14 +18,18 @@ pub(crate) fn run(command: TokenCommand, config: &Configuration) -> Result<Exit,
     let TokenCommand::Create { name, role, file } = command;
     let usage = |problem: String, hint: &str| Err(Failure::new(Exit::Usage, anyhow::anyhow!(problem)).hint(hint));
     if name.is_empty() || name.starts_with('#') || name.contains(char::is_whitespace) {
-        return usage(format!("`{name}` cannot be the name of a token"), "a name is one word, such as grafana");
+        return usage(
+            format!("`{name}` cannot be the name of a token"),
+            "a token name must be one word, such as grafana",
+        );
     }
     let Some(path) = file.or_else(|| config.get(&options::TOKENS_FILE).map(PathBuf::from)) else {
         return usage("no token file is configured".to_owned(), "pass --file FILE, or set security.tokens.file");
     };
     if path.exists() && TokenEntry::read_all(&path)?.iter().any(|entry| entry.name == name) {
         let error = anyhow::anyhow!("{} already has a token named {name}", path.display());
-        return Err(Failure::new(Exit::Refused, error).hint("delete its line first, which revokes the old token"));
+        return Err(Failure::new(Exit::Refused, error)
+            .hint("delete that token's line from the file first, which revokes the old token"));
     }
     let token = settings::new_token()?;
     let written = OpenOptions::new().create(true).append(true).mode(0o600).open(&path).and_then(|mut file| {

@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts all processes, each with a directory below `dir`. Those already started end if one cannot be.
     pub(crate) fn start(dir: &Path, jobmanagers: u16, taskmanagers: u16) -> Result<Self, Failure> {
-        let program = std::env::current_exe().context("cannot find this executable")?;
+        let program = std::env::current_exe().context("cannot find the path of this executable")?;
         let builder = ClusterBuilder::new(program).directory(dir).attended();
         let mut processes =
             builder.jobmanagers(jobmanagers.into()).taskmanagers(taskmanagers.into(), SLOTS).prepare()?;

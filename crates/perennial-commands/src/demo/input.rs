@@ -27,7 +27,7 @@ impl Input {
         let source = file.display();
         let bytes = fs::read(file)
             .with_context(|| format!("cannot read {source}"))
-            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("name a text file with --input FILE"))?;
+            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify a text file with --input FILE"))?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         if !text.contains(char::is_alphanumeric) {
             return Err(anyhow::anyhow!("{source} has no words to count").into());

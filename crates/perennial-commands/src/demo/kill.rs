@@ -97,7 +97,7 @@ fn attempts(details: &JobDetails) -> Vec<Attempt> {
 
 async fn details(stage: &Stage<'_>, job: JobId) -> Result<JobDetails, Failure> {
     let details = stage.client.ask(query::Job(job)).await?;
-    details.ok_or_else(|| Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is no longer listed")))
+    details.ok_or_else(|| Failure::new(Exit::NotFound, anyhow::anyhow!("job {job} is no longer known to the cluster")))
 }
 
 fn seen(stage: &Stage<'_>) -> Result<Seen, Failure> {

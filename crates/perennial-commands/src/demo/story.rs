@@ -42,7 +42,10 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
     live.show_for(stage, QUIET + SHOW_INTERVAL).await?;
     let mut clean = true;
     if stage.jobmanagers < GROUP_MIN {
-        output::line(format_args!("the leader is not killed: a group of {} would lose its quorum", stage.jobmanagers))?;
+        output::line(format_args!(
+            "the leader is not killed: a Raft group of {} would lose its quorum",
+            stage.jobmanagers
+        ))?;
     } else {
         clean = act(stage, job, &mut live).await?.is_clean();
         live.show_for(stage, SHOW_INTERVAL * 2).await?;
@@ -59,8 +62,8 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
 /// Runs the job, kills the leader so often, and shows what each time cost.
 pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Failure> {
     if stage.jobmanagers < GROUP_MIN {
-        let error = anyhow::anyhow!("a group of {} loses its quorum when the leader is killed", stage.jobmanagers);
-        return Err(Failure::new(Exit::Usage, error).hint("start more with --jobmanagers 3"));
+        let error = anyhow::anyhow!("a Raft group of {} loses its quorum when the leader is killed", stage.jobmanagers);
+        return Err(Failure::new(Exit::Usage, error).hint("start more JobManagers with --jobmanagers 3"));
     }
     let (job, mut live) = begin(stage, true).await?;
     live.show_for(stage, QUIET).await?;
@@ -168,7 +171,7 @@ fn sentence(verdict: &Verdict) -> String {
 /// Has the job end, and compares what was made with what arrived.
 async fn verify(stage: &mut Stage<'_>, job: JobId) -> Result<(), Failure> {
     let progress = progress_dir(stage.dir);
-    ask_to_stop(&progress).context("cannot ask the job to end")?;
+    ask_to_stop(&progress).context("cannot signal the job to finish")?;
     let end = async {
         loop {
             if let Ok(Some(details)) = stage.client.ask(query::Job(job)).await

@@ -69,7 +69,7 @@ async fn watch(
         }
         if let Some(summary) = summary {
             if !summary.waiting_for.is_empty() {
-                output::line(format_args!("the job waits: {}", summary.waiting_for))?;
+                output::line(format_args!("the job is waiting: {}", summary.waiting_for))?;
             }
             if summary.status.is_globally_terminal() {
                 return Ok(summary);

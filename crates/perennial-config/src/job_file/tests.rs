@@ -54,8 +54,8 @@ spec:
 fn each_mistake_has_its_line_and_a_suggestion() {
     for (text, line, expected) in [
         ("paralelism: 2", 3, "did you mean `parallelism`?"),
-        ("xyz: 2", 3, "the fields are name, artifact"),
-        ("options:\npipeline.name: a", 4, "indent it below `options:`"),
+        ("xyz: 2", 3, "the valid fields are name, artifact"),
+        ("options:\npipeline.name: a", 4, "indent the line below `options:`"),
         ("parallelism: 0", 3, "at least 1"),
         ("parallelism: [2]", 3, "a whole number"),
         ("args: --password hunter2", 3, "a list of strings"),

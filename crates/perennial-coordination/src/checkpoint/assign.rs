@@ -444,7 +444,7 @@ mod tests {
         );
         assert_eq!(
             adapted(&before, with(65, 128, false), false).unwrap_err(),
-            "`count` has parallelism 65, but its state was taken with max parallelism 64; lower the parallelism to that"
+            "`count` has parallelism 65, but its state was taken with max parallelism 64; lower the parallelism to that value"
         );
         let mut mixed = job(&[(2, &["source"]), (2, &["count"]), (2, &["sink"])]);
         mixed.vertices[2].max_parallelism = MaxParallelism::new(7).unwrap();

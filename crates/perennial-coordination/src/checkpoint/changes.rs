@@ -115,7 +115,9 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
             (None, Some(source), _) => {
                 add(format!("is new, and would get retractions of rows that `{source}` emitted earlier"), false);
             }
-            (None, None, Some(source)) => add(format!("is new, and misses what `{source}` has already read"), true),
+            (None, None, Some(source)) => {
+                add(format!("is new, and misses the rows that `{source}` has already read"), true)
+            }
             (None, None, None) => {}
         }
     }

@@ -55,7 +55,7 @@ pub enum CannotRestore {
     /// The key groups are fewer than the subtasks.
     #[error(
         "`{vertex}` has parallelism {parallelism}, but its state was taken with max parallelism {max_parallelism}; lower the \
-         parallelism to that"
+         parallelism to that value"
     )]
     TooParallel {
         /// Name of the vertex.
@@ -132,10 +132,13 @@ pub enum CannotRestore {
         uid: String,
     },
     /// The job has to be planned again. Clients recognize the argument in the text, and do that themselves.
-    #[error("it holds the state of an older plan of this query; add the job argument `--planner 1` to keep that plan")]
+    #[error(
+        "the snapshot holds the state of an older plan of this query; add the job argument `--planner \
+         1` to keep that plan"
+    )]
     OlderPlan,
     /// The metadata makes no sense.
-    #[error("its metadata has the invalid max parallelism {0}")]
+    #[error("the snapshot's metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
 }
 

@@ -151,7 +151,7 @@ pub enum AbortError {
 
 /// The deployment after a user has aborted a revision; `None` if that revision has ended or is already being rolled back.
 pub fn abort(deployment: &Deployment, observed: &Observed, revision: u64) -> Result<Option<Deployment>, AbortError> {
-    const REASON: &str = "a user has aborted it";
+    const REASON: &str = "a user has aborted the change";
     let rollout = deployment.rollout.as_ref().filter(|it| it.target.revision == revision && !deployment.is_deleting);
     let Some(rollout) = rollout else { return Ok(None) };
     let decision = Decision { deployment, rollout, observed };
@@ -240,7 +240,7 @@ impl Decision<'_> {
             return Step::Prepare(job.id);
         }
         let timeout = format_duration(self.timeout());
-        store(self.failed(&format!("the new version did not get its slots and executors within {timeout}")))
+        store(self.failed(&format!("the new version did not get its slots and job processes within {timeout}")))
     }
 
     fn leave_preparing(&self) -> Step {
@@ -303,7 +303,7 @@ impl Decision<'_> {
     }
 
     fn verify(&self) -> Step {
-        let Some(job) = &self.observed.job else { return store(self.roll_back("the job is not known")) };
+        let Some(job) = &self.observed.job else { return store(self.roll_back("the job is not known to the cluster")) };
         let interval = self.rollout.checkpoint_interval;
         let timeout = self.timeout().saturating_add(interval.unwrap_or(PROBATION));
         let running_for = job.running_since_ms.map(|since| Duration::from_millis(self.observed.now_ms.abs_diff(since)));

@@ -137,12 +137,12 @@ impl Job {
                         format!("{writing}{others} did not answer: its snapshot was not written to storage")
                     }
                     (None, Some(first)) => format!("{}{others} did not answer", place(first)),
-                    (None, None) => "its files were not all written".to_owned(),
+                    (None, None) => "the checkpoint's files were not all written".to_owned(),
                 };
                 format!("{who} within {waited} (execution.checkpointing.timeout)")
             }
             Reason::NotWritten(reason) => format!("it cannot be written: {reason}"),
-            Reason::Refused => "the metadata log refused it".to_owned(),
+            Reason::Refused => "the checkpoint could not be recorded in the Raft log".to_owned(),
             Reason::NotTriggered(reason) => reason.clone(),
             Reason::TasksLost => "a task was lost".to_owned(),
             Reason::TaskManagerAway(taskmanager) => format!("TaskManager {taskmanager} lost its connection"),

@@ -145,7 +145,8 @@ impl Job {
                 if self.stage(taskmanager) == Some(&Stage::Starting) {
                     self.set_stage(taskmanager, Stage::Empty);
                     self.note_fault(Fault::TaskManager(taskmanager.clone()), now_ms);
-                    let cause = format!("TaskManager {taskmanager} could not start the job's executor: {reason}");
+                    let cause =
+                        format!("TaskManager {taskmanager} could not start the job's executor process: {reason}");
                     self.refuse(taskmanager, |_, state| state == ExecutionState::Scheduled, &cause, now_ms, out);
                 }
             }

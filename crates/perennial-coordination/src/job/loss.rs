@@ -111,7 +111,8 @@ impl Job {
         if self.phase == Phase::Active {
             let silence = format_duration(Duration::from_millis(silence.as_millis() as u64));
             let cause = format!(
-                "TaskManager {taskmanager} was silent for {silence}, so its tasks move to free slots (resourcemanager.suspicion-timeout)"
+                "TaskManager {taskmanager} sent no heartbeat for {silence}, so its tasks move to free slots \
+                 (resourcemanager.suspicion-timeout)"
             );
             self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
         }
@@ -133,7 +134,8 @@ impl Job {
         };
         if liveness == Liveness::Gone && same {
             let cause = format!(
-                "TaskManager {taskmanager} is not connected and its executor is gone: nothing listens at {asked}"
+                "TaskManager {taskmanager} is not connected and its executor process is gone: \
+                 nothing listens at {asked}"
             );
             self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerLost, &cause, now_ms, out);
         }

@@ -67,7 +67,7 @@ impl Job {
             }
             Stage::Ready { .. } | Stage::Empty => {
                 self.end_cancelled(taskmanager, now_ms);
-                let cause = format!("TaskManager {taskmanager} came back without the job's executor");
+                let cause = format!("TaskManager {taskmanager} reconnected without the job's executor process");
                 self.lose_executor(taskmanager, ExceptionKind::ExecutorLost, cause, now_ms, out);
             }
             Stage::Stopping => self.on_executor_stopped(taskmanager, now_ms, out),

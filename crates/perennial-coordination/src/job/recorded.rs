@@ -59,7 +59,11 @@ impl Job {
         match (kind, &self.phase) {
             (IntentKind::Placement, _) => {
                 self.placing.pop_front();
-                self.fail(format!("its placement was refused by the metadata store: {reason}"), now_ms, out);
+                self.fail(
+                    format!("the job's slot assignment was refused by the metadata store: {reason}"),
+                    now_ms,
+                    out,
+                );
             }
             // A wish to cancel was committed first, and is on its way here.
             (IntentKind::Deployment, _) => {}

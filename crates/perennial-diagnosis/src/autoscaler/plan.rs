@@ -152,7 +152,7 @@ impl<'a> Planner<'a> {
         let elapsed_ms = job.now_ms.abs_diff(last.at_ms);
         let given_up = rescale.and_then(|rescale| rescale.given_up.as_ref());
         if let Some(error) = given_up.filter(|_| !last.is_undo && elapsed_ms < FAILED_BACKOFF_MS) {
-            return Err(Hold::new("failed", format!("The last scale-up was given up: {error}")));
+            return Err(Hold::new("failed", format!("The last scale-up was abandoned: {error}")));
         }
         let threshold = self.settings.effectiveness_min.filter(|_| elapsed_ms < INEFFECTIVE_BACKOFF_MS);
         let Some((threshold, scaled)) = threshold.zip(group.iter().find(|member| member.index == last.vertex)) else {
@@ -197,7 +197,7 @@ impl<'a> Planner<'a> {
         let current = busiest.parallelism();
         let max = busiest.constraints.max_parallelism.min(self.settings.parallelism_max);
         if current < max && busiest.constraints.limit() <= current {
-            return Err(blocked("no-splits", "its source has no splits for more subtasks"));
+            return Err(blocked("no-splits", "its source has too few splits for more subtasks"));
         } else if busiest.speedup(max) <= 1.0 {
             return Err(blocked("max-parallelism", &format!("its parallelism is limited to {max}")));
         }

@@ -74,7 +74,7 @@ pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> 
         reason.job = Some(*job);
         reason.next_step("Unless the check is still running, a real restore of this backup could not resume the job.")
     }));
-    let drill = Reason::new(ReasonKind::Drill, "", "this is a restore drill, so no job runs");
+    let drill = Reason::new(ReasonKind::Drill, "", "this is a test restore (jobmanager.backup.drill), so no job runs");
     reasons.push(drill.next_step("`perennial list` shows what each job would resume from."));
     ClusterHealth::new(leader, epoch, members, reasons)
 }

@@ -45,8 +45,8 @@ pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
     let has_keyed_state = operators.flat_map(|operator| &operator.states).any(|state| state.key.is_some());
     (has_keyed_state && !job.takes_checkpoints && job.summary.status == JobStatus::Running).then(|| {
         let detail = match job.summary.restarts {
-            0 => "a restart would lose its state",
-            _ => "it has restarted without its state, so its results may be wrong",
+            0 => "a restart would lose the job's state",
+            _ => "the job has restarted without its state, so its results may be wrong",
         };
         let mut reason = Reason::new(ReasonKind::NoCheckpoints, &job.summary.name, "takes no checkpoints");
         reason.job = Some(job.summary.job);
@@ -103,7 +103,7 @@ fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {
 fn down(job: &Symptoms<'_>) -> Option<Reason> {
     let down_ms = job.now_ms.saturating_sub(down_since(job)?);
     let (limit_ms, detail) = match job.summary.waiting_for.lines().next() {
-        None => (START_MAX_MS, "its tasks are still starting or stopping".to_owned()),
+        None => (START_MAX_MS, "the job's tasks are still starting or stopping".to_owned()),
         Some(needs) if needs.starts_with("needs") => (WAIT_MAX_MS, format!("it {}", first_line(needs))),
         Some(waits) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),
     };
@@ -118,8 +118,8 @@ pub(super) fn not_replaced(deployment: &str, job: &JobSummary, now_ms: u64) -> O
     (down_ms >= WAIT_MAX_MS).then(|| {
         let mut reason = Reason::new(ReasonKind::JobDown, &job.name, format!("has been down for {}", span(down_ms)));
         reason.job = Some(job.job);
-        reason.detail(format!("deployment {deployment} has not started its successor")).next_step(
-            "Its checkpoint may be slow or impossible to read. See the leader's log: `perennial log tail NAME`.",
+        reason.detail(format!("deployment {deployment} has not started the next version of the job")).next_step(
+            "The job's checkpoint may be slow or impossible to read. See the leader's log: `perennial log tail NAME`.",
         )
     })
 }
@@ -155,7 +155,7 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
             let holder = pending.and_then(|pending| Holder::of(job, pending));
             let holder = holder.map(|holder| format!("; {}", holder.describe())).unwrap_or_default();
-            format!("it has been trying for {}{holder}", span(spent_ms))
+            format!("the job has been trying for {}{holder}", span(spent_ms))
         }
         _ => return slow_checkpoint(job, pending?),
     };

@@ -24,10 +24,10 @@ const LAST_CONTACT_MAX_MS: u64 = 2000;
 fn status<'a>(member: &MemberSummary, facts: &Facts<'a>) -> Result<Option<&'a ClusterStatus>, &'a str> {
     match facts.replies.get(&member.id) {
         Some(Reply::Status(status)) if status.from == member.id => Ok(Some(status)),
-        Some(Reply::Status(_)) => Err("another member answers at its address"),
+        Some(Reply::Status(_)) => Err("another JobManager answers at its address"),
         Some(Reply::Alive) => Ok(None),
         Some(Reply::Failed(reason)) => Err(reason),
-        None => Err("it has not answered yet"),
+        None => Err("the JobManager has not answered yet"),
     }
 }
 
@@ -43,10 +43,10 @@ pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
     Some(match all {
         0 => reason
             .detail("the cluster is not bootstrapped yet")
-            .next_step("Start a majority of `jobmanager.raft.peers`."),
+            .next_step("Start a majority of the JobManagers in `jobmanager.raft.peers`."),
         _ if reached < quorum => reason
             .detail(format!("{reached} of {all} JobManagers are reachable, quorum is {quorum}"))
-            .next_step("Start the others. If their disks are lost: `perennial recover quorum --help`."),
+            .next_step("Start the other JobManagers. If their disks are lost: `perennial recover quorum --help`."),
         _ => reason.detail(format!("{reached} of {all} JobManagers are reachable")).next_step(
             "Wait for the election. If no leader is elected, check the network: `perennial endpoint status --cluster`.",
         ),
@@ -57,7 +57,7 @@ pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
 pub(super) fn stalled_log(facts: &Facts<'_>) -> Option<Reason> {
     let stall = facts.leader?.stalls.get(&facts.cluster.leader?).filter(|stall| **stall >= COMMIT_MAX)?;
     let reason = Reason::new(ReasonKind::LogStalled, "", "the leader cannot commit")
-        .detail(format!("no log entry was committed for {} s, so checkpoints and restarts wait", stall.as_secs()));
+        .detail(format!("no Raft log entry was committed for {} s, so checkpoints and restarts wait", stall.as_secs()));
     Some(reason.next_step("Check the disks of the JobManagers."))
 }
 
@@ -95,7 +95,7 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
             Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
         }
         Ok(own) => {
-            let next = format!("Wait until it has caught up. If it does not: `perennial log tail {name}`.");
+            let next = format!("Wait until the JobManager has caught up. If it does not: `perennial log tail {name}`.");
             let detail = behind(member, own, facts.cluster).or_else(|| stalled(member, facts))?;
             Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
         }
@@ -107,13 +107,15 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
     // Only the leader knows the lag of others.
     let is_known = view.leader == Some(view.from) && member.id != view.from;
     Some(match (own, member.lag) {
-        (Some(own), _) if own.epoch < view.epoch => format!("it is in epoch {}, not {}", own.epoch, view.epoch),
-        (Some(ClusterStatus { age_ms: None, .. }), _) => "it has not heard from a leader yet".to_owned(),
-        (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {
-            format!("it last heard from a leader {} ago", span(*ms))
+        (Some(own), _) if own.epoch < view.epoch => {
+            format!("the JobManager is in leader epoch {}, not {}", own.epoch, view.epoch)
         }
-        (_, Some(lag)) if lag > LAG_MAX => format!("it lacks {lag} entries of the log"),
-        (_, None) if is_known => "it has not acknowledged a log entry of this leader".to_owned(),
+        (Some(ClusterStatus { age_ms: None, .. }), _) => "the JobManager has not heard from a leader yet".to_owned(),
+        (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {
+            format!("the JobManager last heard from a leader {} ago", span(*ms))
+        }
+        (_, Some(lag)) if lag > LAG_MAX => format!("the JobManager is {lag} Raft log entries behind"),
+        (_, None) if is_known => "the JobManager has not acknowledged a Raft log entry of this leader".to_owned(),
         _ => return None,
     })
 }
@@ -121,12 +123,12 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
 fn stalled(member: &MemberSummary, facts: &Facts<'_>) -> Option<String> {
     let stall = facts.leader?.stalls.get(&member.id)?;
     (*stall >= STALL_MAX && member.lag > Some(0))
-        .then(|| format!("it has stored no log entry for {} s; its disk may hang", stall.as_secs()))
+        .then(|| format!("the JobManager has stored no Raft log entry for {} s; its disk may hang", stall.as_secs()))
 }
 
 fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<Reason> {
     (round_trip >= limit).then(|| {
-        Reason::new(ReasonKind::LongRoundTrip, name, "is far from the leader")
+        Reason::new(ReasonKind::LongRoundTrip, name, "has high latency to the leader")
             .detail(format!("a round trip takes {} ms, which should stay below {} ms", round_trip.as_millis(), limit.as_millis()))
             .next_step("Check the network, or raise the `jobmanager.raft.election-timeout` options. `perennial raft history` shows elections.")
     })
@@ -135,7 +137,7 @@ fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<
 fn warnings(name: &str, own: &ClusterStatus, now_ms: u64) -> impl Iterator<Item = Reason> {
     let maintenance = own.own.maintenance.then(|| {
         Reason::new(ReasonKind::Maintenance, name, "is in maintenance")
-            .detail("it votes but does not become leader")
+            .detail("the JobManager votes in elections but does not become leader")
             .next_step(format!("When the work is done: `perennial maintenance disable {name}`."))
     });
     let certificate = own.own.certificate.as_ref().filter(|end| end.is_soon(now_ms)).map(|end| {

@@ -247,7 +247,7 @@ fn warnings_leave_the_cluster_healthy() {
         (|it| with_keyed_state(it, false), "healthy; job orders takes no checkpoints"),
         (|it| it.job.takes_checkpoints = false, "healthy"),
         (|it| it.member(2).own.maintenance = true, "healthy; jm-1 is in maintenance"),
-        (|it| it.round_trip_ms = 200, "healthy; jm-2 is far from the leader"),
+        (|it| it.round_trip_ms = 200, "healthy; jm-2 has high latency to the leader"),
         (|it| expires(it, 1), "healthy; jm-0 needs a new certificate"),
         (|it| expires(it, 90), "healthy"),
         (|it| it.taskmanagers[0].heartbeat_age_ms = 3000, "healthy; tm-1 has missed heartbeats"),
@@ -403,7 +403,7 @@ fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
         ),
     ];
     for (row, (change, holder)) in rows.iter().enumerate() {
-        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "it has been trying for 70 s")] {
+        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "the job has been trying for 70 s")] {
             let mut cluster = Cluster::new();
             cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
             cluster.pending(ago, &[1, 2, 3]);

@@ -145,7 +145,7 @@ impl Connection {
         let space = direct.or(buffers.read.get_mut(..limit)).unwrap_or_default();
         let count = (&*self.socket).read(space)?;
         if count == 0 {
-            return Err(self.link.take_error().unwrap_or_else(|| io::Error::other("it closed the connection")));
+            return Err(self.link.take_error().unwrap_or_else(|| io::Error::other("the peer closed the connection")));
         }
         let was_full = count == space.len();
         let mut received = buffers.read.get(..count).unwrap_or_default();
@@ -242,7 +242,7 @@ impl Connection {
         let reason = match self.state {
             State::Connecting(_) => "connection timed out".to_owned(),
             State::AwaitingWelcome(_) => "it does not answer".to_owned(),
-            State::AwaitingGreeting(_) => "it sent no handshake".to_owned(),
+            State::AwaitingGreeting(_) => "the peer sent no handshake".to_owned(),
             State::Sending(_) | State::Receiving { .. } => {
                 let timeout = perennial_types::format_duration(liveness.timeout);
                 format!("nothing was received for {timeout} (heartbeat.timeout)")

@@ -42,7 +42,7 @@ impl ArtifactStore {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let lock = File::open(dir)?;
         match lock.try_lock() {
-            Err(TryLockError::WouldBlock) => Err(io::Error::other("it is in use by another JobManager")),
+            Err(TryLockError::WouldBlock) => Err(io::Error::other("the directory is in use by another JobManager")),
             // Some network file systems cannot lock directories.
             Ok(()) | Err(TryLockError::Error(_)) => Ok(lock),
         }

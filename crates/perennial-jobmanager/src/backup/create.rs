@@ -149,7 +149,7 @@ impl Existing {
                     existing.retained = Some(manifest.retained);
                 }
                 Err(BackupError::Damaged { path, .. }) => {
-                    warn!(path, "a manifest is damaged; no file is deleted until that backup is pruned");
+                    warn!(path, "a backup manifest is damaged; no file is deleted until that backup is pruned");
                     existing.has_damaged_manifest = true;
                 }
                 Err(error) => return Err(error),

@@ -59,7 +59,7 @@ pub enum BackupError {
     },
     /// The backup exists, but the cluster could not deliver all of its files.
     #[error(
-        "the backup is incomplete: it lacks files of {}; dispose of what `perennial status` reports as lost and back up \
+        "the backup is incomplete: it lacks files of {}; dispose of the snapshots that `perennial status` reports as lost and back up \
          again, restore an older `backup-N.manifest`, or restore the rest with `perennial backup restore --skip-damaged`", .0.join(", ")
     )]
     Incomplete(Vec<String>),
@@ -67,7 +67,7 @@ pub enum BackupError {
     #[error("{0} was written by a newer version of Perennial; use that version")]
     Newer(String),
     /// A restore would overwrite data in this directory.
-    #[error("{} has data of a JobManager; restore into an empty directory", .0.display())]
+    #[error("{} already contains JobManager data; restore into an empty directory", .0.display())]
     NotEmpty(PathBuf),
     /// A restore into this data directory has begun and not finished.
     #[error("a restore into {} is running or was interrupted; wait for it, or restore again", .0.display())]

@@ -74,6 +74,6 @@ impl Manifest {
         if serde_json::from_str(json).is_ok_and(|header: Header| header.version > VERSION) {
             return Err(BackupError::Newer(path.to_owned()));
         }
-        serde_json::from_str(json).map_err(|_| damaged("is not a manifest"))
+        serde_json::from_str(json).map_err(|_| damaged("is not a backup manifest"))
     }
 }

@@ -128,7 +128,7 @@ pub fn restore_at_startup(config: &Configuration) -> BoxFuture<'static, Result<(
         };
         let target = Target::new(&config)?;
         if target.has(META) || target.meta.founder().is_none() {
-            warn!("jobmanager.backup.restore-from is ignored: this JobManager has metadata or joins a group");
+            warn!("jobmanager.backup.restore-from is ignored: this JobManager already has metadata or joins an existing Raft group");
             return Ok(());
         }
         let (repository, number) = Repository::find(&config, &location)?;

@@ -126,7 +126,7 @@ fn read(dir: &Path) -> io::Result<Option<Owner>> {
         bytes => serde_json::from_slice(&bytes?)?,
     };
     if marker.version != VERSION {
-        return Err(io::Error::other(format!("it has version {}, this build reads {VERSION}", marker.version)));
+        return Err(io::Error::other(format!("the file has version {}, this build reads {VERSION}", marker.version)));
     }
     Ok(Some(marker))
 }

@@ -153,7 +153,7 @@ impl Repaired {
         }
         if let count @ 1.. = self.unverified {
             return Err(format!(
-                "checkpoint files could not be verified on the remaining members (files: {count}); try again"
+                "checkpoint files could not be verified on the remaining JobManagers (files: {count}); try again"
             ));
         }
         let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();

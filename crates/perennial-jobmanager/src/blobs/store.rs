@@ -162,7 +162,7 @@ impl BlobStore {
         }
         let is_whole = has_length(&self.path(replica.digest), replica.bytes);
         if !is_whole {
-            self.quarantine(replica, Condition::Suspect, "its length is wrong");
+            self.quarantine(replica, Condition::Suspect, "the file's length is wrong");
         }
         is_whole
     }
@@ -260,7 +260,7 @@ impl BlobStore {
         if std::fs::metadata(&path)?.len() != file.bytes {
             // Garbage collection would not know of it.
             std::fs::remove_file(path)?;
-            return Err(io::Error::other("it was truncated right after it was written"));
+            return Err(io::Error::other("the file was truncated right after it was written"));
         }
         let known = held.entry(file.digest).or_insert(Held::new(file, Condition::Intact, keep));
         let was_quarantined = known.replica.condition != Condition::Intact;

@@ -147,7 +147,9 @@ async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -
     let encoded = match (completed.inline, file) {
         (Some(inline), _) => inline,
         (None, Some(file)) => store.read_whole(file).await.map_err(unreadable)?,
-        (None, None) if in_cluster.is_some() => return Err(unreadable("its location is not recorded".to_owned())),
+        (None, None) if in_cluster.is_some() => {
+            return Err(unreadable("the checkpoint's location is not recorded".to_owned()));
+        }
         // Nothing in a directory names files of the store.
         (None, None) => return Ok(Named::new()),
     };

@@ -98,7 +98,7 @@ async fn deploy(
 ) -> Result<Result<DeploymentPlan, DeploymentError>, Unavailable> {
     if apply.spec.table.is_some() {
         return Ok(Err(DeploymentError::Refused {
-            reason: "only SQL statements define materialized tables".to_owned(),
+            reason: "materialized tables can be defined only by SQL statements".to_owned(),
         }));
     }
     local.room.check()?;

@@ -64,7 +64,7 @@ impl Claiming {
         warn!(
             job_id = %job,
             logged = logged.0,
-            newest, "the metadata is older than the checkpoint directory; the job resumes from the newest checkpoint in that directory"
+            newest, "the cluster's metadata is older than the checkpoint directory; the job resumes from the newest checkpoint in that directory"
         );
         Ok(Some(record))
     }

@@ -111,14 +111,14 @@ pub(crate) async fn record(meta: &MetaStore, job: JobId, command: Command) -> Re
             Ok(written) => {
                 return match written.outcome {
                     Outcome::Done | Outcome::Ignored => Ok(written.index),
-                    Outcome::UnknownJob(_) => Err("the job is not known any more".to_owned()),
+                    Outcome::UnknownJob(_) => Err("the job is no longer known to the cluster".to_owned()),
                     Outcome::AlreadyEnded(_, status) => Err(format!("the job has ended already: {status}")),
                     outcome => Err(format!("{outcome:?}")),
                 };
             }
             Err(error @ WriteError::TooLarge { .. }) => return Err(error.to_string()),
             Err(error) => {
-                warn!(job_id = %job, command = command.name(), %error, "cannot write to the metadata log; retrying");
+                warn!(job_id = %job, command = command.name(), %error, "cannot write to the Raft log; retrying");
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }

@@ -173,7 +173,7 @@ impl Statistics {
             }
             None => {
                 stats.progress = CheckpointProgress::Failed;
-                stats.failure.get_or_insert_with(|| "a newer checkpoint was completed before it".to_owned());
+                stats.failure.get_or_insert_with(|| "a newer checkpoint was completed first".to_owned());
                 self.totals.failed += 1;
                 self.totals.latest_failed = Some(stats.clone());
                 self.push(stats);

@@ -406,7 +406,7 @@ pub(super) async fn note_committed(places: Places, savepoint: String) {
         Ok(Ok(Ok(()))) => return,
         Ok(Ok(Err(error))) => perennial_types::error_chain(&error),
         Ok(Err(panic)) => panic.to_string(),
-        Err(_) => "the storage does not answer".to_owned(),
+        Err(_) => "the checkpoint storage does not respond".to_owned(),
     };
     warn!(
         savepoint,

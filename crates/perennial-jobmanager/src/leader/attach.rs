@@ -232,7 +232,7 @@ impl Leader {
         }
         if held.len() > free {
             let remedy = match self.settings.provisioning {
-                Some(_) => "raise slotmanager.number-of-slots.min, so that the provider keeps spare slots",
+                Some(_) => "raise slotmanager.number-of-slots.min, so that the TaskManager provider keeps spare slots",
                 None => "start another TaskManager first",
             };
             return Err(GroupError::Refused(format!(
@@ -278,7 +278,7 @@ impl Leader {
         }
         let event = match (kind, answer.result) {
             (_, Err(CommandError::Stale { seen })) => {
-                warn!(%taskmanager, job_id = %job, epoch = %self.epoch, %seen, "TaskManager follows a newer leader");
+                warn!(%taskmanager, job_id = %job, epoch = %self.epoch, %seen, "TaskManager is already registered with a newer leading JobManager");
                 return session.supersede();
             }
             (None, result) => return debug!(%taskmanager, job_id = %job, ?result, "answer that no job waits for"),

@@ -143,7 +143,7 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} keeps changing") }.into())
+            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently") }.into())
         }))
         .await
     }
@@ -162,7 +162,7 @@ impl Leader {
                     return Ok(true);
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} keeps changing") }.into())
+            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently") }.into())
         }))
         .await
     }
@@ -249,7 +249,8 @@ impl Leader {
         let ApplyDeployment { request, name, spec, from_savepoint, .. } = apply;
         if !is_valid_name(name) {
             return Err(refused(
-                "a deployment's name has 1 to 63 letters, digits, `-`, `_` or `.`, and starts with a letter or digit",
+                "a deployment's name must have 1 to 63 letters, digits, `-`, `_` or `.`, and start \
+                 with a letter or digit",
             ));
         }
         if from_savepoint.is_some() && spec.state != DeploymentState::Running {

@@ -123,7 +123,8 @@ impl Leader {
         let mut own = submit.plan.config.keys().chain(submit.graph.config.keys());
         if let Some(key) = own.find(|key| key.starts_with(STORE_OPTIONS)) {
             let reason = format!(
-                "`{key}` is not a job option: JobManagers and TaskManagers reach the store with their own configuration; set it there"
+                "`{key}` is not a job option: JobManagers and TaskManagers access the object store with their own \
+                 configuration; set it there"
             );
             return Err(SubmitJobError::CannotCheckpoint { reason });
         }
@@ -210,5 +211,5 @@ async fn open_restored(
 }
 
 pub(super) fn unexpected(outcome: &Outcome) -> Unavailable {
-    Unavailable::Store { reason: format!("the metadata store answered {outcome:?}") }
+    Unavailable::Store { reason: format!("the metadata store returned the unexpected result {outcome:?}") }
 }

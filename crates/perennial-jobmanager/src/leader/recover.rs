@@ -144,7 +144,7 @@ impl Leader {
             (_, None, _) => Some(format!("it cannot be recovered: artifact {} is not recorded", record.artifact)),
             (.., Err(error)) => Some(format!("it cannot be recovered: {error}")),
             (.., Ok((checkpoints, recorded))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config, recorded.as_deref()) => Some(
-                "it had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
+                "the job had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
                  output; check the output, then submit the job again".to_owned()),
             _ => None,
         };
@@ -246,7 +246,7 @@ impl Leader {
             });
             match cleaning.await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => warn!(%error, "ended jobs cannot be read"),
+                Ok(Err(error)) => warn!(%error, "cannot read the ended jobs from the metadata store"),
                 Err(error) => warn!(%error, "cannot clean up the files of ended jobs"),
             }
             Ok::<(), std::convert::Infallible>(())
@@ -317,11 +317,11 @@ impl Leader {
     pub(crate) async fn catch_up_all(self: &Arc<Self>) {
         let heads = match self.meta.state().job_heads() {
             Ok(heads) => heads,
-            Err(error) => return warn!(%error, "jobs cannot be read"),
+            Err(error) => return warn!(%error, "cannot read the jobs from the metadata store"),
         };
         for head in heads.into_iter().filter(|head| !head.status.is_globally_terminal()) {
             if let Err(error) = self.catch_up(head.job).await {
-                warn!(job_id = %head.job, %error, "job cannot be read");
+                warn!(job_id = %head.job, %error, "cannot read a job from the metadata store");
             }
         }
     }

@@ -63,7 +63,7 @@ impl Leader {
     ) -> Result<String, RequestSnapshotError> {
         if self.takeover.is_drill() {
             return Err(RequestSnapshotError::InvalidDirectory {
-                reason: "a restore drill writes no savepoints".to_owned(),
+                reason: "a test restore (jobmanager.backup.drill) writes no savepoints".to_owned(),
             });
         }
         self.catch_up(job).await.map_err(unreadable)?;
@@ -110,7 +110,9 @@ impl Leader {
     pub(crate) async fn dispose_savepoint(self: &Arc<Self>, path: String) -> Result<(), DisposeSavepointError> {
         self.meta.read_barrier().await.map_err(unwritten)?;
         if self.takeover.is_drill() {
-            return Err(DisposeSavepointError::Refused { reason: "a restore drill deletes nothing".to_owned() });
+            return Err(DisposeSavepointError::Refused {
+                reason: "a test restore (jobmanager.backup.drill) deletes nothing".to_owned(),
+            });
         }
         let location = savepoint_at(&path);
         if let Some(reason) = self.deployment_need(&location).await? {
@@ -155,7 +157,7 @@ impl Leader {
     /// Says why no job may claim the snapshot at a location, and so delete it later.
     pub(super) async fn claim_refusal(&self, location: &str) -> Result<Option<String>, Unavailable> {
         let reason = match self.takeover.is_drill() {
-            true => Some("a restore drill deletes nothing".to_owned()),
+            true => Some("a test restore (jobmanager.backup.drill) deletes nothing".to_owned()),
             false => self.deployment_need(location).await?,
         };
         Ok(reason.map(|reason| format!("{reason}; use the claim mode NO_CLAIM")))

@@ -211,7 +211,7 @@ impl Leader {
     /// The open session of this owner. Its idle timeout starts again.
     fn owned_session(&self, id: RequestId, owner: &str) -> Result<Session, RequestError> {
         let found = self.read_session(id)?.filter(|(_, session)| session.owner == owner && !session.is_closed);
-        let message = "the session does not exist: it was closed, has expired, or belongs to another token";
+        let message = "the session does not exist: it was closed, has expired, or belongs to another access token";
         let (_, session) = found.ok_or_else(|| RequestError::refused(ErrorCode::NotFound, message))?;
         self.sql_gateway.activity().sessions.entry(id).and_modify(|(used, _)| *used = Instant::now());
         Ok(session)
@@ -245,7 +245,7 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: "the session keeps changing".to_owned() }.into())
+            Err(Unavailable::Store { reason: "the session is being changed concurrently".to_owned() }.into())
         })
     }
 

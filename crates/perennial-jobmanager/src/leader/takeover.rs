@@ -75,7 +75,7 @@ impl Leader {
             this.meta.read_barrier().await.map_err(unwritten)?;
             if this.takeover.is_drill() {
                 return refused(
-                    "this is a drill; restart the JobManagers without jobmanager.backup.drill first".to_owned(),
+                    "this is a test restore; restart the JobManagers without jobmanager.backup.drill first".to_owned(),
                 );
             }
             if this.meta.state().predecessors().map_err(unreadable)?.is_empty() {
@@ -213,7 +213,11 @@ impl Leader {
     async fn drill(self: &Arc<Self>) {
         let mut verified = BTreeSet::new();
         loop {
-            let jobs = self.meta.state().jobs().inspect_err(|error| warn!(%error, "jobs cannot be read"));
+            let jobs = self
+                .meta
+                .state()
+                .jobs()
+                .inspect_err(|error| warn!(%error, "cannot read the jobs from the metadata store"));
             // A job that cannot be recovered has no JobMaster, and its problem is already reported.
             for record in jobs.unwrap_or_default().into_iter().filter(|record| self.masters.get(record.job).is_some()) {
                 let job = record.job;

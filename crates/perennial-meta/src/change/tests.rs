@@ -45,15 +45,15 @@ fn only_a_voter_that_is_reached_is_handed_the_leadership() {
     assert_eq!(reason(may_lead(&members, Some("jm-a"))), "jm-a leads already");
     assert!(reason(may_lead(&members, Some("jm-d"))).contains("last answered 60000 ms ago"));
     assert!(reason(may_lead(&members, Some("jm-e"))).contains("perennial member promote jm-e"));
-    assert!(reason(may_lead(&[voter(1, HEARD), voter(2, None)], None)).contains("no other voting member"));
+    assert!(reason(may_lead(&[voter(1, HEARD), voter(2, None)], None)).contains("no other voting JobManager"));
     assert!(matches!(may_lead(&members, Some("x")), Err(GroupError::UnknownMember(_))));
 }
 
 #[test]
 fn a_learner_that_lags_or_is_away_gets_no_vote() {
     assert_eq!(may_promote(&learner(4, HEARD, Some(PROMOTION_LAG_MAX))), Ok(()));
-    assert!(reason(may_promote(&learner(4, HEARD, Some(1234)))).contains("jm-d is 1234 log entries behind"));
-    assert!(reason(may_promote(&learner(4, HEARD, None))).contains("jm-d has replicated no log entries"));
+    assert!(reason(may_promote(&learner(4, HEARD, Some(1234)))).contains("jm-d is 1234 Raft log entries behind"));
+    assert!(reason(may_promote(&learner(4, HEARD, None))).contains("jm-d has replicated no Raft log entries"));
     assert!(reason(may_promote(&learner(4, LONG_AGO, Some(0)))).contains("jm-d last answered 60000 ms ago"));
     assert!(reason(may_promote(&learner(4, None, None))).contains("jm-d has never answered this leader"));
 }
@@ -79,8 +79,8 @@ fn numbers_are_used_once_and_names_by_one_member_at_a_time() {
     assert_eq!(may_add(&members, "jm-c", "h:3"), Ok(None));
     assert_eq!(may_add(&members, "jm-b", "h:2"), Ok(Some(members[1].member())), "said again");
     for (name, address, part) in [
-        ("jm-b", "h:9", "jm-b is a member already, at h:2"),
-        ("jm-c", "h:2", "h:2 is the address of jm-b"),
+        ("jm-b", "h:9", "jm-b is already in the Raft group, at h:2"),
+        ("jm-c", "h:2", "h:2 is already the address of jm-b"),
         ("", "h:1", "not a valid name"),
         ("a b", "h:1", "not a valid name"),
         ("a=b", "h:1", "not a valid name"),

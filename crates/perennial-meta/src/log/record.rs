@@ -160,7 +160,7 @@ impl Head {
             PURGE => get_id(&mut body).map(Record::Purge),
             COMMIT => get_id(&mut body).map(Record::Commit),
             MARK => Ok(Record::Mark),
-            kind => Err(invalid(format!("a record of unknown kind {kind}"))),
+            kind => Err(invalid(format!("a Raft log record of unknown kind {kind}"))),
         }
     }
 }
@@ -288,7 +288,7 @@ impl StoredPayload {
                 let members: format::Membership = postcard::from_bytes(body).map_err(invalid)?;
                 Ok(Self(Payload::Membership(members.try_into().map_err(invalid)?)))
             }
-            kind => Err(invalid(format!("an entry of unknown kind {kind}"))),
+            kind => Err(invalid(format!("a Raft log entry of unknown kind {kind}"))),
         }
     }
 }
@@ -322,9 +322,10 @@ impl TryFrom<Payload> for StoredPayload {
 
     fn try_from(payload: Payload) -> Result<Self, io::Error> {
         match &payload {
-            Payload::Normal(proposal) if proposal.0.len() > COMMAND_BYTES_MAX => {
-                Err(io::Error::new(io::ErrorKind::InvalidInput, format!("an entry has {} bytes", proposal.0.len())))
-            }
+            Payload::Normal(proposal) if proposal.0.len() > COMMAND_BYTES_MAX => Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("a Raft log entry has {} bytes", proposal.0.len()),
+            )),
             _ => Ok(Self(payload)),
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn recover(dir: &Path) -> Result<Recovered, OpenError> {
     let mut reading = Reading { dir, segments, index: Index::default() };
     let (end, bytes) = reading.replay(oldest)?;
     if let Some((from, to)) = reading.index.missing() {
-        return Err(reading.damaged(format!("the entries from {from} to before {to} are missing")));
+        return Err(reading.damaged(format!("the Raft log entries from {from} to before {to} are missing")));
     }
     let index = reading.index;
     let unwritten = segments.iter().filter(|segment| **segment > end.segment);
@@ -130,7 +130,7 @@ impl Reading<'_> {
         // A file begins with the record that says so, and has no other of its kind.
         match matches!(record, Record::Segment { .. }) == (place.offset == 0) {
             true => Ok(Some((head, record))),
-            false => Err(self.damaged_at(place, "a log record has an unexpected type")),
+            false => Err(self.damaged_at(place, "a Raft log record has an unexpected type")),
         }
     }
 
@@ -154,7 +154,7 @@ impl Reading<'_> {
             beyond = beyond || durable_beyond(&self.read(segment)?, Place { segment, offset: 0 }, end);
         }
         match beyond || !is_torn(rest, end) {
-            true => Err(self.damaged_at(end, "the log record is damaged")),
+            true => Err(self.damaged_at(end, "the Raft log record is damaged")),
             false => Ok(()),
         }
     }

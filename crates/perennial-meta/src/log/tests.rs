@@ -269,7 +269,7 @@ async fn a_log_goes_on_from_file_to_file_and_drops_those_that_are_purged() {
     let files = files_of(dir.path());
     std::fs::remove_file(&files[files.len() / 2]).unwrap();
     let error = reopen_when_closed_or_refused(&dir).await.map(|log| log.last().unwrap()).unwrap_err().to_string();
-    assert!(error.contains("log is damaged: the entries from 50 to before"), "{error}");
+    assert!(error.contains("log is damaged: the Raft log entries from 50 to before"), "{error}");
     assert_eq!(files_of(dir.path()).len(), files.len() - 1, "what is refused is left as it is");
 }
 
@@ -332,7 +332,7 @@ async fn a_candidate_that_lost_takes_the_winners_vote() {
         let mut log = LogStore::open(&dir.path().join("log"), marker(dir.path())).unwrap();
         log.save_vote(&Vote::new(3, loser)).await.unwrap();
         let refused = log.save_vote(&Vote::new(3, winner)).await.expect_err("no second vote in a term").to_string();
-        assert!(refused.contains("This member holds newer data: keep its directory"), "{refused}");
+        assert!(refused.contains("This JobManager holds newer data: keep its directory"), "{refused}");
         log.save_vote(&granted(3, winner)).await.unwrap();
         assert!(log.save_vote(&Vote::new(3, loser)).await.is_err(), "no vote after the term is decided");
         assert!(log.save_vote(&granted(3, loser)).await.is_err(), "no second winner");

@@ -74,8 +74,8 @@ pub(crate) fn open(dir: &Path) -> Result<Box<dyn LogDisk>, OpenError> {
 /// Raft asks for no such record while every member remembers what it promised. Whoever reads this decides which of two directories is kept.
 fn forgotten(found: io::Error) -> io::Error {
     let message = format!(
-        "another member has lost log entries that it had acknowledged: an older copy of its data directory was \
-         restored, or files of it were lost. This member holds newer data: keep its directory, start it again, and \
+        "another JobManager has lost Raft log entries that it had acknowledged: an older copy of its data directory was \
+         restored, or files of it were lost. This JobManager holds newer data: keep its directory, start it again, and \
          replace the other one (perennial member remove, member add). Found: {found}"
     );
     io::Error::new(found.kind(), message)
@@ -83,7 +83,7 @@ fn forgotten(found: io::Error) -> io::Error {
 
 impl Wal {
     fn writer(&self) -> io::Result<&WriterHandle> {
-        self.writer.as_ref().ok_or_else(|| io::Error::other("the metadata log is closed"))
+        self.writer.as_ref().ok_or_else(|| io::Error::other("the Raft log is closed"))
     }
 
     /// Adds a record that can follow.
@@ -169,7 +169,7 @@ impl Wal {
         let record = Head::parse(&bytes, stored.place).and_then(|head| Some(head.decode(head.body(&bytes)?)));
         match record.transpose()? {
             Some(Record::Entry(id, payload)) if id.index == index => Ok(Some(payload)),
-            _ => Err(invalid(format!("entry {index} is damaged in {}", path.display()))),
+            _ => Err(invalid(format!("Raft log entry {index} is damaged in {}", path.display()))),
         }
     }
 }

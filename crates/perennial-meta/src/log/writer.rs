@@ -96,7 +96,7 @@ impl WriterHandle {
     pub(super) fn finish(self) {
         drop(self.jobs);
         if self.thread.join().is_err() {
-            tracing::error!("the metadata log writer has panicked");
+            tracing::error!("the Raft log writer has panicked");
         }
     }
 }
@@ -176,7 +176,7 @@ impl Writer {
             let path = path_of(&self.dir, self.oldest);
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(path = %path.display(), %error, "cannot delete an old file of the metadata log");
+                    tracing::warn!(path = %path.display(), %error, "cannot delete an old file of the Raft log");
                     return;
                 }
                 _ => self.oldest += 1,

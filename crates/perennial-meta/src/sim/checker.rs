@@ -89,13 +89,17 @@ impl Checker {
         self.snapshots += u64::from(entries.is_empty());
         for entry in entries {
             if let Err(error) = self.check_entry(node, entry) {
-                self.violated(format!("member {node} applied an entry that cannot be applied: {error}"));
+                self.violated(format!("JobManager {node} applied a Raft log entry that cannot be applied: {error}"));
             }
         }
         match self.entries.get(index as usize) {
-            None => self.violated(format!("member {node} is at entry {index}, which no other member has applied")),
+            None => self.violated(format!(
+                "JobManager {node} is at Raft log entry {index}, which no other JobManager has applied"
+            )),
             Some(committed) if committed.digest != digest => {
-                self.violated(format!("member {node} has another state than others after entry {index}"));
+                self.violated(format!(
+                    "the state of JobManager {node} differs from the others after Raft log entry {index}"
+                ));
             }
             Some(_) => {}
         }
@@ -108,19 +112,20 @@ impl Checker {
                 let (was, is) = (shown(&committed.payload), shown(&entry.payload));
                 let was_term = committed.term;
                 self.violated(format!(
-                    "entry {index} was {was} of term {was_term}; member {node} applied {is} of term {term}"
+                    "Raft log entry {index} was {was} of term {was_term}; JobManager {node} applied \
+                     {is} of term {term}"
                 ));
             }
             return Ok(());
         }
         if index as usize != self.entries.len() {
             let next = self.entries.len();
-            self.violated(format!("member {node} applied entry {index}, expected entry {next}"));
+            self.violated(format!("JobManager {node} applied Raft log entry {index}, expected entry {next}"));
             return Ok(());
         }
         let newest = self.entries.last().map_or(0, |last| last.term);
         if term < newest {
-            self.violated(format!("entry {index} of term {term} follows one of term {newest}"));
+            self.violated(format!("Raft log entry {index} of term {term} follows one of term {newest}"));
         }
         let (outcome, changes) = self.apply(term, index, &entry.payload)?;
         changes.iter().for_each(|change| self.state.change(change));
@@ -158,7 +163,7 @@ impl Checker {
     pub(super) fn leads(&mut self, node: Node, term: u64) {
         let first = *self.leaders.entry(term).or_insert(node);
         if first != node {
-            self.violated(format!("members {first} and {node} both lead in term {term}"));
+            self.violated(format!("JobManagers {first} and {node} both lead in Raft term {term}"));
         }
     }
 
@@ -167,13 +172,13 @@ impl Checker {
         let (term, candidate) = (vote.leader_id.term, vote.leader_id.voted_for);
         let spoken = *self.spoken.entry(node).and_modify(|spoken| *spoken = term.max(*spoken)).or_insert(term);
         if term < spoken {
-            self.violated(format!("member {node} speaks of term {term} after it spoke of term {spoken}"));
+            self.violated(format!("JobManager {node} reports Raft term {term} after it reported term {spoken}"));
         }
         if granted {
             let first = *self.grants.entry((node, term)).or_insert(candidate);
             if first != candidate {
                 self.violated(format!(
-                    "member {node} votes for {candidate} in term {term}, after it voted for {first}"
+                    "JobManager {node} votes for {candidate} in Raft term {term}, after it voted for {first}"
                 ));
             }
         }
@@ -190,7 +195,9 @@ impl Checker {
         };
         if !self.entries.get(*index as usize).is_some_and(same) {
             let what = command.name();
-            return self.violated(format!("member {node} acknowledged a {what} at entry {index} that is not there"));
+            return self.violated(format!(
+                "JobManager {node} acknowledged a {what} at Raft log entry {index}, which does not contain it"
+            ));
         }
         match (command, outcome) {
             (Command::AddArtifact { digest, .. }, _) => self.artifacts.push(*digest),
@@ -219,7 +226,9 @@ impl Checker {
             committed.term == fence.epoch.0 && placed == job && attempts.iter().all(has)
         });
         if !ordered {
-            self.violated(format!("TaskManager {node} accepted command {fence}, which no committed entry orders"));
+            self.violated(format!(
+                "TaskManager {node} accepted command {fence}, which has no committed Raft log entry"
+            ));
         }
         let (newest, of_jobs) = self.accepted.entry(node).or_default();
         let of_job = of_jobs.entry(job).or_default();
@@ -227,7 +236,7 @@ impl Checker {
         (*newest, *of_job) = (fence.max(*newest), fence.max(*of_job));
         if fence.epoch < newest_before.epoch {
             self.violated(format!(
-                "TaskManager {node} accepted command {fence} of a deposed leader after {newest_before}"
+                "TaskManager {node} accepted command {fence} from a former leader after {newest_before}"
             ));
         } else if fence < of_job_before {
             self.violated(format!("TaskManager {node} accepted command {fence} for a job after {of_job_before}"));

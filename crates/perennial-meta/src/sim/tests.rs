@@ -214,17 +214,17 @@ fn a_member_that_forgets_what_it_synced_is_caught() {
 
 #[test]
 fn a_state_that_loses_a_change_is_caught() {
-    catch(Bug::LosesAChange, "another state");
+    catch(Bug::LosesAChange, "differs from the others");
 }
 
 #[test]
 fn a_taskmanager_that_ignores_the_fence_is_caught() {
-    catch(Bug::IgnoresTheFence, "of a deposed leader");
+    catch(Bug::IgnoresTheFence, "from a former leader");
 }
 
 #[test]
 fn commanding_before_the_commit_is_caught() {
-    catch(Bug::CommandsBeforeCommit, "which no committed entry orders");
+    catch(Bug::CommandsBeforeCommit, "which has no committed Raft log entry");
 }
 
 #[test]

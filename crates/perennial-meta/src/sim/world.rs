@@ -168,7 +168,7 @@ impl World {
         self.pass(SAFETY_MS, |_| false);
         self.heal();
         if !self.pass(HEAL_MS, Self::has_converged) {
-            self.violated(format!("the group has not healed within {HEAL_MS} ms: {}", self.standing()));
+            self.violated(format!("the JobManagers have not recovered within {HEAL_MS} ms: {}", self.standing()));
         }
         self.serve();
         self.pass(HEAL_MS, Self::has_converged);
@@ -297,7 +297,7 @@ impl World {
                     self.crash(node, 200);
                 }
                 Standing::Failed(reason) => {
-                    self.violated(format!("member {node} has failed: {reason}"));
+                    self.violated(format!("JobManager {node} has failed: {reason}"));
                 }
             }
             self.observe(node);
@@ -315,7 +315,7 @@ impl World {
             }
             let leader = view.leader.map(|leader| leader.id.0);
             self.note(format!(
-                "member {node} follows {leader:?} in {}, serving: {}",
+                "JobManager {node} follows {leader:?} in {}, serving: {}",
                 view.epoch,
                 view.serving.is_some()
             ));
@@ -414,7 +414,10 @@ impl World {
 
     fn crash(&mut self, node: Node, down_ms: u64) {
         if let Some(lost) = self.members[node].crash(&self.net) {
-            self.note(format!("member {node} is gone, with {} records and {} batches", lost.records, lost.batches));
+            self.note(format!(
+                "JobManager {node} has stopped, with {} records and {} batches",
+                lost.records, lost.batches
+            ));
             self.coverage.crashes += 1;
             self.coverage.lost_records += lost.records as u64;
             self.coverage.lost_batches += lost.batches as u64;
@@ -501,7 +504,7 @@ impl World {
             checker.acknowledged >= written + SERVE_WRITES && commandable
         };
         if !self.pass(SERVE_MS, served) {
-            self.violated(format!("healed, the group does not serve: {}", self.standing()));
+            self.violated(format!("the JobManagers serve no requests after the faults ended: {}", self.standing()));
         }
         self.phase = Phase::Converge;
     }
@@ -558,14 +561,14 @@ impl World {
         let mut missing = Vec::new();
         for member in &self.members {
             let Some(store) = member.store() else {
-                missing.push(format!("member {} does not run at the end", member.node));
+                missing.push(format!("JobManager {} is not running at the end of the simulation", member.node));
                 continue;
             };
             let state = store.state();
             let lost = artifacts.iter().filter(|digest| !matches!(state.artifact(**digest), Ok(Some(_)))).count();
             let lost = lost + jobs.iter().filter(|job| !matches!(state.job(**job), Ok(Some(_)))).count();
             if lost > 0 {
-                missing.push(format!("member {} lacks {lost} things that were acknowledged", member.node));
+                missing.push(format!("JobManager {} has lost {lost} acknowledged writes", member.node));
             }
         }
         missing.into_iter().for_each(|what| self.violated(what));
@@ -725,7 +728,7 @@ impl World {
             }
             Said::Wrote { client, attempt, command, result } => {
                 if let Ok(written) = &result {
-                    self.note(format!("member {node} wrote {} at {}", command.name(), written.index));
+                    self.note(format!("JobManager {node} wrote {} at {}", command.name(), written.index));
                     lock(&self.checker).acknowledged(node, &command, written);
                     if written.outcome == Outcome::Done {
                         self.order(node, &command, written.index, Some(written.epoch));
@@ -737,7 +740,7 @@ impl World {
                 match &result {
                     Ok(None) => self.coverage.reads += 1,
                     Ok(Some(missing)) => {
-                        self.violated(format!("member {node} was asked for the newest state, and lacks {missing}"));
+                        self.violated(format!("JobManager {node} was asked for the newest state, and lacks {missing}"));
                     }
                     Err(_) => {}
                 }

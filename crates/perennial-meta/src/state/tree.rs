@@ -137,9 +137,9 @@ pub(crate) fn open(dir: &Path) -> Result<Box<dyn Tree>, String> {
     };
     let (sum, written, checksums) = guarded(read).map_err(|error| error.to_string())?;
     if sum != 0 && !written.as_chunks().0.contains(&sum.to_be_bytes()) {
-        return Err(
-            "its checksum does not match, as after a power cut or after an earlier version has written it".to_owned()
-        );
+        return Err("the metadata state's checksum does not match, for example after a power cut or after an earlier \
+             version has written it"
+            .to_owned());
     }
     Ok(Box::new(Sled { db, checksums, checksum: AtomicU64::new(sum), has_gap: AtomicBool::new(false) }))
 }

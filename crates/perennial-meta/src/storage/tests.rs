@@ -176,7 +176,7 @@ fn a_state_ahead_of_the_log_is_a_loss_only_where_nobody_else_could_have_committe
             Err(OpenError::Behind { path, what }) => {
                 assert!(refused);
                 assert_eq!(path, dir.path().join("meta/log"));
-                assert_eq!(what, "the log ends at index 699, but entry 700 was committed and applied");
+                assert_eq!(what, "the Raft log ends at index 699, but entry 700 was committed and applied");
             }
             Err(other) => panic!("{other}"),
             Ok(storage) => {

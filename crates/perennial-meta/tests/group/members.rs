@@ -320,7 +320,7 @@ async fn leadership_goes_where_it_is_sent() {
     let newcomer = group.newcomer().await;
     let learner = group.add(newcomer).await.member.name;
     let reason = refused(group.ask_leader(async |store| store.transfer_leader(Some(&learner)).await).await);
-    assert!(reason.contains("is a learner"), "{reason}");
+    assert!(reason.contains("is a non-voting JobManager"), "{reason}");
     let before = group.leader().await;
     group.store(before).transfer_leader(None).await.unwrap();
     eventually("another serves", async || (group.leader().await != before).then_some(())).await;

@@ -61,7 +61,7 @@ impl Peer {
             Some(response) => response.map_err(|status| unanswered(&self.0, &status)),
             None => {
                 let seconds = PUT_SILENCE_MAX.as_secs();
-                Err(self.unreachable(format_args!("it has accepted no data for {seconds} s")))
+                Err(self.unreachable(format_args!("the receiver has accepted no data for {seconds} s")))
             }
         }
     }

@@ -110,7 +110,8 @@ impl StreamingService<Bytes> for Method {
 
     fn call(&mut self, call: Call) -> Answer {
         let answer = (self.methods)(&self.method, call);
-        answer.unwrap_or_else(|| Box::pin(std::future::ready(Err(Status::unimplemented("there is no such method")))))
+        answer
+            .unwrap_or_else(|| Box::pin(std::future::ready(Err(Status::unimplemented("there is no such gRPC method")))))
     }
 }
 

@@ -127,7 +127,10 @@ impl RaftClient {
             let (stub, peer) = (&self.stub, self.peer);
             let opened = async move {
                 let mut words = stub.watch(request).await?.into_inner();
-                let first = words.next().await.unwrap_or_else(|| Err(Status::unavailable("it has just stopped")))?;
+                let first = words
+                    .next()
+                    .await
+                    .unwrap_or_else(|| Err(Status::unavailable("the JobManager has just stopped")))?;
                 Ok((first, words))
             };
             let opened = tokio::time::timeout(deadline, opened).await.map_err(|_| RaftRpcError::Timeout { peer })?;

@@ -151,7 +151,7 @@ impl Detour {
         };
         if met {
             self.is_taken.store(true, Ordering::Relaxed);
-            return Err("a proxy in between supports only HTTP/1.1, or rejects requests of this size".into());
+            return Err("an intermediate proxy supports only HTTP/1.1, or rejects requests of this size".into());
         }
         let answer = answer?;
         self.has_http2.store(true, Ordering::Relaxed);
@@ -193,14 +193,14 @@ fn ours(answer: Response<Body>, kind: &str) -> Result<Response<Body>, BoxError> 
     let status = answer.status();
     let problem = match status.as_u16() {
         _ if answered.starts_with(GRPC) => {
-            ", and this JobManager's version is too old to work through it: configure it to forward HTTP/2 (nginx: \
+            ", and this JobManager's version is too old to work through it: configure the proxy to forward HTTP/2 (nginx: \
              grpc_pass)"
                 .to_owned()
         }
-        300..400 => format!(" and leads to {}", header(LOCATION).unwrap_or("nowhere")),
-        413 => ": configure it to accept larger requests (nginx: client_max_body_size)".to_owned(),
-        502 | 503 => ": it cannot reach a JobManager".to_owned(),
-        504 => ": increase its timeout (nginx: proxy_read_timeout)".to_owned(),
+        300..400 => format!(" and redirects to {}", header(LOCATION).unwrap_or("nowhere")),
+        413 => ": configure the proxy to accept larger requests (nginx: client_max_body_size)".to_owned(),
+        502 | 503 => ": the proxy cannot reach a JobManager".to_owned(),
+        504 => ": increase the proxy's timeout (nginx: proxy_read_timeout)".to_owned(),
         _ => String::new(),
     };
     let proxy =

@@ -65,7 +65,7 @@ async fn ask(channel: Channel, mut request: Request<tonic::body::Body>) -> Resul
             bytes.extend_from_slice(&data);
         }
         if bytes.len() > ANSWER_BYTES_MAX {
-            return Err(Status::out_of_range(format!("the answer has more than {ANSWER_BYTES_MAX} bytes")));
+            return Err(Status::out_of_range(format!("the response is larger than {ANSWER_BYTES_MAX} bytes")));
         }
     }
     Ok((head.status, bytes.freeze()))

@@ -42,7 +42,8 @@ where
 
 /// The trailers of an answer would be lost on the way. Clients of this version ask again; others show the text.
 fn refusal() -> Response<Body> {
-    let text = "a proxy in between uses HTTP/1.1 to the JobManager; configure it to forward HTTP/2 (nginx: grpc_pass)";
+    let text =
+        "an intermediate proxy uses HTTP/1.1 to the JobManager; configure it to forward HTTP/2 (nginx: grpc_pass)";
     let mut answer = Status::unimplemented(text).into_http();
     *answer.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
     answer.headers_mut().insert(ACCEPT_POST, HeaderValue::from_static(GRPC_WEB));

@@ -22,7 +22,7 @@ impl TaskExecutor {
     /// Starts the executions that are not known yet.
     pub(super) fn deploy(&mut self, deploy: &Deploy) -> Result<(), CommandError> {
         if self.stopping {
-            return Err(CommandError::Failed("the executor is stopping".to_owned()));
+            return Err(CommandError::Failed("the job's process is stopping".to_owned()));
         }
         self.wiring.reshape(&deploy.vertices);
         let placement =

@@ -185,14 +185,14 @@ pub(super) fn placement_of(graph: &JobGraph, deploy: &Deploy, me: &str) -> Resul
             };
             let executor = at.executor as usize;
             if executor >= deploy.executors.len() {
-                return Err(format!("subtask {subtask} of `{}` is placed on no executor", vertex.name));
+                return Err(format!("subtask {subtask} of `{}` is not assigned to any TaskManager", vertex.name));
             }
             places.push(Place { attempt: at.attempt, executor });
         }
         vertices.push(places);
     }
     let here = deploy.executors.iter().position(|executor| executor.taskmanager.0 == me);
-    let here = here.ok_or_else(|| format!("the deployment does not name the executor on {me}"))?;
+    let here = here.ok_or_else(|| format!("the task deployment does not list the job's process on {me}"))?;
     let peer = |at: &ExecutorAddress| Peer { name: at.taskmanager.0.clone(), address: at.data_address.clone() };
     Ok(Placement { places: vertices, executors: deploy.executors.iter().map(peer).collect(), here })
 }

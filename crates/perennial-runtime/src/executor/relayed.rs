@@ -76,5 +76,8 @@ impl ClusterFiles for Relayed {
 }
 
 fn only_ranges() -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, "an executor can read files stored in the cluster only by byte range")
+    io::Error::new(
+        io::ErrorKind::Unsupported,
+        "a job's process can read files stored in the cluster only by byte range",
+    )
 }

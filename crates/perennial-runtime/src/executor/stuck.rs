@@ -99,10 +99,10 @@ fn doing(thread: &str) -> &'static str {
     let stat = threads.into_iter().find(|at| read(at, "comm").trim_end() == thread).map(|at| read(&at, "stat"));
     // The state follows the name, which may hold anything.
     match stat.as_deref().and_then(|stat| stat.rsplit_once(") ")?.1.chars().next()) {
-        Some('R') => "it is using the CPU",
-        Some('D') => "it waits for a disk or a file system",
-        Some('S') => "it sleeps, or waits for something else",
-        _ => "its thread state is unknown",
+        Some('R') => "the thread is using the CPU",
+        Some('D') => "the thread is waiting for a disk or a file system",
+        Some('S') => "the thread sleeps, or waits for something else",
+        _ => "the thread's state is unknown",
     }
 }
 
@@ -146,11 +146,11 @@ mod tests {
         let (sender, receiver) = std::sync::mpsc::channel::<()>();
         let named = std::thread::Builder::new().name("slot-4711".to_owned());
         let thread = named.spawn(move || receiver.recv().is_err()).unwrap();
-        while doing("slot-4711") != "it sleeps, or waits for something else" {
+        while doing("slot-4711") != "the thread sleeps, or waits for something else" {
             std::thread::yield_now();
         }
         drop(sender);
         assert!(thread.join().unwrap());
-        assert_eq!(doing("nobody"), "its thread state is unknown");
+        assert_eq!(doing("nobody"), "the thread's state is unknown");
     }
 }

@@ -225,6 +225,6 @@ pub(super) fn absolute(location: &str) -> String {
 /// Files that nobody needs and that cannot be deleted are no reason to stop a job.
 fn complain(location: &str, deleted: io::Result<()>) {
     if let Err(error) = deleted {
-        eprintln!("{location} is not needed any more and was not deleted: {}", error_chain(&error));
+        eprintln!("{location} is no longer needed, but could not be deleted: {}", error_chain(&error));
     }
 }

@@ -227,7 +227,7 @@ impl JobMaster {
         }
         requests.answer_complete();
         if let Some(location) = checkpoints.end(job.status()) {
-            eprintln!("job `{}`: its newest checkpoint stays at {location}", job.graph().name);
+            eprintln!("job `{}`: its newest checkpoint is retained at {location}", job.graph().name);
         }
         match failure {
             Some(failure) => Err(failure),

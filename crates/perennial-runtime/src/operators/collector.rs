@@ -98,8 +98,10 @@ impl SideOutputs {
         match output.as_any_mut().downcast_mut::<Buffered<S>>() {
             Some(buffered) => buffered.records.push(record),
             None => {
-                self.wrong_type =
-                    Some(format!("side output `{}` is read as another type than the {tag:?} written", tag.name))
+                self.wrong_type = Some(format!(
+                    "side output `{}` is read as a different type than it is written with ({tag:?})",
+                    tag.name
+                ))
             }
         }
     }

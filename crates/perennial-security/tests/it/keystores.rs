@@ -35,7 +35,7 @@ fn what_cannot_be_read_says_why() {
     for (keystore, truststore, password, expected) in [
         ("java-17.p12", "trust.p12", "other", "with the password that is set for it"),
         ("java-8.jks", "trust.p12", "changeit", "keytool -importkeystore"),
-        ("trust.p12", "trust.p12", "changeit", "it has no private key"),
+        ("trust.p12", "trust.p12", "changeit", "the file has no private key"),
     ] {
         let error = RestServer::new(&config(keystore, truststore, password).unwrap()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

@@ -47,7 +47,7 @@ impl StateFileReader {
         let head = file.get(0..HEAD_BYTES)?;
         let mut rest = head.as_slice();
         if take::<4>(&mut rest) != MAGIC {
-            return Err(file.damaged(0, "it does not begin with a state file header"));
+            return Err(file.damaged(0, "the file does not begin with a state file header"));
         }
         let version = u32::from_le_bytes(take(&mut rest));
         if !(GROUPED_VERSION..=STATE_FILE_VERSION).contains(&version) {
@@ -67,10 +67,10 @@ impl StateFileReader {
         let index_crc = u32::from_le_bytes(take(&mut rest));
         let (end_version, end_magic) = (u32::from_le_bytes(take(&mut rest)), take::<4>(&mut rest));
         if end_magic != END_MAGIC || end_version != version {
-            return Err(file.damaged(footer_at, "it does not end with a state file footer"));
+            return Err(file.damaged(footer_at, "the file does not end with a state file footer"));
         }
         if !(header_end..=footer_at).contains(&index_at) {
-            return Err(file.damaged(footer_at, format!("the index cannot be at byte {index_at}")));
+            return Err(file.damaged(footer_at, format!("the state file's index has the invalid offset {index_at}")));
         }
         let index = file.index(index_at..footer_at, index_crc)?;
         file.check(&header, &index, header_end, index_at)?;
@@ -158,7 +158,7 @@ impl StateFileReader {
     fn block(&self, at: usize, mut rest: &[u8], groups: KeyGroupRange) -> Result<Block, StateFileError> {
         let (file, length) = (self.raw(), rest.len() as u64);
         let Some(row) = self.index.get(at).copied() else {
-            return Err(file.damaged(self.index_at, format!("the index has no entry {at}")));
+            return Err(file.damaged(self.index_at, format!("the state file's index has no entry {at}")));
         };
         let (group, entries, size) = (
             KeyGroup(u16::from_le_bytes(take(&mut rest))),
@@ -166,7 +166,7 @@ impl StateFileReader {
             u32::from_le_bytes(take(&mut rest)),
         );
         if (group, entries) != (row.group, row.entries) || u64::from(size) + BLOCK_FRAME_BYTES != length {
-            return Err(file.damaged(row.offset, "the block does not match the index"));
+            return Err(file.damaged(row.offset, "the block does not match the state file's index"));
         }
         let payload = take_slice(&mut rest, size as usize);
         if crc32fast::hash(payload) != u32::from_le_bytes(take(&mut rest)) {
@@ -174,7 +174,7 @@ impl StateFileReader {
         }
         let payload = match group {
             ANY_GROUP if self.version >= PACKED_VERSION => packing::unpack(payload, entries as usize)
-                .ok_or_else(|| file.damaged(row.offset, "its entries cannot be decompressed"))?
+                .ok_or_else(|| file.damaged(row.offset, "the block's entries cannot be decompressed"))?
                 .into_owned(),
             _ => payload.to_vec(),
         };
@@ -313,13 +313,13 @@ impl Raw<'_> {
         index_at: u64,
     ) -> Result<(), StateFileError> {
         if header.key_groups.first > header.key_groups.last {
-            return Err(self.damaged(HEAD_BYTES, "the header has no key groups"));
+            return Err(self.damaged(HEAD_BYTES, "the state file's header has no key groups"));
         }
         let mut rows = 0u32;
         for state in &header.states {
             let end = state.rows_at.checked_add(state.rows).and_then(|end| end.checked_add(state.removed_rows));
             let (true, Some(end)) = (state.rows_at == rows, end) else {
-                return Err(self.damaged(HEAD_BYTES, "the states in the header are out of order"));
+                return Err(self.damaged(HEAD_BYTES, "the states in the state file's header are out of order"));
             };
             rows = end;
         }
@@ -333,7 +333,7 @@ impl Raw<'_> {
         let ends = index.iter().skip(1).map(|row| row.offset).chain([index_at]);
         for (row, end) in index.iter().zip(ends) {
             if end.checked_sub(row.offset).is_none_or(|bytes| bytes < BLOCK_FRAME_BYTES) {
-                return Err(self.damaged(index_at, "the blocks are not contiguous"));
+                return Err(self.damaged(index_at, "the state file's blocks are not contiguous"));
             }
         }
         Ok(())

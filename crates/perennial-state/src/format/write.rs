@@ -216,7 +216,7 @@ struct OpenBlock {
 /// Why entries cannot be written.
 #[derive(Debug, thiserror::Error)]
 enum CannotWrite {
-    #[error("a key in a table cannot be read back; its `Record` does not read what it writes")]
+    #[error("a key in keyed state cannot be read back; its `Record` does not read what it writes")]
     Key(#[from] DecodeError),
     #[error("operator {uid} has state of key group {group}, which is another subtask's")]
     NotOurs { uid: String, group: u16 },

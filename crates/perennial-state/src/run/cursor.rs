@@ -57,7 +57,7 @@ impl Cursor {
         }
         let block = self.buffer.get(..self.left.end).unwrap_or_default();
         let at = Located::at(block, self.left.start);
-        self.at = at.ok_or_else(|| self.run.damaged(self.buffered.start, "an entry is truncated"))?;
+        self.at = at.ok_or_else(|| self.run.damaged(self.buffered.start, "a state entry is truncated"))?;
         self.left.start = self.at.end;
         self.rank = Rank::of(self.group, self.key());
         Ok(true)

@@ -69,8 +69,8 @@ impl Run {
         let entries = self.checked(buffer, extent.start)?;
         let mut entry = Located::default();
         while entry.end < entries.len() && entry.end as u64 <= offset - extent.start {
-            entry =
-                Located::at(entries, entry.end).ok_or_else(|| self.damaged(extent.start, "an entry is truncated"))?;
+            entry = Located::at(entries, entry.end)
+                .ok_or_else(|| self.damaged(extent.start, "a state entry is truncated"))?;
         }
         let key = entries.get(entry.key).unwrap_or_default();
         let rank = self.ranks.get(block).map(|first| Rank::of(first.group(), key));

@@ -110,7 +110,7 @@ impl Places {
             return Ok(Arc::new(InCluster { files: Arc::clone(self.cluster()?), location: uri.to_owned() }));
         }
         let path = local_path(uri).map_err(|scheme| {
-            unsupported(format!("no storage of scheme `{scheme}`; use `file:///path` or `s3://bucket/path`"))
+            unsupported(format!("unsupported storage scheme `{scheme}`; use `file:///path` or `s3://bucket/path`"))
         })?;
         if !Path::new(path).is_absolute() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{uri}` is not an absolute path")));

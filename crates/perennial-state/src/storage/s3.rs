@@ -63,7 +63,7 @@ impl Directory {
         let Some(below) = below else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("`{path}` is not a path below a directory"),
+                format!("`{path}` is not a relative path inside the storage directory"),
             ));
         };
         Ok(self.root.parts().chain(below.parts()).collect())

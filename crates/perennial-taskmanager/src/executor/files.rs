@@ -148,7 +148,7 @@ impl ExecutorFiles {
             if let Err(error) = result
                 && error.kind() != io::ErrorKind::NotFound
             {
-                warn!(path = %self.dir.display(), %error, "directory of an executor cannot be removed");
+                warn!(path = %self.dir.display(), %error, "cannot remove the directory of a job's process");
             }
         }
     }
@@ -173,7 +173,7 @@ fn keep_newest(dir: &Path, count: usize) {
     files.sort();
     for (_, path) in files.iter().take(files.len().saturating_sub(count)) {
         if let Err(error) = fs::remove_file(path) {
-            warn!(path = %path.display(), %error, "old output cannot be removed");
+            warn!(path = %path.display(), %error, "cannot remove old job output");
         }
     }
 }

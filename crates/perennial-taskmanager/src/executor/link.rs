@@ -30,13 +30,13 @@ const CONNECT_WAIT_SHORT_FOR: Duration = Duration::from_millis(200);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     /// The connection broke.
-    #[error("its connection broke: {0}")]
+    #[error("the connection to the job's process was lost: {0}")]
     Io(io::Error),
     /// It does not speak the protocol.
-    #[error("it sent an unexpected message: {0}")]
+    #[error("the job's process sent an unexpected message: {0}")]
     Protocol(String),
     /// It said nothing in time.
-    #[error("it did not accept commands within {} ms", .0.as_millis())]
+    #[error("the job's process did not accept commands within {} ms", .0.as_millis())]
     Timeout(Duration),
 }
 

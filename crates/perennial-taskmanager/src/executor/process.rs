@@ -80,14 +80,15 @@ const OWN_SIGNALS: [(Signal, &str, &str); 7] = [
     (
         Signal::ABORT,
         "SIGABRT",
-        "its code aborted: `std::process::abort`, a stack overflow, a failed memory allocation, or a panic that cannot unwind",
+        "the job's code aborted: `std::process::abort`, a stack overflow, a failed memory allocation, or a \
+         panic that cannot unwind",
     ),
     (Signal::SEGV, "SIGSEGV", "invalid memory access: usually a stack overflow, otherwise unsafe or native code"),
     (Signal::BUS, "SIGBUS", "bus error: a memory-mapped file was truncated, or its disk is full or broken"),
-    (Signal::ILL, "SIGILL", "illegal instruction: it may be built for another CPU"),
+    (Signal::ILL, "SIGILL", "illegal instruction: the job may be built for another CPU"),
     (Signal::FPE, "SIGFPE", "native code divided by zero"),
-    (Signal::TRAP, "SIGTRAP", "its code hit a trap or breakpoint"),
-    (Signal::SYS, "SIGSYS", "it made a forbidden system call"),
+    (Signal::TRAP, "SIGTRAP", "the job's code hit a trap or breakpoint"),
+    (Signal::SYS, "SIGSYS", "the job made a forbidden system call"),
 ];
 
 impl Ended {

@@ -157,7 +157,7 @@ impl Running {
                     heartbeat.reset_immediately();
                 }
                 Wake::Relinked(Err(error)) => {
-                    let cause = format!("killed, because it did not answer: {error}");
+                    let cause = format!("killed, because the process did not answer: {error}");
                     return self.kill(supervisor, cause).await;
                 }
                 Wake::Ordered(Order::Do { fence, ticket, action }) => {
@@ -187,7 +187,7 @@ impl Running {
                              (task.cancellation.timeout)",
                             format_duration(self.cancellation_timeout(supervisor).unwrap_or_default())
                         ),
-                        _ => "killed, because it did not stop in time".to_owned(),
+                        _ => "killed, because the process did not stop in time".to_owned(),
                     };
                     return self.kill(supervisor, cause).await;
                 }
@@ -349,11 +349,11 @@ impl Running {
 
     async fn kill<S: Sink>(&mut self, supervisor: &Supervisor<S>, cause: String) -> End {
         if self.is_stopping {
-            warn!(job = %self.record.job, pid = self.record.pid, cause, "executor did not stop by itself");
+            warn!(job = %self.record.job, pid = self.record.pid, cause, "the job's process did not stop by itself");
         }
         self.process.kill();
         if timeout(KILL_TIMEOUT, self.process.ended()).await.is_err() {
-            warn!(job = %self.record.job, pid = self.record.pid, "executor was killed and has not ended");
+            warn!(job = %self.record.job, pid = self.record.pid, "the job's process was killed but has not exited");
         }
         self.ended(supervisor, cause, false)
     }

@@ -225,7 +225,7 @@ impl Owner {
             let (number, is_ended) = (fetching.number, fetching.is_ended_by(&command.action));
             fetching.then.push_back((stream, command));
             if is_ended {
-                self.brought_in(job, number, Err("it was cancelled before its state was downloaded".to_owned()));
+                self.brought_in(job, number, Err("the task was cancelled before its state was downloaded".to_owned()));
             }
             return None;
         }

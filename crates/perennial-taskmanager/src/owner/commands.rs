@@ -117,7 +117,7 @@ impl Owner {
                 data_address: self.ledger.data_address(job).unwrap_or_default().to_owned(),
             })),
             Stage::Adopting | Stage::Stopping { .. } => {
-                Some(failed("the TaskManager is still reconnecting to the executor"))
+                Some(failed("the TaskManager is still reconnecting to the job's process"))
             }
         }
     }
@@ -131,7 +131,7 @@ impl Owner {
     ) -> Option<Result<CommandDone, CommandError>> {
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {}
-            Some(_) => return Some(failed(format!("the executor of job {job} is not ready"))),
+            Some(_) => return Some(failed(format!("the process of job {job} is not ready"))),
             None => return Some(failed(format!("job {job} has no executor here; start it first"))),
         }
         // It may have been sent when another executor was here, whose end the leader had not heard of. Its tasks would run
@@ -139,7 +139,7 @@ impl Owner {
         let here = self.ledger.data_address(job);
         let meant = deploy.executors.iter().find(|executor| executor.taskmanager == *self.dir.id());
         if let Some(meant) = meant.filter(|meant| here != Some(meant.data_address.as_str())) {
-            return Some(failed(format!("the executor of job {job} at {} no longer exists", meant.data_address)));
+            return Some(failed(format!("the process of job {job} at {} no longer exists", meant.data_address)));
         }
         // A leader that did not hear of an end deploys again what has ended. That takes no slot.
         let alive: Vec<_> =
@@ -232,7 +232,7 @@ impl Owner {
                 .is_some_and(|executor| executor.handle.order(Order::Do { fence, ticket, action }));
         if !taken {
             self.release_undeployed(&entry);
-            return Some(failed(format!("the executor of job {job} no longer accepts commands")));
+            return Some(failed(format!("the process of job {job} no longer accepts commands")));
         }
         self.tickets.insert(ticket, entry);
         None
@@ -261,7 +261,7 @@ impl Owner {
             self.tickets.iter().filter(|(_, ticket)| ticket.expires <= now).map(|(number, _)| *number).collect();
         for number in late {
             let seconds = self.settings.start_timeout.as_secs();
-            self.answered(number, failed(format!("the executor has not answered for {seconds} s")));
+            self.answered(number, failed(format!("the job's process has not answered for {seconds} s")));
         }
     }
 

@@ -128,7 +128,7 @@ impl Owner {
         let entries = match std::fs::read_dir(self.dir.executors()) {
             Ok(entries) => entries,
             Err(error) => {
-                error!(path = %self.dir.executors().display(), %error, "executors of an earlier process cannot be found");
+                error!(path = %self.dir.executors().display(), %error, "cannot find the job processes that this TaskManager started before its restart");
                 return;
             }
         };
@@ -138,12 +138,12 @@ impl Owner {
             let record = match files.read_record() {
                 Ok(record) if record.job == job => record,
                 Ok(record) => {
-                    warn!(%job, other = %record.job, "directory of an executor belongs to another job, removed");
+                    warn!(%job, other = %record.job, "removed a job process's directory that belongs to another job");
                     files.clean();
                     continue;
                 }
                 Err(error) => {
-                    warn!(%job, %error, "an executor was never started completely, its directory is removed");
+                    warn!(%job, %error, "a job's process never finished starting, so its directory is removed");
                     files.clean();
                     continue;
                 }
@@ -206,10 +206,10 @@ impl Owner {
             ExecutorEvent::GroupWatermark(report) => self.report(FromTaskManager::GroupWatermark(report)),
             ExecutorEvent::Stale(more) => {
                 self.stale_commands += more;
-                warn!(%job, more, total = self.stale_commands, "commands of a deposed leader refused by an executor");
+                warn!(%job, more, total = self.stale_commands, "a job's process refused commands from a former leader");
             }
             ExecutorEvent::NotStarted { error } => {
-                warn!(%job, %error, "executor not started");
+                warn!(%job, %error, "cannot start the job's process");
                 if let CommandError::Unfit(cause) = &error {
                     self.fitness.failed(cause.clone(), Instant::now());
                 }
@@ -228,7 +228,7 @@ impl Owner {
                 }
                 self.ended(job, &cause);
             }
-            ExecutorEvent::Gone => self.ended(job, "the executor was stopped"),
+            ExecutorEvent::Gone => self.ended(job, "the job's process was stopped"),
         }
         self.register_postponed();
     }
@@ -358,7 +358,7 @@ impl Owner {
         let Some(executor) = self.executors.get_mut(&job) else { return };
         if !executor.handle.order(Order::Stop { fence, grace }) {
             // Its queue is full of orders it does not take, or it is ending already and says so next.
-            warn!(%job, "executor does not accept commands");
+            warn!(%job, "the job's process does not accept commands");
         }
         let earlier = std::mem::replace(&mut executor.stage, Stage::Stopping { waiting: Vec::new(), next: None });
         let (mut stopped, started) = match earlier {
@@ -369,7 +369,10 @@ impl Owner {
         stopped.extend(reply);
         executor.stage = Stage::Stopping { waiting: stopped, next: None };
         for reply in started {
-            self.answer(reply, Err(CommandError::Failed("the executor was stopped before it was ready".to_owned())));
+            self.answer(
+                reply,
+                Err(CommandError::Failed("the job's process was stopped before it was ready".to_owned())),
+            );
         }
     }
 

@@ -69,7 +69,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View, id: &str) -> Result
 /// What a view shows that needs a leader while there is none. The stream never puts it in the place of what was there before.
 fn unanswered(context: &Context<'_>) -> Vec<Section> {
     let text = context.text(
-        "This page needs a leader, and none is reachable. Reload in a moment.",
+        "This page needs a leading JobManager, and none is reachable. Reload in a moment.",
         "這些資料只有 leader 知道，但目前沒有 leader 回應。請稍後重新載入。",
     );
     vec![Section::new("unanswered", html! { p.note.warn { (text) } })]

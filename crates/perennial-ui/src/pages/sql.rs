@@ -28,7 +28,7 @@ fn editor(context: &Context<'_>) -> Markup {
             data-running=(text("Running…", "執行中…")) data-done=(text("Finished.", "已完成。"))
             data-stopped=(text("Stopped. Jobs of INSERT statements and materialized tables keep running.", "已停止。INSERT 與物化表的作業仍繼續執行。"))
             data-lost=(text("The JobManager does not respond. The last statement may have taken effect.", "JobManager 沒有回應。最後一個陳述式可能已生效。"))
-            data-rows=(text("Rows", "列數")) data-shown=(text("latest shown", "顯示最新")) data-job=(text("Job", "作業"))
+            data-rows=(text("Rows", "列數")) data-shown=(text("latest rows shown", "顯示最新")) data-job=(text("Job", "作業"))
         {
             div.card {
                 div.filters {

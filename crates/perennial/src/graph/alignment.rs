@@ -17,18 +17,21 @@ pub(super) fn check(graph: &StreamGraph, heads: &[usize], vertex_of: &[usize]) -
         // Any other task can only pause by leaving records in its channels, where they block barriers and other subtasks.
         if head.is_none_or(|head| head.kind != NodeKind::Source) {
             return refuse(
-                "is aligned in an operator that is not chained to a source",
+                "uses watermark alignment in an operator that is not chained to a source",
                 "assign watermarks directly after the source, with the same parallelism and with chaining enabled",
             );
         }
         // One of them would pause the source that the other one waits for.
         if !vertices.insert(*vertex) {
-            return refuse("aligns a source that is already aligned", "align each source once");
+            return refuse(
+                "aligns a source that is already aligned",
+                "configure watermark alignment only once per source",
+            );
         }
         if *groups.entry(&settings.group).or_insert(settings) != settings {
             return refuse(
                 "has different maximum drifts or update intervals",
-                "give all sources of a group the same values",
+                "give all sources of an alignment group the same values",
             );
         }
     }

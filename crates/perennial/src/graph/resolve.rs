@@ -70,7 +70,7 @@ fn check_migrations(node: &StreamNode) -> Result<(), JobError> {
     let kept: Vec<String> = node.states.iter().map(|state| format!("`{}`", state.value)).collect();
     let kept = if kept.is_empty() { "no state".to_owned() } else { kept.join(" and ") };
     let problem = format!("`migrate_state_from({version}, …)` returns `{to}`, and the operator keeps {kept}");
-    Err(JobError::operator(&node.name, problem, "return the type that the operator keeps"))
+    Err(JobError::operator(&node.name, problem, "return the state type that the operator keeps"))
 }
 
 /// Flink's `determineSlotSharingGroup`: the user's, else that of the inputs if they agree, else `default`.
@@ -99,11 +99,11 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
     }
     if !node.parallel && node.parallelism != 1 {
         let problem = format!("parallelism {} for a source that only one subtask can read", node.parallelism);
-        return Err(JobError::operator(name, problem, "distribute its records with `rebalance` after it"));
+        return Err(JobError::operator(name, problem, "distribute the records with `rebalance` after the source"));
     }
     if node.parallelism > MaxParallelism::UPPER_BOUND {
         let problem = format!("parallelism {} is above {}", node.parallelism, MaxParallelism::UPPER_BOUND);
-        return Err(JobError::operator(name, problem, "lower it with `set_parallelism`"));
+        return Err(JobError::operator(name, problem, "lower the parallelism with `set_parallelism`"));
     }
     if !node.parallel {
         // As in Flink: so it stays one subtask, however far the job is rescaled.
@@ -127,7 +127,10 @@ fn ships(graph: &StreamGraph) -> Result<Vec<ShipStrategy>, JobError> {
     let mut ships = Vec::new();
     for edge in &graph.edges {
         let (Some(source), Some(target)) = (graph.nodes.get(edge.source), graph.nodes.get(edge.target)) else {
-            return Err(JobError::job("an edge leads to no operator", "report this as a bug in Perennial"));
+            return Err(JobError::job(
+                "an edge of the job graph has no target operator",
+                "report this as a bug in Perennial",
+            ));
         };
         let same = source.parallelism == target.parallelism;
         let ship = edge.ship.unwrap_or(if same { ShipStrategy::Forward } else { ShipStrategy::Rebalance });

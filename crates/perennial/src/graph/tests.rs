@@ -337,11 +337,11 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.parallelism = 40_000)),
-        "operator `B`: parallelism 40000 is above 32768; lower it with `set_parallelism`"
+        "operator `B`: parallelism 40000 is above 32768; lower the parallelism with `set_parallelism`"
     );
     assert_eq!(
         error(&|sketch| sketch.with(0, |node| node.parallel = false)),
-        "operator `A`: parallelism 2 for a source that only one subtask can read; distribute its records with `rebalance` after it"
+        "operator `A`: parallelism 2 for a source that only one subtask can read; distribute the records with `rebalance` after the source"
     );
     let forward = |sketch: &mut Sketch| {
         sketch.with(1, |node| node.parallelism = 3);

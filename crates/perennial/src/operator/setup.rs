@@ -74,7 +74,7 @@ impl OperatorSetup {
         }
         if let Some(name) = self.layouts.values().find_map(|(_, layout)| layout.invalid_name()) {
             let problem = format!("the field name `{name}` is used twice or starts with a digit");
-            env.fail(JobError::operator(&self.name, problem, "rename it in the `RecordLayout`"));
+            env.fail(JobError::operator(&self.name, problem, "rename the field in the `RecordLayout`"));
         }
     }
 

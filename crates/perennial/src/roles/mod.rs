@@ -58,7 +58,7 @@ pub(crate) enum RoleError {
          the builder is not deterministic; it must depend on nothing but its arguments, not on time, environment, files or the order of a HashMap"
     )]
     OtherJob { built: u64, planned: u64 },
-    #[error("the executor failed")]
+    #[error("the job's process failed")]
     Executor(#[source] perennial_runtime::executor::ExecutorError),
 }
 

@@ -68,7 +68,8 @@ impl<T: Record> Generated<T> {
             self.settings.rate.store(records_per_second.to_bits(), Ordering::Relaxed);
         } else {
             let problem = format!("{records_per_second} records per second is not a valid rate");
-            let error = JobError::operator("Data Generator", problem, "give a rate above zero, or none for full speed");
+            let error =
+                JobError::operator("Data Generator", problem, "specify a rate above zero, or none for full speed");
             self.stream.environment().fail(error);
         }
         self

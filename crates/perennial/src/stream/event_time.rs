@@ -61,7 +61,7 @@ fn check_alignment(alignment: &AlignmentSettings, makes_watermarks: bool) -> Res
     } else if !makes_watermarks {
         (
             "has no watermarks to align",
-            "use a strategy that makes watermarks, and a pipeline.auto-watermark-interval above 0",
+            "use a strategy that generates watermarks, and a pipeline.auto-watermark-interval above 0",
         )
     } else {
         return Ok(());

@@ -294,7 +294,7 @@ impl<A: Record, B: Record, K: Key> IntervalJoined<A, B, K> {
     pub fn between(self, lower_ms: i64, upper_ms: i64) -> Self {
         if lower_ms > upper_ms {
             let problem = format!("an interval from {lower_ms} to {upper_ms} ms is empty");
-            let error = JobError::operator("Interval Join", problem, "give the lower bound first");
+            let error = JobError::operator("Interval Join", problem, "specify the lower bound first");
             self.both.stream().environment().fail(error);
         }
         Self { lower_ms, upper_ms, ..self }

@@ -157,7 +157,7 @@ impl<T: Record> DataStream<T> {
         } else {
             let problem = "`collect` keeps records in a task's memory, which the client cannot read on a cluster";
             self.environment()
-                .fail(JobError::job(problem, "use it in tests, with `StreamExecutionEnvironment::local()`"));
+                .fail(JobError::job(problem, "use `collect` in tests, with `StreamExecutionEnvironment::local()`"));
         }
         collected
     }

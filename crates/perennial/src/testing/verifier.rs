@@ -48,8 +48,8 @@ impl Verifier {
     pub fn new(args: &Args) -> Result<Self, JobError> {
         let address = args.get(wire::ARGUMENT).ok_or_else(|| {
             JobError::job(
-                "this job has a verifiable source or sink",
-                "start it with `perennial chaos run --job ARTIFACT`",
+                "this job has a `Verifier` source or sink for chaos tests",
+                "start the job with `perennial chaos run --job ARTIFACT`",
             )
         })?;
         Ok(Self { address: address.to_owned(), is_reference: args.has(wire::REFERENCE) })

@@ -21,14 +21,14 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failure> {
     let name = path.display().to_string();
     let usage =
-        |error| Failure::of_file(Exit::Usage, error).hint("name a YAML file with `name`, and `artifact` or `sql`");
+        |error| Failure::of_file(Exit::Usage, error).hint("specify a YAML file with `name`, and `artifact` or `sql`");
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.with_context(|| format!("cannot read {name}")).map_err(usage)? as u64 > FILE_BYTES_MAX {
         return Err(usage(anyhow!("{name} is larger than 1 MiB, so it is not a job file")));
     }
     let mut file = JobFile::parse(&name, &bytes).map_err(|error| {
-        Failure::new(Exit::Usage, error).hint("nothing was changed; fix the file and run this again")
+        Failure::new(Exit::Usage, error).hint("nothing was changed; fix the file and run the command again")
     })?;
     file.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     apply_flags(&mut file, client)?;
@@ -57,7 +57,7 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
         // Only a read fails for a directory.
         if let Ok(Err(error)) = local_path(location).map(|path| File::open(path).and_then(|mut it| it.read(&mut [0]))) {
             let error = anyhow!("{}: cannot read {location}: {error}", file.origin(field));
-            let build = if field == Field::Artifact { "build it first, or " } else { "" };
+            let build = if field == Field::Artifact { "build the artifact first, or " } else { "" };
             let hint = format!("{build}correct the path; it is relative to the job file");
             return Err(Failure::new(Exit::Usage, error).hint(hint));
         }
@@ -78,11 +78,11 @@ pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configurati
         PrepareError::UnknownJob { jobs, .. } | PrepareError::AmbiguousJob { jobs, .. } => {
             Failure::new(Exit::Usage, anyhow!("`entry` must name a job of the artifact"))
                 .at(file.origin(Field::Entry))
-                .hint(format!("its jobs are: {}", jobs.join(", ")))
+                .hint(format!("the artifact's jobs are: {}", jobs.join(", ")))
         }
         PrepareError::Role(RoleError::Failed { .. }) if file.sql.is_some() => Failure::new(Exit::Usage, error)
             .at(file.origin(Field::Sql))
-            .hint("nothing was changed; fix the script and run this again"),
+            .hint("nothing was changed; fix the script and run the command again"),
         PrepareError::Role(RoleError::Failed { .. }) => Failure::new(Exit::Usage, error)
             .at(file.origin(Field::Args))
             .hint("nothing was changed; check `arguments` and `options`"),

@@ -135,7 +135,7 @@ fn refused_commands_fail_a_job_that_has_never_run() {
     let mut f = Fixture::placed(Joined, losses_only());
     f.recorded(IntentKind::Deployment, 20);
     assert_eq!(f.refused("a", CommandKind::StartExecutor), ["record FAILING", "record FAILED"]);
-    let text = "TaskManager a could not start the job's executor: no space left on device; Recovery";
+    let text = "TaskManager a could not start the job's executor process: no space left on device; Recovery";
     assert!(f.job.failure().starts_with(text), "{}", f.job.failure());
     let mut f = Fixture::deployed(Joined, losses_only());
     assert_eq!(f.refused("a", CommandKind::Deploy(vec![f.current(0)])), ["record FAILING", "b@20: cancel #0"]);

@@ -137,7 +137,7 @@ impl BlobStore {
                 }
                 return true;
             }
-            Ok(_) => self.quarantine(replica, Condition::Corrupt, "its digest is wrong"),
+            Ok(_) => self.quarantine(replica, Condition::Corrupt, "the file's digest is wrong"),
             Err(error) => self.read_failed(replica, &error),
         }
         false
@@ -239,7 +239,7 @@ impl Stream for Checked {
             None => {
                 let found = self.hash.take().map(Sha256::finalize);
                 if found.is_some_and(|found| found.as_slice() != self.replica.digest.as_bytes()) {
-                    self.store.quarantine(self.replica, Condition::Corrupt, "its digest is wrong");
+                    self.store.quarantine(self.replica, Condition::Corrupt, "the file's digest is wrong");
                     let text = "the replica on this JobManager is damaged; try again to read another one";
                     return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
                 }

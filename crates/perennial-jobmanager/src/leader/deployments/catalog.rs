@@ -106,7 +106,10 @@ impl Leader {
                 return Ok((done, Some(deleted.map_or(CatalogWrite::Delete(name), CatalogWrite::Deployment))));
             }
             Change::Materialize(mut spec) => {
-                let entry = spec.table.as_deref().ok_or_else(|| refused("the spec has no materialized table"))?;
+                let entry = spec
+                    .table
+                    .as_deref()
+                    .ok_or_else(|| refused("the deployment specification has no materialized table"))?;
                 check_entry(catalog, entry)?;
                 let name = entry.name.clone();
                 if let Some(current) = deployment(&name)?.and_then(|known| known.current) {

@@ -64,7 +64,7 @@ enum StepError {
     Submit(#[from] SubmitJobError),
     #[error(transparent)]
     Executor(#[from] StartFailed),
-    #[error("a step took more than {} s", STEP_TIMEOUT.as_secs())]
+    #[error("a rollout step took more than {} s", STEP_TIMEOUT.as_secs())]
     TimedOut,
 }
 
@@ -88,7 +88,9 @@ pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infa
     let mut running = HashMap::<Id, String>::new();
     loop {
         let state = leader.meta.state();
-        let all = state.deployments().inspect_err(|error| warn!(%error, "deployments cannot be read"));
+        let all = state
+            .deployments()
+            .inspect_err(|error| warn!(%error, "cannot read the deployments from the metadata store"));
         for deployment in all.unwrap_or_default() {
             let is_idle =
                 || observe::all(&state, &deployment, false).is_ok_and(|it| reconcile(&deployment, &it) == Step::Idle);
@@ -136,7 +138,7 @@ impl Reconciler {
                 Ok(true) if self.standbys.is_empty() => return,
                 Ok(_) => _ = tokio::join!(sleep(PACE), timeout(POLL, applied.changed())),
                 Err(error) => {
-                    warn!(deployment = self.name, %error, "a step of a deployment failed, and is retried");
+                    warn!(deployment = self.name, %error, "a rollout step of a deployment failed; retrying");
                     sleep(RETRY).await;
                 }
             }
@@ -154,7 +156,7 @@ impl Reconciler {
         let observed = observe::all(&state, &deployment, is_prepared)?;
         if let Some(obstacle) = self.leader.obstacle(&deployment) {
             let is_own = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster == self.leader.cluster);
-            let reason = format!("it waited for {obstacle}");
+            let reason = format!("the job was waiting for {obstacle}");
             if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
                 self.store(&deployment, Box::new(next), None).await?;
             }

@@ -351,15 +351,18 @@ impl Leader {
                 known.has_run = true;
                 match program {
                     Some(_) => format!(
-                        "its newest version is not in the backup; deploy that version to resume from {location}"
+                        "the deployment's newest version is not in the backup; deploy that version to \
+                         resume from {location}"
                     ),
-                    None => format!("its job ended before it resumed; deploy it to resume from {location}"),
+                    None => {
+                        format!("the deployment's job ended before it resumed; deploy it to resume from {location}")
+                    }
                 }
             }
             Err(error) => {
                 // The checkpoint in the backup may be outdated, so a plain deploy must not resume from it. It is retained.
                 (known.restore, known.has_run) = (None, true);
-                format!("its newest state is unknown, so deploy it with --from-savepoint: {error}")
+                format!("the deployment's newest state is unknown, so deploy it with --from-savepoint: {error}")
             }
         };
         let stored = || known.current.iter().chain(&interrupted).chain(&known.previous);

@@ -24,7 +24,7 @@ impl RaftClient {
     /// A client of the simulated process that runs now.
     pub(crate) fn new(config: &RaftClientConfig) -> Result<Self, RaftRpcError> {
         let Some(Here { node, net, .. }) = Here::current() else {
-            return Err(RaftRpcError::NotReady("no simulation runs".to_owned()));
+            return Err(RaftRpcError::NotReady("no simulation is running".to_owned()));
         };
         Ok(Self { peer: config.peer, from: node, net })
     }

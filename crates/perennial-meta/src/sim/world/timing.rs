@@ -153,7 +153,7 @@ fn a_leader_serves_while_its_followers_wait_for_their_disks() {
     let (store, began) = (world.store(leader), world.now);
     let written = world.begin(leader, async move { store.write(no_op()).await.map(drop) });
     assert_eq!(world.finish(leader, &written), Ok(()));
-    assert!(world.now - began >= SLOW_SYNC_MS, "the entry was committed before a follower had synced it");
+    assert!(world.now - began >= SLOW_SYNC_MS, "the Raft log entry was committed before a follower had synced it");
     world.end_without_violations();
 }
 
@@ -184,7 +184,7 @@ fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
     let sent = receiver.gateway().install_snapshot(store.inner.identity.toward(receiver.this()), Box::pin(payloads));
     let synced = world.begin(follower, async move { sent.await.map(|_| disk.synced_index()) });
     let synced = world.finish(leader, &synced).unwrap();
-    assert!(synced >= index, "entry {index} was acknowledged, and {synced} is durable");
+    assert!(synced >= index, "Raft log entry {index} was acknowledged, but only entry {synced} is durable");
     drop((store, receiver));
     world.end_without_violations();
 }

@@ -58,8 +58,8 @@ where
     }
 
     fn async_invoke(&mut self, record: T, result: ResultFuture<U>) -> Result<(), UserError> {
-        let work = self.work.as_ref().ok_or("the function is not open")?;
-        work.send((record, result)).map_err(|_| "every thread of the function has panicked".into())
+        let work = self.work.as_ref().ok_or("the async function is not open")?;
+        work.send((record, result)).map_err(|_| "every thread of the async function has panicked".into())
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHe
             div.figures {
                 (figure(context.text("Leader", "leader"), leader.map_or_else(|| "–".to_owned(), |leader| parts::member(context, &survey.best, leader))))
                 (figure(context.text("Epoch", "epoch"), survey.best.epoch.to_string()))
-                (figure(context.text("Reachable voters", "已連上的投票成員"), format!("{reached} / {voters}")))
+                (figure(context.text("Reachable Raft voters", "已連上的投票成員"), format!("{reached} / {voters}")))
                 (figure(context.text("Quorum", "法定多數"), quorum.to_string()))
                 (figure(context.text("Failures tolerated", "可容忍故障數"), tolerated.to_string()))
                 (figure(context.text("Last quorum acknowledgement", "上次多數確認"), ago(context, quorum_ack_ms)))
@@ -61,13 +61,13 @@ fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked, 
         // The answers were given at once, so what the best of them has applied is the mark for all.
         let lag = member.lag.unwrap_or_else(|| survey.best.applied.saturating_sub(said.applied));
         html! { dl.facts {
-            dt { (context.text("Applied index", "已套用")) } dd { (units::count(said.applied)) }
-            dt { (context.text("Entries behind", "落後")) } dd { (units::count(lag)) }
+            dt { (context.text("Applied Raft index", "已套用")) } dd { (units::count(said.applied)) }
+            dt { (context.text("Raft entries behind", "落後")) } dd { (units::count(lag)) }
             dt { (context.text("Last leader contact", "上次收到 leader 訊息")) } dd { (ago(context, said.age_ms)) }
             @if let Some(us) = round_trip_us {
                 dt { (context.text("Round trip", "往返時間")) } dd { (us.div_ceil(1000)) " ms" }
             }
-            dt { (context.text("Snapshot index", "快照")) } dd { (units::count(own.snapshot)) }
+            dt { (context.text("Raft snapshot index", "快照")) } dd { (units::count(own.snapshot)) }
             dt { (context.text("Version", "版本")) } dd { (own.version) }
             dt { (context.text("Uptime", "運作時間")) } dd { (up(own.uptime_ms)) }
         } }
@@ -98,7 +98,7 @@ fn role(context: &Context<'_>, votes: bool, said: Option<&ClusterStatus>) -> Mar
 
 /// A row for each member's own view. A leader that was cut off shows here: it still names itself, in an older epoch.
 pub(super) fn views(context: &Context<'_>, survey: &Survey) -> Markup {
-    let label = context.text("Leader as seen by each member", "各成員認定的 leader");
+    let label = context.text("Leader as seen by each JobManager", "各成員認定的 leader");
     html! {
         h2 { (label) }
         (parts::wide(label, html! { table.named {

@@ -55,7 +55,7 @@ pub(super) fn show(context: &Context<'_>, how: &TakeOver, noticed: Option<&Notic
             _ => (parts::badge(Tone::Warn, context.text("Some jobs were restarted", "部分作業已重啟"))),
         } }
         dl.facts {
-            dt { (context.text("Jobs adopted without restart", "原樣接手的作業")) } dd { (how.jobs_adopted) }
+            dt { (context.text("Jobs kept running", "原樣接手的作業")) } dd { (how.jobs_adopted) }
             dt { (context.text("Jobs restarted after losing tasks", "失去任務而重啟的作業")) } dd { (how.jobs_restarted) }
             dt { (context.text("TaskManagers expected to reconnect", "等待的 TaskManager")) } dd { (how.taskmanagers) }
             @if let Some(Noticed { ran, restarted, unknown }) = noticed {

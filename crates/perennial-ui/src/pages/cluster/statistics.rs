@@ -82,7 +82,7 @@ pub(super) fn list(context: &Context<'_>, view: &View, survey: &Survey, newest_f
                 th scope="col" { (context.text("Since", "開始時間")) }
                 th scope="col" { (context.text("Cause", "原因")) }
                 th.num scope="col" { (context.text("Time without leader", "恢復服務")) }
-                th.num scope="col" { (context.text("Jobs adopted", "接手作業")) }
+                th.num scope="col" { (context.text("Jobs kept running", "接手作業")) }
                 th.num scope="col" { (context.text("Jobs restarted", "重啟作業")) }
             } }
             tbody { @for one in &paged.items { tr {

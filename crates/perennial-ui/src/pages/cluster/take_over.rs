@@ -79,9 +79,9 @@ pub(in crate::pages) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'
 pub(super) fn names(context: &Context<'_>) -> [&'static str; 5] {
     [
         context.text("New leader elected", "選出新 leader"),
-        context.text("First commit", "首次提交"),
+        context.text("First Raft commit", "首次提交"),
         context.text("TaskManagers reconnected", "TaskManager 已連上"),
-        context.text("Jobs adopted", "作業已接手"),
+        context.text("Jobs kept running", "作業已接手"),
         context.text("First checkpoint", "首個檢查點"),
     ]
 }
@@ -101,14 +101,14 @@ pub(super) fn to_scale(
         how.phases().iter().filter_map(|(_, other)| *other).filter(|other| *other < us).max().unwrap_or_default()
     };
     let title = match how.cause {
-        ElectionCause::HandedOver => context.text("Leadership transfer, to scale", "移交（依比例）"),
-        ElectionCause::FirstStart => context.text("First start, to scale", "首次啟動（依比例）"),
-        _ => context.text("Failover, to scale", "容錯移轉（依比例）"),
+        ElectionCause::HandedOver => context.text("Leadership transfer timeline", "移交（依比例）"),
+        ElectionCause::FirstStart => context.text("First start timeline", "首次啟動（依比例）"),
+        _ => context.text("Failover timeline", "容錯移轉（依比例）"),
     };
     html! {
         h2 { (title) }
         p {
-            strong { (parts::member(context, &survey.best, leadership.leader)) } " " (context.text("took over in epoch", "接手，epoch")) " " (leadership.epoch) " · "
+            strong { (parts::member(context, &survey.best, leadership.leader)) } " " (context.text("took over in leader epoch", "接手，epoch")) " " (leadership.epoch) " · "
             (parts::time(how.lost_ms)) " · " (cause(context, how.cause))
         }
         table.named.scale {

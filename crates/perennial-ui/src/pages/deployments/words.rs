@@ -40,7 +40,7 @@ pub(super) fn phase(context: &Context<'_>, phase: RolloutPhase) -> String {
     let text = match phase {
         RolloutPhase::Rescaling => context.text("Rescaling the job.", "正在調整作業的平行度。"),
         RolloutPhase::Preparing => {
-            context.text("Reserving slots and starting executors.", "正在保留 slot 並啟動 executor。")
+            context.text("Reserving slots and starting the job's processes.", "正在保留 slot 並啟動 executor。")
         }
         RolloutPhase::Savepoint => context.text("Taking a savepoint of the old job.", "正在為舊作業建立 savepoint。"),
         RolloutPhase::Checkpoint => {

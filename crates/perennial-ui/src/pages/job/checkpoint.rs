@@ -68,7 +68,7 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, stats:
         }
         @if let Some(cause) = &stats.failure { p.note.bad { (cause) } }
         @if let Some(command) = restore_command(job, stats) {
-            p { (context.text("Restore a job from it:", "由此啟動作業:")) }
+            p { (context.text("Restore a job from this checkpoint:", "由此啟動作業:")) }
             pre { code { (command) } }
         }
         (super::legend(&[

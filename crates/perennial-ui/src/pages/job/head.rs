@@ -109,11 +109,11 @@ fn cancel_effect(context: &Context<'_>, job: &JobOverview, has_deployment: bool)
         _ = config.set(retention.key, own, Origin::Flag("job".to_owned()));
     }
     let state = if has_deployment {
-        context.text("The next deploy starts it again.", "下次 deploy 會再次啟動它。")
+        context.text("The next deploy starts the job again.", "下次 deploy 會再次啟動它。")
     } else if config.get(retention).keeps(JobStatus::Canceled) {
-        context.text("Its checkpoints are retained.", "其檢查點會保留。")
+        context.text("The job's checkpoints are retained.", "其檢查點會保留。")
     } else {
-        context.text("Its checkpoints are deleted.", "其檢查點會被刪除。")
+        context.text("The job's checkpoints are deleted.", "其檢查點會被刪除。")
     };
     let stops = context.text("The job stops immediately, without a savepoint.", "作業會立即結束，不會建立 savepoint。");
     format!("{stops} {state}")

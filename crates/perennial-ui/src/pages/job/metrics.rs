@@ -62,9 +62,10 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
             let metrics = collect(vertex, details.as_ref().map_or(&[][..], |details| &details.executions[..]));
             (charts(context, view, job.summary.job, vertex, &metrics), table(context, view, &metrics))
         }
-        Err(_) => {
-            (html! {}, html! { p.note.warn { (context.text("Metrics need a leader.", "需要 leader 才能顯示指標。")) } })
-        }
+        Err(_) => (
+            html! {},
+            html! { p.note.warn { (context.text("Metrics need a leading JobManager.", "需要 leader 才能顯示指標。")) } },
+        ),
     };
     vec![
         Section::new("filter", form(context, view, vertices, vertex)),

@@ -53,7 +53,8 @@ fn buttons(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
         button: context.text("Drain", "排空"),
         action: &format!("{} {}", context.text("Drain", "排空"), at.id.0),
         effect: context.text(
-            "It stops offering slots, and its tasks move to other TaskManagers. Jobs wait if there are not enough free slots.",
+            "The TaskManager stops offering slots, and its tasks move to other TaskManagers. Jobs wait if there are \
+             not enough free slots.",
             "將停止提供 slot，並把執行中的任務移往其他 TaskManager。若空間不足，作業須等待。",
         ),
         fields: fields("true"),

@@ -40,7 +40,7 @@ impl<T> TwoPhaseSink<T> for Results<T> {
     }
 
     fn open(&mut self, restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-        let context = self.context.as_ref().ok_or("the sink has no context")?;
+        let context = self.context.as_ref().ok_or("the sink has no runtime context")?;
         let restored = restored.map(|restored| restored.checkpoint.0);
         self.link = Some(Link::open(
             &self.address,
