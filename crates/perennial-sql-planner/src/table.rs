@@ -76,6 +76,13 @@ pub struct TableOption {
     pub value_span: Span,
 }
 
+impl TableOption {
+    /// An option that no statement spells out.
+    pub fn implied(key: &str, value: &str) -> Self {
+        Self { key: key.to_owned(), value: value.to_owned(), key_span: Span::default(), value_span: Span::default() }
+    }
+}
+
 impl Table {
     /// The names and types of all its columns.
     pub fn fields(&self) -> Vec<Field> {

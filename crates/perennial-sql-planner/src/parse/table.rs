@@ -159,6 +159,10 @@ fn expression(cursor: &mut Cursor) -> Result<Expression, SqlError> {
 }
 
 impl Declaration {
+    pub(crate) fn option(&self, key: &str) -> Option<&str> {
+        self.options.iter().find(|option| option.key == key).map(|option| option.value.as_str())
+    }
+
     fn element(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
         let at = cursor.span();
         if cursor.accept("WATERMARK FOR") {

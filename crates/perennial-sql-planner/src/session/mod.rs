@@ -135,10 +135,7 @@ impl Session {
 
     /// Sets an option, as `SET` does.
     pub fn set(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
-        let nowhere = Span::default();
-        let option =
-            TableOption { key: key.to_owned(), value: value.to_owned(), key_span: nowhere, value_span: nowhere };
-        self.options.set(&option, &self.initial)
+        self.options.set(&TableOption::implied(key, value), &self.initial)
     }
 
     /// The options in effect.

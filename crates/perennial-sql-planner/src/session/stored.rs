@@ -16,8 +16,10 @@ use crate::parse::statement::{Command, Object, Target, parse};
 use crate::parse::stored::{Alteration, Materialized};
 use crate::parse::table::Declaration;
 use crate::physical::{Operator, Plan, Source};
-use crate::table::Connectors;
+use crate::table::{Connectors, TableOption};
 use crate::{Span, SqlError, secrets};
+
+const ROLLOVER_INTERVAL: &str = "sink.rolling-policy.rollover-interval";
 
 /// The entry that a statement is about.
 pub(super) struct Subject {
@@ -310,10 +312,16 @@ impl Session {
                 .error(format!("`{deployment}` is not a valid name for the table's deployment"))
                 .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
         }
-        self.catalog.with_connection(&mut table.declaration)?;
+        let complete =
+            self.catalog.with_connection(&mut table.declaration)?.unwrap_or_else(|| table.declaration.clone());
         let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
         let options = &mut self.options.0;
         options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
+        // A text file is visible only once it is rolled over, by default after half an hour.
+        if complete.option("connector") == Some("filesystem") && complete.option(ROLLOVER_INTERVAL).is_none() {
+            let interval = options.get(CHECKPOINTING_INTERVAL.key).map_or("1 min", String::as_str);
+            table.declaration.options.push(TableOption::implied(ROLLOVER_INTERVAL, interval));
+        }
         options.entry(PIPELINE_NAME.key.to_owned()).or_insert(deployment);
         let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
         let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
