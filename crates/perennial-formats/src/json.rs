@@ -140,7 +140,7 @@ pub fn read_json<T: DeserializeOwned>(json: &str) -> Result<T, FormatError> {
     serde_json::from_str(json).map(|Checked(record)| record).or_else(|error| {
         let mut records = respelled::read(json, Partition::NONE, error)?;
         let record = records.pop().filter(|_| records.is_empty());
-        record.ok_or_else(|| Misfit::custom("is not a single value").into())
+        record.ok_or_else(|| Misfit::custom("is not a single JSON value").into())
     })
 }
 

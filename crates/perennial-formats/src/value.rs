@@ -158,7 +158,7 @@ impl Value<'_> {
         let found = match self {
             Self::Null => {
                 return Misfit::custom(format_args!(
-                    "invalid type: null, expected {expected}; a field that may be null is an `Option`"
+                    "invalid type: null, expected {expected}; a field that may be null must be an `Option`"
                 ));
             }
             Self::Branch { value, .. } => return value.unfit(expected),

@@ -190,7 +190,7 @@ impl Connection {
         let answer = R::Response::decode(&mut frame, version).map_err(|error| malformed(&error.to_string()))?;
         match frame.remaining() {
             0 => Ok(answer),
-            rest => Err(malformed(&format!("{rest} bytes are left over"))),
+            rest => Err(malformed(&format!("{rest} bytes are left over after the end of the response"))),
         }
     }
 

@@ -168,7 +168,7 @@ pub enum Failure {
         record: String,
     },
     /// A message could not be written or read.
-    #[error("{request:?} of the Kafka broker {broker} is malformed: {reason}")]
+    #[error("a {request:?} message to or from the Kafka broker {broker} is malformed: {reason}")]
     Malformed {
         /// Its address.
         broker: String,

@@ -101,8 +101,8 @@ pub enum KafkaError {
     },
     /// Checkpoints come so rarely that Kafka would abort every transaction before its commit.
     #[error(
-        "checkpoints are taken every {} s (`execution.checkpointing.interval`), and Kafka aborts transactions for the topic {topic} after {} s: a \
-         longer `transaction.timeout.ms` or more checkpoints are needed",
+        "checkpoints are taken every {} s (`execution.checkpointing.interval`), and Kafka aborts transactions for the \
+         topic {topic} after {} s: increase `transaction.timeout.ms`, or take checkpoints more often",
         interval.as_secs(), timeout.as_secs()
     )]
     RareCheckpoints {

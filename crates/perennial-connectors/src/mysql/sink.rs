@@ -132,7 +132,7 @@ impl TableSink {
         }
         // While this attempt waited for a lock, the next one may have written newer rows.
         if task.has_ended() {
-            return Err(Failure::Client("the task has ended".to_owned()));
+            return Err(Failure::Client("the batch was not committed, because the task has ended".to_owned()));
         }
         connection.execute("COMMIT").await
     }

@@ -89,7 +89,7 @@ impl Table {
                 let known = list(all.iter().map(|column| quote(&column.name)));
                 Failure::unsuitable(
                     format!("{} has no column `{name}`", self.name),
-                    format!("the database user can see {known}"),
+                    format!("the columns visible to the database user are {known}"),
                 )
             })
         };

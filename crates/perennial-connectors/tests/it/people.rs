@@ -171,7 +171,7 @@ fn a_refusal_names_the_cause() {
         ),
         (
             csv(b"apple,3,1.5\n\"two\nlines\",4,2\npear,4,\n"),
-            &["line 4 of /rows.csv is not a row: field 3 ``", "is an `Option`"],
+            &["line 4 of /rows.csv is not a row: field 3 ``", "must be an `Option`"],
         ),
         (csv(b"apple,3,1.5\n\"pear,4,2\nplum,5,1\n"), &["line 2 of /rows.csv is not a row: field 1 is quoted badly"]),
     ] {

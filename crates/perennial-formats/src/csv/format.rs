@@ -149,7 +149,7 @@ impl CsvFormat {
                 "; if a quote within a field has a backslash in front of it: use `with_escape('\\\\')`".to_owned()
             }
             (CsvRowError::Field { text, .. }, _) if text.trim().is_empty() => {
-                "; a field that may be empty is an `Option`".to_owned()
+                "; a field that may be empty must be an `Option`".to_owned()
             }
             (CsvRowError::Field { text, .. }, _) if !self.decimal_comma && is_number(text) => {
                 "; if the number has a decimal comma: use `with_decimal_comma()`".to_owned()

@@ -118,14 +118,14 @@ fn integers() {
     refused::<u8>(&[
         (Text("300"), "field `value`: invalid type: number `300`, expected u8"),
         (Text("1.5"), "number `1.5`, expected u8"),
-        (Text("null"), "a field that may be null is an `Option`"),
+        (Text("null"), "a field that may be null must be an `Option`"),
         (Field("300"), "field 1 `300`: number too large"),
         (Field("3.000"), "field 1 `3.000`"),
-        (Field(""), "a field that may be empty is an `Option`"),
+        (Field(""), "a field that may be empty must be an `Option`"),
         (Binary("\"long\"", b"\x01"), "integer `-1`, expected u8"),
-        (Binary(r#"["null", "long"]"#, b"\0"), "a field that may be null is an `Option`"),
+        (Binary(r#"["null", "long"]"#, b"\0"), "a field that may be null must be an `Option`"),
         (Column("int32", "", "300"), "integer `300`, expected u8"),
-        (Column("int32", "", "null"), "a field that may be null is an `Option`"),
+        (Column("int32", "", "null"), "a field that may be null must be an `Option`"),
     ]);
 }
 
@@ -141,7 +141,7 @@ fn fractions() {
     same(0.1_f32, &[Text("0.1"), Text("\"0.1\""), Field("0.1"), Binary("\"float\"", b"\xcd\xcc\xcc\x3d")]);
     refused::<f64>(&[
         (Text("\"cheap\""), "string \"cheap\", expected f64"),
-        (Text("null"), "a field that may be null is an `Option`"),
+        (Text("null"), "a field that may be null must be an `Option`"),
         (Field("\"1,200\""), "field 1 `1,200`"),
     ]);
 }
@@ -311,7 +311,7 @@ fn words_and_lists() {
     );
     same(Status::Paid, &[Column("binary", "(ENUM)", "\"Paid\"")]);
     same([Status::New, Status::Sent], &[Text(r#"["New", "Sent"]"#)]);
-    refused::<Status>(&[(Text("\"Lost\""), "unknown variant `Lost`"), (Binary(symbols, b"\0"), "is an `Option`")]);
+    refused::<Status>(&[(Text("\"Lost\""), "unknown variant `Lost`"), (Binary(symbols, b"\0"), "must be an `Option`")]);
     same(
         vec![1_u8, 2],
         &[

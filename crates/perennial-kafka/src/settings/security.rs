@@ -125,7 +125,8 @@ impl Security {
             let Some(name) = option.strip_prefix("extension_") else { continue };
             let is_name = !matches!(name, "" | "auth") && name.bytes().all(|byte| byte.is_ascii_alphabetic());
             if !is_name || value.is_empty() || !value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-                let expected = "a SASL extension: printable ASCII, under a name of letters other than `auth`";
+                let expected = "a valid SASL extension: the value must be printable ASCII, and the name must have only letters \
+                     and not be `auth`";
                 return Err(SettingsError::Invalid { key: format!("{option} in sasl.jaas.config"), expected });
             }
             extensions.insert(name.to_owned(), value.clone());

@@ -25,11 +25,11 @@ pub(super) fn table() -> Vec<Function> {
             |s| Err(s.mismatch()),
             |a| Ok(convert(a.value(0), a.ty(0), a.result, a.zone).unwrap_or_default()),
         ),
-        strict("CAST(x AS VARCHAR(n))", "At most `n` characters.", check_length, |a| {
+        strict("CAST(x AS VARCHAR(n))", "Converts to a string of at most `n` characters.", check_length, |a| {
             string(split_at(a.str(0), a.count(1)).0)
         })
         .named("AS VARCHAR"),
-        strict("CAST(x AS CHAR(n))", "Cut or padded with spaces to `n` characters.", check_length, |a| {
+        strict("CAST(x AS CHAR(n))", "Converts to a string that is truncated or padded with spaces to `n` characters.", check_length, |a| {
             let (text, padding) = pad(a.str(0), a.count(1), " ")?;
             string([text, &padding].concat())
         })

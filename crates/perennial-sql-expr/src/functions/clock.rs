@@ -36,7 +36,7 @@ pub(super) fn table() -> Vec<Function> {
         .named(UNIX_NOW),
         compiled(
             "CURRENT_WATERMARK(rowtime)",
-            "The operator's watermark, or null before the first.",
+            "The operator's current watermark, or null if it has not received one yet.",
             check_watermark,
             watermark,
         ),

@@ -86,7 +86,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "UNNEST(x) WITH ORDINALITY",
-            "In `FROM`: each element with its position, from 1.",
+            "Used in `FROM`, returns a row for each element with its position, starting at 1.",
             check_numbered,
             numbered,
         )
@@ -99,7 +99,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "MAP_ENTRIES(map)",
-            "Rows of `key` and `value`, in the order of the keys.",
+            "The map's entries as rows of `key` and `value`, sorted by key.",
             |s| of_map(s, |key, value| DataType::Row(vec![Field::new("key", key), Field::new("value", value)])),
             |a| {
                 let rows = a.entries(0).iter().map(|(key, value)| Value::List(vec![key.clone(), value.clone()]));

@@ -43,7 +43,7 @@ pub(super) fn table() -> Vec<Function> {
         .named("AS DECIMAL"),
         strict(
             "time = string",
-            "`=` and `<>` give null if the string is not a time.",
+            "Compares a time with a string. `=` and `<>` return null if the string is not a valid time.",
             |s| Err(s.mismatch()),
             |a| Ok(convert(a.value(0), a.ty(0), a.result, a.zone).unwrap_or_default()),
         )

@@ -23,7 +23,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("SHA256(string)", "The SHA-256 hash.", binary, |a| digest(a, &SHA256)),
         strict("SHA384(string)", "The SHA-384 hash.", binary, |a| digest(a, &SHA384)),
         strict("SHA512(string)", "The SHA-512 hash.", binary, |a| digest(a, &SHA512)),
-        rewritten("SHA2(string, 256 | 384 | 512)", "The SHA-2 hash of this length.", check_sha2),
+        rewritten("SHA2(string, 256 | 384 | 512)", "The SHA-2 hash with the given length in bits.", check_sha2),
         strict(
             "HASH_CODE(string | integer)",
             "Java's `hashCode`; for a string, the absolute value of the hash.",
@@ -48,7 +48,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("FROM_BASE64(string)", "Decodes a Base64 string.", binary, from_base64).fallible(),
         compiled(
             "ENCODE(string, charset)",
-            "Bytes in UTF-8, UTF-16, UTF-16BE, UTF-16LE, ISO-8859-1 or US-ASCII.",
+            "Encodes the string as bytes in UTF-8, UTF-16, UTF-16BE, UTF-16LE, ISO-8859-1 or US-ASCII.",
             |s| s.takes(&[Text, Text])?.compiles_to(DataType::Bytes),
             |c| c.with_pattern(Charset::parse, |a, charset| Ok(Value::Bytes(charset.encode(a.str(0))))),
         )
@@ -62,13 +62,14 @@ pub(super) fn table() -> Vec<Function> {
         .with_pattern(),
         strict(
             "PARSE_URL(url, part[, key])",
-            "PROTOCOL, AUTHORITY, USERINFO, HOST, FILE, PATH, QUERY or REF; or one value of QUERY.",
+            "Extracts a part of a URL: PROTOCOL, AUTHORITY, USERINFO, HOST, FILE, PATH, QUERY or REF. With `key`, \
+             returns that query parameter.",
             |s| s.takes_optional(&[Text, Text], &[Text])?.returns_first(),
             |a| string_or_null(url_part(a.str(0), a.str(1), a.value(2).as_str())),
         ),
         strict(
             "INET_ATON(string)",
-            "An IPv4 address as a number, or null. `10.1` is `10.0.0.1`.",
+            "Converts an IPv4 address to a number; null if invalid. The short form `10.1` means `10.0.0.1`.",
             |s| s.takes(&[Text])?.returns(DataType::BigInt),
             |a| Ok(address_number(a.str(0)).map_or(Value::Null, |number| Value::Int(number.into()))),
         ),

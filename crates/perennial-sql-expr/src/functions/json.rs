@@ -35,14 +35,14 @@ pub(super) fn table() -> Vec<Function> {
         .fallible_if(can_fail),
         compiled(
             "JSON_VALUE(json, path [RETURNING type] [NULL | ERROR | DEFAULT x ON EMPTY | ERROR])",
-            "The scalar at a path.",
+            "Extracts the scalar value at a JSON path.",
             check_value,
             value,
         )
         .fallible_if(can_fail),
         compiled(
             "JSON_QUERY(json, path [RETURNING ARRAY<STRING>] [WITH [CONDITIONAL] WRAPPER] [NULL | ERROR | EMPTY … ON EMPTY | ERROR])",
-            "The object or array at a path.",
+            "Extracts the object or array at a JSON path.",
             check_query,
             query,
         )
@@ -62,7 +62,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "JSON_STRING(x)",
-            "Any value as JSON.",
+            "Serializes any value as a JSON string.",
             |s| s.takes(&[Any])?.returns(DataType::String),
             |a| string(to_json(a.value(0), a.ty(0), a.zone)?),
         ),

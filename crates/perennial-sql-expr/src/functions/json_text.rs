@@ -22,16 +22,16 @@ pub(super) fn table() -> Vec<Function> {
         )
         .fallible(),
         strict("JSON_QUOTE(string)", "Quotes the string as JSON, using only ASCII characters.", unary, quote),
-        strict("JSON_UNQUOTE(json)", "The content of a JSON string. Any other text stays as it is.", unary, unquote),
+        strict("JSON_UNQUOTE(json)", "Unquotes a JSON string. Any other text is returned unchanged.", unary, unquote),
         strict(
             "JSON_ARRAYAGG(value [NULL | ABSENT ON NULL])",
-            "An aggregate: a JSON array, in the order of arrival.",
+            "Aggregates the values into a JSON array, in the order in which they arrive.",
             check_aggregate,
             array,
         ),
         strict(
             "JSON_OBJECTAGG([KEY] key VALUE value [NULL | ABSENT ON NULL])",
-            "An aggregate: a JSON object. The last value of a key wins.",
+            "Aggregates keys and values into a JSON object. For a duplicate key, the last value wins.",
             check_aggregate,
             object,
         )

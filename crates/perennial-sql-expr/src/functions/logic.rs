@@ -19,12 +19,12 @@ pub(super) fn table() -> Vec<Function> {
             .named("IS NULL"),
         compiled(
             "CASE WHEN condition THEN a … [ELSE b] END",
-            "The value of the first true condition.",
+            "The result of the first branch whose condition is true.",
             check_case,
             case,
         )
         .named("CASE"),
-        rewritten("IF(condition, a, b)", "`a` if true, otherwise `b`.", |s| {
+        rewritten("IF(condition, a, b)", "Returns `a` if the condition is true, otherwise `b`.", |s| {
             s.takes(&[Boolean, Any, Any])?.means("CASE")
         }),
         compiled(
@@ -33,7 +33,7 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes_many(Any)?.returns_common(),
             coalesce,
         ),
-        rewritten("IFNULL(a, b)", "`a`, or `b` if it is null.", |s| s.takes(&[Any, Any])?.means("COALESCE")),
+        rewritten("IFNULL(a, b)", "Returns `a`, or `b` if `a` is null.", |s| s.takes(&[Any, Any])?.means("COALESCE")),
     ]
 }
 

@@ -22,7 +22,7 @@ pub(super) fn table() -> Vec<Function> {
         .named("LIKE"),
         compiled(
             "string [NOT] SIMILAR TO pattern [ESCAPE 'c']",
-            "`LIKE` with classes, groups and repetitions.",
+            "Matches like `LIKE`, but the pattern may also have character classes, groups and repetitions.",
             check_like,
             |c| like(c, Like::parse_similar),
         )
@@ -41,7 +41,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "REGEXP_EXTRACT(string, regex[, group])",
-            "The first match or a group of it, or null.",
+            "The first match of the regular expression, or a capture group of it; null if there is none.",
             |s| s.takes_optional(&[Text, Text], &[Integer])?.compiles_to(DataType::String),
             |c| c.with_pattern(parse, extract),
         ),
@@ -68,7 +68,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "STR_TO_MAP(string[, entry_regex, value_regex])",
-            "Splits into a map, by default at `,` and `=`.",
+            "Splits the string into a map. By default `,` separates entries and `=` separates a key from its value.",
             check_to_map,
             to_map,
         ),

@@ -25,7 +25,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("SQRT(x)", "The square root.", unary, |a| double(a.float(0).sqrt())),
         strict("EXP(x)", "e to the power of `x`.", unary, |a| double(a.float(0).exp())),
         strict("LN(x)", "The natural logarithm.", unary, |a| double(a.float(0).ln())),
-        strict("LOG([base, ]x)", "The logarithm, by default natural.", check_log, |a| {
+        strict("LOG([base, ]x)", "The logarithm to the given base, or the natural logarithm if no base is given.", check_log, |a| {
             double(a.float(1).ln() / a.float(0).ln())
         }),
         strict("LOG2(x)", "The logarithm to base 2.", unary, |a| double(a.float(0).ln() / LN_2)),
@@ -43,8 +43,8 @@ pub(super) fn table() -> Vec<Function> {
         strict("SINH(x)", "The hyperbolic sine.", unary, |a| double(a.float(0).sinh())),
         strict("COSH(x)", "The hyperbolic cosine.", unary, |a| double(a.float(0).cosh())),
         strict("TANH(x)", "The hyperbolic tangent.", unary, |a| double(a.float(0).tanh())),
-        strict("DEGREES(x)", "Radians as degrees.", unary, |a| double(a.float(0).to_degrees())),
-        strict("RADIANS(x)", "Degrees as radians.", unary, |a| double(a.float(0).to_radians())),
+        strict("DEGREES(x)", "Converts radians to degrees.", unary, |a| double(a.float(0).to_degrees())),
+        strict("RADIANS(x)", "Converts degrees to radians.", unary, |a| double(a.float(0).to_radians())),
         strict("PI()", "The number π.", nullary, |_| double(PI)),
         strict("E()", "The number e.", nullary, |_| double(E)),
         strict("RAND()", "A random number from 0 to below 1. Takes no seed.", nullary, |_| double(fastrand::f64()))

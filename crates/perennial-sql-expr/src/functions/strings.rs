@@ -30,9 +30,9 @@ pub(super) fn table() -> Vec<Function> {
             check_trim,
             |a| trim(a.str(0), a.str(2), a.str(1)),
         ),
-        strict("LTRIM(string[, characters])", "Trims the start.", trimming, |a| trim("LEADING", a.str(0), a.str(1))),
-        strict("RTRIM(string[, characters])", "Trims the end.", trimming, |a| trim("TRAILING", a.str(0), a.str(1))),
-        strict("BTRIM(string[, characters])", "Trims both ends.", trimming, |a| trim("BOTH", a.str(0), a.str(1))),
+        strict("LTRIM(string[, characters])", "Trims the start of the string.", trimming, |a| trim("LEADING", a.str(0), a.str(1))),
+        strict("RTRIM(string[, characters])", "Trims the end of the string.", trimming, |a| trim("TRAILING", a.str(0), a.str(1))),
+        strict("BTRIM(string[, characters])", "Trims both ends of the string.", trimming, |a| trim("BOTH", a.str(0), a.str(1))),
         strict(
             "SUBSTRING(string, start[, length])",
             "A substring. A negative start counts from the end.",
@@ -101,7 +101,7 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes(&[Text; 3])?.returns_first(),
             |c| c.strict_in_first(translate),
         ),
-        compiled("ELT(n, string, …)", "The `n`th string, or null.", check_choice, choose),
+        compiled("ELT(n, string, …)", "The `n`th of the string arguments, or null if there is none.", check_choice, choose),
         compiled(
             "PRINTF(format, x, …)",
             "As Java's `String.format`, with `%b %c %d %e %f %g %n %o %s %x`. Null if the format does not fit.",
@@ -120,12 +120,12 @@ pub(super) fn table() -> Vec<Function> {
         compiled("IS_DECIMAL(string)", "Whether the string can be cast to `DOUBLE`. Never null.", classify, |c| {
             is(c, |number| text::parse(number, &DataType::Double, &Zone::default()).is_some())
         }),
-        strict("ASCII(string)", "The first code point, or 0.", measure, |a| {
+        strict("ASCII(string)", "The code point of the first character, or 0 for an empty string.", measure, |a| {
             int(a.str(0).chars().next().map_or(0, |first| first as usize))
         }),
         strict(
             "CHR(code)",
-            "The character of `code % 256`.",
+            "The character whose code is `code % 256`.",
             |s| s.takes(&[Integer])?.returns(DataType::String),
             character,
         ),

@@ -67,7 +67,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "CONVERT_TZ(string, from_zone, to_zone)",
-            "The same instant in another zone, or null.",
+            "Converts a date and time from one time zone to another; null if invalid.",
             |s| s.takes(&[Text; 3])?.compiles_to(DataType::String),
             convert_zone,
         ),
@@ -149,7 +149,7 @@ fn check_to_instant(s: Signature) -> Checked {
 
 fn epoch_digits(digits: i64) -> Result<u8, EvalError> {
     let invalid =
-        || EvalError::argument("precision", &digits.to_string(), "use 0 for seconds, 3 for milliseconds, up to 9");
+        || EvalError::argument("precision", &digits.to_string(), "use 0 for seconds, 3 for milliseconds, or another precision up to 9");
     u8::try_from(digits).ok().filter(|digits| *digits <= 9).ok_or_else(invalid)
 }
 

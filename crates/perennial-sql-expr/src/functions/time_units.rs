@@ -38,7 +38,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "(to - from) DAY TO SECOND",
-            "The interval between two times. Also `YEAR TO MONTH`.",
+            "The interval between two times. The unit can also be `YEAR TO MONTH`.",
             check_between,
             between,
         )

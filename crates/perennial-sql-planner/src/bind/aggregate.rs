@@ -13,26 +13,28 @@ use crate::logical::{Node, Relation};
 pub const AGGREGATES: &[(&str, &str)] = &[
     (
         "ARRAY_AGG",
-        "`ARRAY_AGG(x [IGNORE NULLS])` has the values in the order of arrival. See also the [JSON](#json) aggregates.",
+        "`ARRAY_AGG(x [IGNORE NULLS])` collects the values into an array in arrival order. See also the [JSON](#json) \
+         aggregates.",
     ),
-    ("AVG", "The mean. Of integers it is an integer; of decimals it has at least 6 fractional digits."),
+    ("AVG", "The average. It is an integer for integers, and has at least 6 fractional digits for decimals."),
     ("COLLECT", "The values as a `MULTISET`."),
     ("COUNT", "The number of rows in which no argument is null. `COUNT(*)` counts all rows."),
     ("DENSE_RANK", "`DENSE_RANK() OVER (…)` is `RANK` without gaps after ties."),
-    ("FIRST_VALUE", "The first value to arrive that is not null."),
-    ("GROUPING", "A bit for each argument, set if the row's grouping set omits it. Also `GROUPING_ID`."),
+    ("FIRST_VALUE", "The first non-null value, in arrival order."),
+    ("GROUPING", "A bit mask with one bit per argument, set if the row's grouping set omits that argument. `GROUPING_ID` is a \
+         synonym."),
     ("LAG", "`LAG(x [, n [, default]]) OVER (…)` is the value `n` rows earlier. `n` and the default are constants."),
-    ("LAST_VALUE", "The last value to arrive that is not null."),
+    ("LAST_VALUE", "The last non-null value, in arrival order."),
     ("LISTAGG", "`LISTAGG(x [, separator])` joins strings with a constant separator, by default a comma."),
     ("MAX", "The greatest value."),
     ("MIN", "The least value."),
     ("RANK", "`RANK() OVER (…)` is 1 plus the number of rows that sort before the row in its partition."),
     ("ROW_NUMBER", "`ROW_NUMBER() OVER (…)` is the position in the partition, from 1, for top-N and deduplication."),
-    ("STDDEV_POP", "The population standard deviation, with the type of `AVG`."),
-    ("STDDEV_SAMP", "The sample standard deviation, with the type of `AVG`. Also `STDDEV`."),
+    ("STDDEV_POP", "The population standard deviation. The result type is the same as for `AVG`."),
+    ("STDDEV_SAMP", "The sample standard deviation. The result type is the same as for `AVG`. `STDDEV` is a synonym."),
     ("SUM", "The sum. It has the type of its argument, but a decimal has 38 digits."),
-    ("VAR_POP", "The population variance, with the type of `AVG`."),
-    ("VAR_SAMP", "The sample variance, with the type of `AVG`. Also `VARIANCE`."),
+    ("VAR_POP", "The population variance. The result type is the same as for `AVG`."),
+    ("VAR_SAMP", "The sample variance. The result type is the same as for `AVG`. `VARIANCE` is a synonym."),
 ];
 
 /// The function with its default parameters.

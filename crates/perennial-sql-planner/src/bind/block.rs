@@ -158,7 +158,7 @@ impl<'a> Block<'a> {
             let Some((column, fields)) = scope.find(path)? else { continue };
             if level > 0 {
                 return Err(binder
-                    .unsupported("a reference to a query two or more levels up")
+                    .unsupported("a reference to a column of an outer query two or more levels up")
                     .hint("rewrite a subquery as a join"));
             }
             if self.clause != Clause::Where {

@@ -51,10 +51,10 @@ impl Binder<'_> {
             (Node::Sort { .. }, _) => "LIMIT",
             (Node::Union, _) => "UNION",
             (Node::Window { .. } | Node::Over { .. } | Node::RowNumber { .. }, _) => "a window",
-            _ => "a join or a further subquery",
+            _ => "a join or a nested subquery",
         };
         Err(binder
-            .unsupported(format!("{obstacle} after a condition on the outer query"))
+            .unsupported(format!("a correlated subquery that applies {obstacle} after a condition on the outer query"))
             .hint("rewrite the subquery as a join"))
     }
 }
@@ -90,8 +90,8 @@ impl Decorrelated {
                 _ => &mut [],
             };
             let Some(inner) = sides.iter_mut().find(|side| !is_correlated(side)) else {
-                let error = binder.unsupported("comparing with the outer query other than by `=` in this subquery");
-                return Err(error.hint("use a join, or a plain IN or EXISTS that is combined only by AND"));
+                let error = binder.unsupported("in this subquery, comparing with a column of the outer query by an operator other than `=`");
+                return Err(error.hint("use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND"));
             };
             let key = build::intern(&mut all_keys, build::intern(&mut values, inner.clone()));
             inner.kind = ExprKind::Column(key);

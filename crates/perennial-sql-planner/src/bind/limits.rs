@@ -29,11 +29,11 @@ impl Binder<'_> {
     /// Binds one more level of an expression.
     pub(super) fn descend(self, bind: impl FnOnce() -> Result<Expr>) -> Result<Expr> {
         let depth = self.budget.expression_depth.get();
-        self.check(depth + 1, DEPTH_MAX, "levels of operators and calls in one expression")?;
+        self.check(depth + 1, DEPTH_MAX, "nesting levels of operators and calls in one expression")?;
         self.budget.expression_depth.set(depth + 1);
         let expr = bind()?;
         self.budget.expression_depth.set(depth);
-        self.check(types::nesting(&expr.ty), NESTING_MAX, "levels in one type")?;
+        self.check(types::nesting(&expr.ty), NESTING_MAX, "nesting levels in one data type")?;
         self.charge(type_size(&expr.ty))?;
         Ok(expr)
     }
@@ -48,7 +48,7 @@ impl Binder<'_> {
         let value = |part: &Expr| values.get(part.as_column()?);
         let result =
             super::build::try_replace(expr, &mut |part| value(part).map(|value| self.copy(value)).transpose())?;
-        self.check(expr_depth(&result), DEPTH_MAX, "levels of operators and calls in one expression")?;
+        self.check(expr_depth(&result), DEPTH_MAX, "nesting levels of operators and calls in one expression")?;
         Ok(result)
     }
 

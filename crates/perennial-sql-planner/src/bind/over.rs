@@ -105,7 +105,7 @@ impl<'a> Specification<'a> {
     fn require_order(&self, binder: Binder, function: &str) -> Result<()> {
         if self.order.is_empty() {
             let error = binder.error(format!("{function} needs ORDER BY"));
-            return Err(error.hint("for the order of arrival, write ORDER BY PROCTIME()"));
+            return Err(error.hint("to process rows in the order of arrival, write ORDER BY PROCTIME()"));
         }
         Ok(())
     }

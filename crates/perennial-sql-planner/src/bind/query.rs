@@ -46,7 +46,7 @@ impl Binder<'_> {
         if let SetExpr::Query(inner) = &**body {
             let is_split =
                 order_by.is_none() && inner.order_by.is_some() && (limit_clause.is_some() || fetch.is_some());
-            binder.refuse(&[(is_split, "a parenthesis between ORDER BY and its LIMIT")])?;
+            binder.refuse(&[(is_split, "a LIMIT outside the parentheses that contain its ORDER BY")])?;
         }
         let relation = binder.body(body)?;
         let scope = Scope::of(&relation.columns);

@@ -175,7 +175,7 @@ impl Stage<'_> {
                     return binder.and(binder.comparisons(&own, operator, &self.single_row(binder, relation)?)?);
                 }
                 if left.len() > 1 {
-                    let error = binder.unsupported("IN with several columns as a value or under OR");
+                    let error = binder.unsupported("using a multi-column IN subquery inside an OR condition or as a value");
                     return Err(error.hint("use EXISTS"));
                 }
                 let mut any = |conditions: &dyn Fn(&[Expr]) -> Result<Vec<Expr>>| {

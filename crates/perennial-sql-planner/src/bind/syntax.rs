@@ -85,13 +85,13 @@ impl Binder<'_> {
             function;
         self.refuse(&[
             (*uses_odbc_syntax, "{fn …}"),
-            (!matches!(parameters, ast::FunctionArguments::None), "a second list of arguments"),
+            (!matches!(parameters, ast::FunctionArguments::None), "a function call with a second list of arguments"),
             (!within_group.is_empty(), "WITHIN GROUP"),
         ])?;
         let mut null_treatment = *null_treatment;
         let (arguments, distinct) = match args {
             ast::FunctionArguments::None => (&[][..], false),
-            ast::FunctionArguments::Subquery(_) => return Err(self.unsupported("a query as a list of arguments")),
+            ast::FunctionArguments::Subquery(_) => return Err(self.unsupported("passing a query as a function's argument list")),
             ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment, args, clauses }) => {
                 match clauses.as_slice() {
                     [ast::FunctionArgumentClause::IgnoreOrRespectNulls(treatment)] => null_treatment = Some(*treatment),

@@ -76,7 +76,7 @@ impl Like {
 }
 
 fn conflict(at: Span, what: &str) -> SqlError {
-    SqlError::new(at, format!("the table after LIKE already has {what}"))
+    SqlError::new(at, format!("the table named in the LIKE clause already has {what}"))
 }
 
 pub(super) fn table(name: &str, at: Span, declaration: &Declaration, catalog: &Catalog) -> Result<Table, SqlError> {

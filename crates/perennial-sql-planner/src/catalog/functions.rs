@@ -34,7 +34,8 @@ impl Catalog {
         let function = registered(&function.to_ascii_uppercase()).ok_or_else(|| {
             let signatures = Vec::from_iter(user::all().iter().map(|function| function.syntax));
             SqlError::new(at, format!("this executable has no function `{function}`")).hint(match signatures.len() {
-                0 => "register the function in a crate from `perennial new --sql`, and run the script with that executable"
+                0 => "user-defined functions are written in Rust: create a project with `perennial new --sql`, \
+                     register the function there, and run the script with that project's executable"
                     .to_owned(),
                 _ => format!("it has {}", signatures.join(", ")),
             })

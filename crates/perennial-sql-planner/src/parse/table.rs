@@ -147,7 +147,7 @@ fn like(cursor: &mut Cursor) -> Result<Like, SqlError> {
             );
         };
         if like.rules.iter().any(|(_, earlier)| *earlier == feature) {
-            return Err(SqlError::new(at, "LIKE names this feature twice"));
+            return Err(SqlError::new(at, "the LIKE clause lists this table feature twice"));
         }
         like.rules.push((merge, feature));
     }

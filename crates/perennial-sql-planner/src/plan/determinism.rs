@@ -92,7 +92,8 @@ fn refusal(tree: &Tree, mut culprit: &Expr) -> SqlError {
         culprit.display(&fields)
     );
     SqlError::new(tree.span, message).hint(
-        "compute the value while the rows are still insert-only, or in the outermost SELECT outside the sink's key",
+        "compute the value while the rows are still insert-only, or in the outermost SELECT as a column that is not \
+         part of the sink's key",
     )
 }
 

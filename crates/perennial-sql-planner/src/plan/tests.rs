@@ -269,7 +269,7 @@ fn refusals_have_a_position_and_a_way_out() {
         SELECT 1 FROM dim GROUP BY TUMBLE(since, INTERVAL '1' DAY) => add `WATERMARK FOR since;
         SELECT 1 FROM t, dim GROUP BY TUMBLE(ts, INTERVAL '1' DAY) => regular joins;
         SELECT 1 FROM (SELECT PROCTIME() AS pt FROM cdc) GROUP BY SESSION(pt, INTERVAL '1' DAY) => but the table `cdc` produces updates;
-        INSERT INTO files SELECT k, RANK() OVER (ORDER BY v) FROM t => but OVER without an ascending time attribute;
+        INSERT INTO files SELECT k, RANK() OVER (ORDER BY v) FROM t => but an OVER window that is not ordered by an ascending time attribute;
         SELECT SUM(v) OVER (ORDER BY since), MAX(v) OVER (ORDER BY since NULLS LAST) FROM dim => differ only in NULLS;
         SELECT 1 FROM (SELECT ts, SUM(v) OVER (ORDER BY window_time) FROM w) GROUP BY TUMBLE(ts, INTERVAL '1' DAY)
             => needs a time attribute;

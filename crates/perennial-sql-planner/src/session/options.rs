@@ -33,7 +33,8 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         TIME_ZONE,
         "",
-        "Zone of `TIMESTAMP_LTZ` values. By default the machine's in `perennial sql`, and UTC in a job's script file",
+        "The time zone of `TIMESTAMP_LTZ` values. The default is the machine's time zone in `perennial sql`, and UTC \
+         in a job's script file",
     ),
     (STATE_TTL, "0", "How long state is kept after its last update; 0 is forever"),
     (IDLE_TIMEOUT, "0", "A source without rows for this long no longer holds back the watermark; 0 is never"),
@@ -46,7 +47,8 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         MINI_BATCH,
         "false",
-        "Merges the changes of each key within a batch for `print`, `debezium-json` and the shell, as for other sinks. Adds no latency",
+        "Merges the changes of each key within a batch before they go to `print`, `debezium-json` or the SQL shell. \
+         Other sinks do so by default. Adds no latency",
     ),
     (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
     (
@@ -54,7 +56,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         "tableau",
         "`tableau` and `changelog` print each change; `table` shows the current rows, at most 100,000",
     ),
-    (RUNTIME_MODE, "streaming", "`batch` and `automatic` are refused"),
+    (RUNTIME_MODE, "streaming", "Only `streaming` is supported; `batch` and `automatic` are rejected"),
 ];
 
 /// Options with their supported values, the default first. Flink's other values would change results.
@@ -118,7 +120,7 @@ impl Options {
         let choices = CHOICES.iter().find(|(known, _)| *known == key).map(|(_, values)| *values);
         match (key, choices) {
             (_, Some(values)) if values.split(' ').any(|known| known.eq_ignore_ascii_case(value)) => {}
-            (RUNTIME_MODE, _) => return Err(invalid("'streaming', which also ends when its input ends")),
+            (RUNTIME_MODE, _) => return Err(invalid("'streaming'; a streaming job also ends when its input ends")),
             (_, Some(values)) => return Err(invalid(&format!("'{}'", values.replace(' ', "' or '")))),
             (TIME_ZONE, _) if value == "default" => return Ok(self.reset(key, initial)),
             (TIME_ZONE, _) => {

@@ -21,8 +21,8 @@ const SIZE_MAX: u32 = 1 << 20;
 
 pub(super) const DATAGEN: ConnectorSpec = ConnectorSpec {
     name: "datagen",
-    description: "A source of generated rows. `#` is a column, or a part of one: `r.field`, `a.element`, `m.key`, `m.value`. \
-                  Dates and times are the current ones, in UTC.",
+    description: "A source of generated rows. In the option names, `#` stands for a column, or a part of one: `r.field`, \
+         `a.element`, `m.key`, `m.value`. Dates and times are the current ones, in UTC.",
     metadata: "",
     options: &[OPTIONS, watermark::OPTIONS],
     unsupported: &[],
@@ -32,25 +32,26 @@ pub(super) const DATAGEN: ConnectorSpec = ConnectorSpec {
 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("rows-per-second", "10000", "Of all subtasks together"),
-    OptionSpec::new("number-of-rows", "", "Ends after this many rows"),
-    OptionSpec::new("fields.#.kind", "random", "Or `sequence`. The source ends with its shortest sequence"),
+    OptionSpec::new("rows-per-second", "10000", "The number of rows generated per second by all subtasks together"),
+    OptionSpec::new("number-of-rows", "", "The source ends after this many rows"),
+    OptionSpec::new("fields.#.kind", "random", "`random` or `sequence`. The source ends when its shortest sequence ends"),
     OptionSpec::new("fields.#.start", "", "The first number of a sequence"),
     OptionSpec::new("fields.#.end", "", "The last number of a sequence"),
     OptionSpec::new(
         "fields.#.min",
         "",
-        "The least random number; by default that of the type, or 0 for FLOAT and DOUBLE",
+        "The minimum random value; by default the type's minimum, or 0 for FLOAT and DOUBLE",
     ),
-    OptionSpec::new("fields.#.max", "", "The greatest random number; by default that of the type"),
-    OptionSpec::new("fields.#.max-past", "0 s", "How old a timestamp may be"),
+    OptionSpec::new("fields.#.max", "", "The maximum random value; by default the type's maximum"),
+    OptionSpec::new("fields.#.max-past", "0 s", "How far in the past a generated timestamp may be"),
     OptionSpec::new(
         "fields.#.length",
         "",
-        "Of text and bytes (100, whatever length the type declares), or of a collection (3)",
+        "The length of strings and bytes (default 100, whatever the type declares), or the size of collections \
+         (default 3)",
     ),
-    OptionSpec::new("fields.#.var-len", "false", "Text and bytes have any length from 1 to `length`"),
-    OptionSpec::new("fields.#.null-rate", "0", "The share of nulls, from 0 to 1"),
+    OptionSpec::new("fields.#.var-len", "false", "Whether strings and bytes get a random length from 1 to `length`"),
+    OptionSpec::new("fields.#.null-rate", "0", "The fraction of values that are null, from 0 to 1"),
     SCAN_PARALLELISM,
 ];
 

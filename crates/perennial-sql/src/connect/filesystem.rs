@@ -41,7 +41,7 @@ pub(super) const FILESYSTEM: ConnectorSpec = ConnectorSpec {
         ("compaction.", NO_COMPACTION),
         ("sink.partition-commit.", NO_PARTITION_COMMIT),
         ("partition.time-extractor.", NO_PARTITION_COMMIT),
-        ("source.path.regex-pattern", "use * and ? in 'path'"),
+        ("source.path.regex-pattern", "use the wildcards * and ? in 'path'"),
     ],
     table_keys: |table| Ok(format(table)?.0.option_keys()),
     source: Some(source),
@@ -52,26 +52,28 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "path",
         "",
-        "Required: a path, `file://…` or `s3://bucket/…`. A source also takes a single file, `*` and `?`",
+        "Required: a path, `file://…` or `s3://bucket/…`. A source also takes a single file, or the wildcards `*` and \
+         `?`",
     ),
     OptionSpec::new("format", "", "Required"),
-    OptionSpec::new("partition.default-name", DEFAULT_NAME, "The partition of null and of blank text"),
+    OptionSpec::new("partition.default-name", DEFAULT_NAME, "The partition name used when the partition column is null or blank"),
     OptionSpec::new("source.charset", "UTF-8", "The encoding of text files, such as `windows-1252`. Not in Flink"),
-    OptionSpec::new("source.monitor-interval", "", "Looks for new files this often and never ends"),
+    OptionSpec::new("source.monitor-interval", "", "How often the source looks for new files. Setting it makes the source unbounded"),
     OptionSpec::new(
         "sink.rolling-policy.file-size",
         "128 MB",
-        "Finishes a file of this size. It appears with the next checkpoint",
+        "Rolls a part file when it reaches this size. The file becomes visible with the next checkpoint",
     ),
     OptionSpec::new(
         "sink.rolling-policy.rollover-interval",
         "30 min",
-        "Finishes a file of this age. Avro, Parquet and files in S3 are also finished at each checkpoint",
+        "Rolls a part file when it has been open this long. Avro files, Parquet files and files in S3 also roll at \
+         each checkpoint",
     ),
     OptionSpec::new(
         "sink.rolling-policy.inactivity-interval",
         "30 min",
-        "Finishes a file that got no row for this long",
+        "Rolls a part file that has received no rows for this long",
     ),
     OptionSpec::new(
         "sink.rolling-policy.check-interval",
@@ -81,7 +83,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.shuffle-by-partition.enable",
         "false",
-        "One subtask writes each partition, which gives fewer files",
+        "Sends all rows of a partition to the same subtask, which produces fewer files",
     ),
     SINK_PARALLELISM,
     SCAN_PARALLELISM,

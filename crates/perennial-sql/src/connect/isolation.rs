@@ -102,7 +102,7 @@ impl TableCopy {
                 return Err("a metadata column selects the sink's topics");
             }
             _ if ["format", "key.format", "value.format"].iter().any(uses_registry) => {
-                return Err("the sink would register a schema");
+                return Err("the sink would register a schema in the schema registry");
             }
             "kafka" | "upsert-kafka" => ("topic", format!("perennial-chaos-{id}-{number}")),
             _ => return Err("the connector does not support temporary copies of tables"),

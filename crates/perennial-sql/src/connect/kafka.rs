@@ -20,8 +20,8 @@ pub(super) const KAFKA: ConnectorSpec = ConnectorSpec {
     name: "kafka",
     description: "Reads and writes topics. Each partition has its own watermark. Records without a value are skipped. \
                   A changelog keeps its order for each value of `key.fields`, and without them is written to partition 0.",
-    metadata: "`timestamp` (TIMESTAMP_LTZ(3)), `headers` (MAP<STRING, BYTES>) and `topic` (STRING); read-only: `partition` (INT), \
-               `offset` (BIGINT), and the value format's, after `value.`.",
+    metadata: "`timestamp` (TIMESTAMP_LTZ(3)), `headers` (MAP<STRING, BYTES>) and `topic` (STRING); read-only: `partition` \
+         (INT), `offset` (BIGINT), and the metadata of the value format, with the prefix `value.`.",
     options: &[COMMON_OPTIONS, KAFKA_OPTIONS, watermark::OPTIONS, watermark::ALIGNMENT_OPTIONS],
     unsupported: &[],
     table_keys: |table| {
@@ -42,13 +42,14 @@ pub(super) const UPSERT_KAFKA: ConnectorSpec = ConnectorSpec {
 };
 
 const COMMON_OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("topic", "", "Several are separated by semicolons; a sink then needs the metadata column `topic`"),
+    OptionSpec::new("topic", "", "The topic, or several separated by semicolons. A sink with several topics needs the metadata column `topic`"),
     OptionSpec::new(
         "topic-pattern",
         "",
-        "Instead of `topic`, for a source: a regular expression for whole names. Later topics are read from their beginning",
+        "A regular expression that a source uses instead of `topic`; it must match the whole topic name. Topics \
+         created later are read from their beginning",
     ),
-    OptionSpec::new("properties.bootstrap.servers", "", "Required: `host:port`, separated by commas"),
+    OptionSpec::new("properties.bootstrap.servers", "", "Required: the brokers, as a comma-separated list of `host:port`"),
     OptionSpec::new("properties.group.id", "", "The consumer group to which checkpoints commit their offsets"),
     OptionSpec::new("properties.*", "", "Any other [property of the client](kafka.md#connections-and-security)"),
     OptionSpec::new("key.format", "", "The format of keys. Its options begin with `key.`"),
@@ -62,13 +63,14 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.bounded.mode",
         "unbounded",
-        "Where to end: `latest-offset`, `group-offsets`, `timestamp` or `specific-offsets`",
+        "Where the source stops reading: `latest-offset`, `group-offsets`, `timestamp` or `specific-offsets`",
     ),
     OptionSpec::new("scan.bounded.timestamp-millis", "", "For `timestamp`"),
     OptionSpec::new(
         "scan.bounded.specific-offsets",
         "",
-        "Such as `partition:0,offset:42;partition:1,offset:7`. Others end at their latest offset",
+        "The offsets to stop at, such as `partition:0,offset:42;partition:1,offset:7`. Other partitions stop at their \
+         latest offset",
     ),
     OptionSpec::new(
         "scan.topic-partition-discovery.interval",
@@ -100,12 +102,14 @@ const KAFKA_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.startup.specific-offsets",
         "",
-        "As `scan.bounded.specific-offsets`. Others start at the group's offset, or else at their earliest",
+        "The offsets to start at, in the form of `scan.bounded.specific-offsets`. Other partitions start at the \
+         group's offset, or else at their earliest",
     ),
     OptionSpec::new(
         "sink.partitioner",
         "default",
-        "Or `round-robin`. Both partition by key, and spread records without one",
+        "`default` or `round-robin`. Both partition records by key, and spread records without a key over the \
+         partitions",
     ),
     OptionSpec::new("sink.semantic", "", "The former name of `sink.delivery-guarantee`"),
     SCAN_PARALLELISM,
@@ -115,7 +119,8 @@ const UPSERT_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.buffer-flush.max-rows",
         "",
-        "With the next option, buffers up to so many keys and writes only the last change of each",
+        "Together with `sink.buffer-flush.interval`, buffers up to this many keys and writes only the last change of \
+         each",
     ),
     OptionSpec::new("sink.buffer-flush.interval", "", "How long a change is buffered"),
 ];

@@ -31,15 +31,15 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "server-time-zone",
         "",
-        "Converts between clock times and instants in this table, instead of `table.local-time-zone`",
+        "The time zone used to convert this table's timestamps, instead of `table.local-time-zone`",
     ),
     OptionSpec::new(
         "jdbc.properties.*",
         "",
         "A [parameter of the connection](mysql.md#connections), such as `sslMode`",
     ),
-    OptionSpec::new("server-id", "", "No effect: readers never displace each other or a replica"),
-    OptionSpec::new("heartbeat.interval", "", "No effect: the position of an idle table advances anyway"),
+    OptionSpec::new("server-id", "", "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas"),
+    OptionSpec::new("heartbeat.interval", "", "No effect: the binary log position advances even while the table is idle"),
     OptionSpec::new("connect.*", "", "No effect: the connector has its own timeouts and retries"),
     OptionSpec::new("connection.pool.size", "", "No effect"),
 ];

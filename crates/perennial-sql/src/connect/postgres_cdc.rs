@@ -43,7 +43,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.lsn-commit.checkpoints-num-delay",
         "3",
-        "The slot retains the log for this many checkpoints before the latest",
+        "The replication slot retains the write-ahead log for this many checkpoints before the latest",
     ),
     OptionSpec::new(
         "debezium.publication.name",
@@ -53,16 +53,16 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "debezium.slot.failover",
         "false",
-        "Creates the slot so that standbys synchronize it. Needs PostgreSQL 17",
+        "Creates a failover replication slot, which is synchronized to standby servers. Needs PostgreSQL 17",
     ),
     OptionSpec::new(
         "debezium.database.sslmode",
         "prefer",
-        "Also `disable`, `require`, `verify-ca` or `verify-full`. TLS always verifies the server",
+        "The TLS mode: `prefer`, `disable`, `require`, `verify-ca` or `verify-full`. TLS always verifies the server",
     ),
-    OptionSpec::new("decoding.plugin.name", "pgoutput", "The only value"),
+    OptionSpec::new("decoding.plugin.name", "pgoutput", "Only `pgoutput` is supported"),
     OptionSpec::new("changelog-mode", "all", "The only value"),
-    OptionSpec::new("heartbeat.interval.ms", "", "No effect: the slot of an idle table advances anyway"),
+    OptionSpec::new("heartbeat.interval.ms", "", "No effect: the replication slot advances even while the table is idle"),
 ];
 
 fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {

@@ -16,7 +16,7 @@ pub(super) const PRINT: ConnectorSpec = ConnectorSpec {
     description: "A sink that prints each change, such as `+I[1, red]`, to the output of its TaskManager. With a primary key it prints upserts.",
     metadata: "",
     options: &[&[
-        OptionSpec::new("print-identifier", "", "Begins each line"),
+        OptionSpec::new("print-identifier", "", "A prefix for each printed line"),
         OptionSpec::new("standard-error", "false", "Prints to standard error"),
         SINK_PARALLELISM,
     ]],

@@ -29,12 +29,12 @@ pub(super) const ALIGNMENT_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.watermark.alignment.group",
         "",
-        "Sources of one group pause while they are too far ahead of it",
+        "The watermark alignment group. A source pauses while its watermark is too far ahead of the group's",
     ),
     OptionSpec::new(
         "scan.watermark.alignment.max-drift",
         "",
-        "How far ahead a partition may be; required with a group",
+        "How far a partition's watermark may be ahead of the alignment group's; required if a group is set",
     ),
     OptionSpec::new(
         "scan.watermark.alignment.update-interval",

@@ -20,7 +20,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
         OptionSpec::new(
             SCHEMA.key,
             "",
-            "The schema of messages and written files, instead of the derived one. Not in Flink.",
+            "The schema of messages and written files, instead of the one derived from the table. Not in Flink.",
         ),
     ],
     kind: Kind::Avro,
@@ -35,7 +35,7 @@ pub(super) const CONFLUENT_SPEC: FormatSpec = FormatSpec {
 
 pub(super) const DEBEZIUM_SPEC: FormatSpec = FormatSpec {
     name: "debezium-avro-confluent",
-    description: "The changes of `debezium-json` as messages of `avro-confluent`, without metadata.",
+    description: "Debezium change events as in `debezium-json`, but encoded as `avro-confluent`. Has no metadata columns.",
     kind: Kind::DebeziumAvro,
     ..CONFLUENT_SPEC
 };
@@ -49,9 +49,9 @@ const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
 );
 const URL: OptionSpec = OptionSpec::new("url", "", "The address of the registry. Required.");
 const SUBJECT: OptionSpec =
-    OptionSpec::new("subject", "", "Where a sink registers its schema, instead of `TOPIC-value` or `TOPIC-key`.");
+    OptionSpec::new("subject", "", "The subject under which a sink registers its schema, instead of `TOPIC-value` or `TOPIC-key`.");
 const SCHEMA: OptionSpec =
-    OptionSpec::new("schema", "", "The schema to read into and to register, instead of the derived one.");
+    OptionSpec::new("schema", "", "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.");
 const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "Only `USER_INFO`.");
 const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the registry.");
 const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");

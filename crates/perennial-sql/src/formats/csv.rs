@@ -36,9 +36,9 @@ const DELIMITER: OptionSpec =
 const HEADER: OptionSpec =
     OptionSpec::new("header", "false", "Each file starts with a header, and columns are read by name. Not in Flink.");
 const SKIP_FIRST: OptionSpec =
-    OptionSpec::new("ignore-first-line", "false", "Like `header`, but columns are read by position. Not in Flink.");
-const QUOTE: OptionSpec = OptionSpec::new("quote-character", "\"", "Encloses a field.");
-const NO_QUOTE: OptionSpec = OptionSpec::new("disable-quote-character", "false", "Quotes are ordinary text.");
+    OptionSpec::new("ignore-first-line", "false", "Skips the first line of each file. Unlike with `header`, columns are read by position. Not in Flink.");
+const QUOTE: OptionSpec = OptionSpec::new("quote-character", "\"", "The character that encloses a quoted field.");
+const NO_QUOTE: OptionSpec = OptionSpec::new("disable-quote-character", "false", "Disables quoting, so that quote characters are ordinary text.");
 const ESCAPE: OptionSpec = OptionSpec::new("escape-character", "", "Escapes the character after it.");
 const COMMENTS: OptionSpec = OptionSpec::new("allow-comments", "false", "Skips lines that start with `#`.");
 const ELEMENT_DELIMITER: OptionSpec =
@@ -46,7 +46,8 @@ const ELEMENT_DELIMITER: OptionSpec =
 const NULL: OptionSpec = OptionSpec::new(
     "null-literal",
     "",
-    "The unquoted text of null. An empty field is null too, except for `STRING`, `BYTES` and `ARRAY`.",
+    "The string that stands for null when it is not quoted. An empty field is null too, except for `STRING`, `BYTES` \
+     and `ARRAY`.",
 );
 const SCIENTIFIC: OptionSpec =
     OptionSpec::new("write-bigdecimal-in-scientific-notation", "true", "Writes `1E+2` instead of `100.00`.");

@@ -26,7 +26,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
 };
 
 const SCHEMA_INCLUDE: OptionSpec =
-    OptionSpec::new("schema-include", "false", "Reads messages that have the change in `payload`, beside `schema`.");
+    OptionSpec::new("schema-include", "false", "Reads messages that include their schema, with the change event in the `payload` field.");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Metadata {

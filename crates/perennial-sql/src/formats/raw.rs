@@ -9,7 +9,8 @@ use crate::options::OptionSpec;
 
 pub(super) const SPEC: FormatSpec = FormatSpec {
     name: "raw",
-    description: "A message or line is the value of the only column. Numbers and booleans are binary, and only for messages.",
+    description: "Each message or line is the value of the table's only column. Numbers and booleans are encoded in binary, \
+         and are not supported in files.",
     options: &[CHARSET, ENDIANNESS],
     kind: Kind::Raw,
 };

@@ -54,7 +54,7 @@ impl Script {
     pub fn declare_functions(json: &str) -> serde_json::Result<()> {
         let declare = |declaration| UserFunction {
             declaration,
-            code: Box::new(|_| Err("the function's code is in another executable".to_owned())),
+            code: Box::new(|_| Err("this user-defined function can be called only by the executable that registers it".to_owned())),
         };
         user::install(serde_json::from_str::<Vec<_>>(json)?.into_iter().map(declare).collect());
         Ok(())
@@ -169,7 +169,7 @@ fn scan(
         is_complete
     });
     ran.map_err(|error| error.message)?;
-    is_complete.then_some(()).ok_or_else(|| "interrupted or timed out".to_owned())
+    is_complete.then_some(()).ok_or_else(|| "reading was interrupted or timed out".to_owned())
 }
 
 /// The temporary tables that one run writes instead of the script's sinks.

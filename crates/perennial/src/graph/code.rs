@@ -75,7 +75,7 @@ impl NodeOutputs {
     fn split_erased(self) -> Result<(AnyOutput, SideOutputs), TaskError> {
         let mut outputs = self.outputs.into_iter();
         let Some((_, main)) = outputs.next() else {
-            return Err(wrong_job("an operator without an output"));
+            return Err(wrong_job("an operator has no output"));
         };
         let mut sides = SideOutputs::default();
         for (code, output) in outputs {
@@ -170,7 +170,7 @@ impl<T: Record> RecordCode for Records<T> {
             ShipStrategy::Global => Route::Global,
             ShipStrategy::Hash | ShipStrategy::Custom => {
                 let factory = route.and_then(|route| route.downcast_ref::<RouteFactory<T>>());
-                (factory.ok_or_else(|| wrong_job("an exchange without its key selector or partitioner"))?.0)()
+                (factory.ok_or_else(|| wrong_job("a data exchange between operators has no key selector or partitioner"))?.0)()
             }
         };
         Ok(Box::new(builder.exchange::<T>(edge, route)?))
@@ -209,7 +209,7 @@ pub(crate) fn erased<T: 'static>(output: impl Output<T> + 'static) -> AnyOutput 
 fn typed<T: 'static>(output: AnyOutput) -> Result<Box<dyn Output<T>>, TaskError> {
     match output.downcast() {
         Ok(output) => Ok(*output),
-        Err(_) => Err(wrong_job(&format!("an output is not one of {}", std::any::type_name::<T>()))),
+        Err(_) => Err(wrong_job(&format!("an operator's output does not have the record type {}", std::any::type_name::<T>()))),
     }
 }
 

@@ -69,7 +69,7 @@ fn check_migrations(node: &StreamNode) -> Result<(), JobError> {
     let Some(Migration { version, to, .. }) = node.migrations.iter().find(other) else { return Ok(()) };
     let kept: Vec<String> = node.states.iter().map(|state| format!("`{}`", state.value)).collect();
     let kept = if kept.is_empty() { "no state".to_owned() } else { kept.join(" and ") };
-    let problem = format!("`migrate_state_from({version}, …)` returns `{to}`, and the operator keeps {kept}");
+    let problem = format!("`migrate_state_from({version}, …)` returns `{to}`, but the operator keeps {kept}");
     Err(JobError::operator(&node.name, problem, "return the state type that the operator keeps"))
 }
 
@@ -98,11 +98,11 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
         return Err(JobError::operator(name, "parallelism 0", "`set_parallelism` takes 1 or more"));
     }
     if !node.parallel && node.parallelism != 1 {
-        let problem = format!("parallelism {} for a source that only one subtask can read", node.parallelism);
+        let problem = format!("parallelism {} is set for a source that only one subtask can read", node.parallelism);
         return Err(JobError::operator(name, problem, "distribute the records with `rebalance` after the source"));
     }
     if node.parallelism > MaxParallelism::UPPER_BOUND {
-        let problem = format!("parallelism {} is above {}", node.parallelism, MaxParallelism::UPPER_BOUND);
+        let problem = format!("parallelism {} is above the limit of {}", node.parallelism, MaxParallelism::UPPER_BOUND);
         return Err(JobError::operator(name, problem, "lower the parallelism with `set_parallelism`"));
     }
     if !node.parallel {
@@ -136,7 +136,7 @@ fn ships(graph: &StreamGraph) -> Result<Vec<ShipStrategy>, JobError> {
         let ship = edge.ship.unwrap_or(if same { ShipStrategy::Forward } else { ShipStrategy::Rebalance });
         if ship == ShipStrategy::Forward && !same {
             let problem = format!(
-                "`forward` from `{}` with parallelism {} to parallelism {}",
+                "records cannot be sent with `forward` from `{}` with parallelism {} to parallelism {}",
                 source.name, source.parallelism, target.parallelism
             );
             let remedy = "use `rebalance` or `rescale`, or give both the same parallelism";

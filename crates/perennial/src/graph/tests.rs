@@ -337,11 +337,11 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.parallelism = 40_000)),
-        "operator `B`: parallelism 40000 is above 32768; lower the parallelism with `set_parallelism`"
+        "operator `B`: parallelism 40000 is above the limit of 32768; lower the parallelism with `set_parallelism`"
     );
     assert_eq!(
         error(&|sketch| sketch.with(0, |node| node.parallel = false)),
-        "operator `A`: parallelism 2 for a source that only one subtask can read; distribute the records with `rebalance` after the source"
+        "operator `A`: parallelism 2 is set for a source that only one subtask can read; distribute the records with `rebalance` after the source"
     );
     let forward = |sketch: &mut Sketch| {
         sketch.with(1, |node| node.parallelism = 3);
@@ -349,7 +349,7 @@ fn mistakes_name_the_operator_and_the_remedy() {
     };
     assert_eq!(
         error(&forward),
-        "operator `B`: `forward` from `A` with parallelism 2 to parallelism 3; use `rebalance` or `rescale`, or give both the same parallelism"
+        "operator `B`: records cannot be sent with `forward` from `A` with parallelism 2 to parallelism 3; use `rebalance` or `rescale`, or give both the same parallelism"
     );
     assert_eq!(error(&|sketch| *sketch = Sketch::new()), crate::JobError::NoOperators.to_string());
     assert_eq!(

@@ -70,7 +70,7 @@ impl OperatorSetup {
 
     fn check_keyed(&self, env: &StreamExecutionEnvironment) {
         if self.is_stateless {
-            env.fail(JobError::operator(&self.name, "a keyed operator always has state", "remove `stateless`"));
+            env.fail(JobError::operator(&self.name, "a keyed operator always has state, so it cannot be marked as stateless", "remove `stateless`"));
         }
         if let Some(name) = self.layouts.values().find_map(|(_, layout)| layout.invalid_name()) {
             let problem = format!("the field name `{name}` is used twice or starts with a digit");
@@ -92,7 +92,8 @@ impl OperatorSetup {
             }
         }
         if !self.layouts.is_empty() && layout.to_string().contains(UNDECLARED) {
-            let remedy = "call `with_layout` for each ID, and give a nested record a lower ID than the outer one";
+            let remedy = "declare the fields of each `DynamicRecord<ID>` type by calling `with_layout`; a nested record needs \
+                 a lower ID than the record that contains it";
             env.fail(JobError::operator(&self.name, "a `DynamicRecord` in its key or state has no layout", remedy));
         }
         layout

@@ -265,7 +265,7 @@ impl<T: Record> DataStream<T> {
             if other.env.is_same(&self.env) {
                 ports.extend_from_slice(&other.ports);
             } else {
-                let problem = "a union of streams of different environments";
+                let problem = "a union of streams of different environments is not possible";
                 self.env.fail(JobError::job(problem, "create all streams of a job in one environment"));
             }
         }

@@ -21,7 +21,7 @@ impl<T: Record> DataStream<T> {
     pub fn assign_timestamps_and_watermarks(&self, strategy: WatermarkStrategy<T>) -> DataStream<T> {
         let WatermarkStrategy { out_of_orderness, timestamps, idleness, generator, alignment } = strategy;
         let Some(timestamps) = timestamps.or_else(|| self.timestamps().cloned()) else {
-            let problem = "a watermark strategy for records without timestamps";
+            let problem = "the watermark strategy has no timestamp assigner, and the records have no timestamps";
             let remedy = "assign them: `.with_timestamp_assigner(|record| record.time_ms)`";
             self.environment().fail(JobError::operator("Timestamps/Watermarks", problem, remedy));
             return self.clone();

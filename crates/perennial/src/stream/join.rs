@@ -257,9 +257,9 @@ impl<A: Record, S: KeySelector<A> + Clone + Sync> KeyedStream<A, S> {
         let (left, right) = (unpartitioned(self.stream()), unpartitioned(other.stream()));
         let both = sided(&left, &right);
         if both.timestamps().is_none() {
-            let problem = "an interval join of streams without timestamps";
-            let remedy = "call `assign_timestamps_and_watermarks` on both, or `with_timestamps` after the call that \
-                          changed their records";
+            let problem = "an interval join of streams without timestamps is not possible";
+            let remedy = "call `assign_timestamps_and_watermarks` on both streams, or `with_timestamps` after the call that \
+                 changed their records";
             left.environment().fail(JobError::operator("Interval Join", problem, remedy));
         }
         let (of_left, of_right) = (self.selector().clone(), other.selector().clone());

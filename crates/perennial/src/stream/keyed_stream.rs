@@ -72,7 +72,7 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
     /// State that would live for ever although the user has said otherwise.
     fn refuse_ttl(&self, call: &str) {
         if self.ttl.is_some() {
-            let problem = format!("`with_state_ttl` before `{call}`, whose state does not expire");
+            let problem = format!("`with_state_ttl` cannot be used before `{call}`, whose state does not expire");
             let remedy = "use `process` or `process_with`";
             self.stream.environment().fail(JobError::operator(call, problem, remedy));
         }

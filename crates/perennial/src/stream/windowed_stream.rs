@@ -354,7 +354,7 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync, Tr: Firing<T>> WindowedStream<
         let Self { stream, selector, assigned, trigger, allowed_lateness, late, .. } = self.clone();
         let (is_event_time, timestamps) = (assigned.is_event_time, stream.timestamps().cloned());
         if is_event_time && timestamps.is_none() {
-            let problem = "event-time windows over a stream without timestamps";
+            let problem = "cannot use event-time windows over a stream without timestamps";
             let remedy = "call `assign_timestamps_and_watermarks` on the stream, or `with_timestamps` after the call \
                           that changed its records";
             stream.environment().fail(JobError::operator(assigned.name, problem, remedy));

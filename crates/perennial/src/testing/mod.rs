@@ -57,7 +57,7 @@ impl Savepoint {
 fn refused(error: ClientError) -> JobError {
     let remedy = match &error {
         ClientError::Ended => "give the job an unbounded source, or use `wait`",
-        ClientError::TimedOut(_) => "check which of the tasks does not return from the job's code",
+        ClientError::TimedOut(_) => "check whether a task is blocked in one of the job's functions",
         ClientError::Refused(_) => "check the job's log output",
     };
     JobError::job(error.to_string(), remedy)

@@ -88,7 +88,8 @@ impl Layout {
             let Some((_, (encoding, target))) = found else {
                 return Err(CdcError::setup(
                     format!("a change was logged without the column `{}`", column.name),
-                    "if the column is new, run the job without the column until the job has read the ALTER TABLE",
+                    "if the column is new, run the job without the column until the job has read the ALTER TABLE that \
+                     added it",
                 ));
             };
             if encoding.column_type() != Some((column.kind, column.scale)) {

@@ -16,7 +16,7 @@ pub(super) fn origin_of_updates(tree: &Tree) -> String {
         Operator::Source(source) => return format!("the table `{}`", source.table.name),
         Operator::Aggregate(_) => "an aggregation without a window",
         Operator::UpdatingOver(over) if over.last_rank.is_none() => {
-            "OVER without an ascending time attribute as its order"
+            "an OVER window that is not ordered by an ascending time attribute"
         }
         Operator::Deduplicate(_) => "keeping the last row of each key",
         Operator::Join(join) if join.kind == JoinKind::Anti => "NOT IN, NOT EXISTS or EXCEPT",
@@ -32,7 +32,7 @@ pub(super) fn no_time_attribute(tree: &Tree, column: usize, user: &str, span: Sp
         Some((table, column)) => {
             let name = |column| exprs::field(&table.fields(), column).name;
             match &table.watermark {
-                Some(watermark) => format!("the WATERMARK of `{}` is for `{}`", table.name, name(watermark.column)),
+                Some(watermark) => format!("the WATERMARK of `{}` is declared for the column `{}`", table.name, name(watermark.column)),
                 None => {
                     format!("add `WATERMARK FOR {0} AS {0} - INTERVAL '5' SECOND` to `{1}`", name(column), table.name)
                 }

@@ -75,7 +75,7 @@ fn another_session_uses_and_changes_the_stored_objects() {
         ("CREATE TABLE t AS SELECT 1 AS n", "use CREATE MATERIALIZED TABLE"),
         ("CREATE MATERIALIZED TABLE t REFRESH_MODE = FULL AS SELECT 1", "REFRESH_MODE = FULL is not supported"),
         ("CREATE MATERIALIZED TABLE `a b` AS SELECT 1", "not a valid name"),
-        ("CREATE TEMPORARY VIEW v AS SELECT 1; CREATE VIEW w AS TABLE v", "which ends with this session"),
+        ("CREATE TEMPORARY VIEW v AS SELECT 1; CREATE VIEW w AS TABLE v", "which exists only in this session"),
         ("CREATE TEMPORARY TABLE big (a INT); DROP TEMPORARY TABLE big; DESCRIBE big", "customer,total"),
         ("INSERT INTO revenue VALUES (1, 1)", "cannot insert into a materialized table"),
         ("DROP TABLE orders", "the view `big` uses `orders`"),

@@ -28,7 +28,7 @@ fn json_values() {
         (T::Time(0), "12", "!TIME"),
         (T::Timestamp(1), r#""1969-01-02 03:04:05.678""#, "(1969-01-02 03:04:05.6)"),
         (T::Timestamp(3), r#""2025-01-02T03:04:05""#, "!'json.timestamp-format.standard' = 'ISO-8601'"),
-        (T::Timestamp(3), r#""2025-01-02 03:04:05Z""#, "!is a TIMESTAMP_LTZ"),
+        (T::Timestamp(3), r#""2025-01-02 03:04:05Z""#, "!declare the column as TIMESTAMP_LTZ"),
         (T::Timestamp(3), "1700000000000", "!TO_TIMESTAMP_LTZ"),
         (T::TimestampLtz(0), r#""2025-01-02 03:04:05-01:30""#, "(2025-01-02 04:34:05)"),
         (T::TimestampLtz(0), r#""2025-01-02 03:04:05""#, "!without an offset"),

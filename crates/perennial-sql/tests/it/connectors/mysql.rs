@@ -242,7 +242,7 @@ fn wrong_names_and_rights_are_reported(server: &Server) {
         ("/shop", "/shoq", "Unknown database"),
         ("'appended'", "'missing'", "doesn't exist"),
         ("'appended'", "'names'", "ADD UNIQUE (`k`)"),
-        ("v INT", "w INT", "no column `w`; the database user can see `k`, `v`"),
+        ("v INT", "w INT", "no column `w`; the columns visible to the database user are `k`, `v`"),
         ("WITH (", "WITH ('sink.delivery-guarantee' = 'exactly-once',\n", "cannot be `exactly-once`"),
     ] {
         let error = assert_fails(&upsert.replace(right, wrong), expected);
