@@ -34,7 +34,8 @@ pub enum GraphError {
     },
     /// An edge from or to nowhere, or backwards.
     #[error(
-        "edge {edge} leads from vertex {from} to vertex {to}, but there are {vertices} vertices in topological order"
+        "edge {edge} leads from vertex {from} to vertex {to}, but an edge must lead from an earlier to a later one of \
+         the job's {vertices} vertices"
     )]
     Edge {
         /// Its position.
@@ -135,11 +136,13 @@ mod tests {
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 1, target: 0, ship: ShipStrategy::Hash })),
-            "edge 0 leads from vertex 1 to vertex 0, but there are 2 vertices in topological order"
+            "edge 0 leads from vertex 1 to vertex 0, but an edge must lead from an earlier to a later one of the \
+             job's 2 vertices"
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 0, target: 7, ship: ShipStrategy::Hash })),
-            "edge 0 leads from vertex 0 to vertex 7, but there are 2 vertices in topological order"
+            "edge 0 leads from vertex 0 to vertex 7, but an edge must lead from an earlier to a later one of the \
+             job's 2 vertices"
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 0, target: 1, ship: ShipStrategy::Forward })),

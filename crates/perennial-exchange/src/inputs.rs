@@ -62,7 +62,7 @@ impl Inputs {
         } else if state.waiting.len() < WAITING_MAX {
             state.waiting.insert(key, Arc::clone(&channel));
         } else {
-            return Err(invalid(format!("{WAITING_MAX} channels wait for tasks that are not deployed here")));
+            return Err(invalid(format!("cannot open another input channel: {WAITING_MAX} channels wait for tasks that are not deployed here")));
         }
         Ok(channel)
     }
@@ -165,7 +165,8 @@ impl InChannel {
         control.append_to(&mut early);
         if early.len() > WAITING_CONTROLS_MAX {
             return Err(invalid(format!(
-                "more than {WAITING_CONTROLS_MAX} barriers and watermarks on channel {}, which has no reader yet",
+                "received more than {WAITING_CONTROLS_MAX} barriers and watermarks on channel {}, which has no reader \
+                 yet",
                 self.number
             )));
         }

@@ -108,7 +108,7 @@ impl JobManager {
                 warn!(
                     address,
                     "jobmanager.raft.peers has a different port than {told}, on which this JobManager listens: set \
-                     jobmanager.rpc.port, unless that port is forwarded to this one"
+                     jobmanager.rpc.port to the port in that list, unless that port is forwarded to this one"
                 );
             }
             let started = Instant::now();
@@ -270,7 +270,7 @@ async fn play_roles(
                             leading = Some(leader);
                         }
                         // The store says itself that it has failed, and the process ends.
-                        Err(error) => error!(%error, "this JobManager cannot act as the leader"),
+                        Err(error) => error!(%error, "this JobManager was elected, but failed to start as the leader"),
                     }
                 }
             }

@@ -137,10 +137,10 @@ impl JobManagerMetrics {
             all.add_own("raft_role", help, Kind::Gauge, &none.with("role", name), is_it);
         }
         let LeadershipView { epoch, serving, .. } = *self.meta.leadership().borrow();
-        let help = "1 while this JobManager leads and a majority answers it.";
+        let help = "1 while this JobManager is the leader and can reach a majority of the JobManagers, otherwise 0.";
         all.add_own("raft_serving", help, Kind::Gauge, &none, MetricValue::Flag(serving.is_some()));
         let gauges = [
-            ("raft_term", "Current Raft term of this JobManager: the leader's epoch.", epoch.0),
+            ("raft_term", "Current Raft term of this JobManager; it increases with each leader election.", epoch.0),
             ("raft_last_log_index", "Index of the last entry in this JobManager's metadata log.", standing.last_log),
             ("raft_commit_index", "Index of the last committed entry of the metadata log.", standing.committed),
             ("raft_applied_index", "Index of the last applied entry of the metadata log.", self.meta.state().applied()),
@@ -152,7 +152,7 @@ impl JobManagerMetrics {
         }
         for member in self.meta.members() {
             if let Some(round_trip) = self.meta.round_trip(member.id) {
-                let help = "Network round trip to another JobManager that answers.";
+                let help = "Network round-trip time to another reachable JobManager.";
                 let (labels, seconds) =
                     (none.with_exact("member", &member.name), MetricValue::Number(round_trip.as_secs_f64()));
                 all.add_own("raft_round_trip_seconds", help, Kind::Gauge, &labels, seconds);
@@ -173,7 +173,7 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
     let none = Labels::default();
     for verdict in Verdict::ALL {
         let (labels, is_it) = (none.with("verdict", verdict.as_str()), MetricValue::Flag(health.verdict() == verdict));
-        all.add_own("health", "1 for the verdict of perennial status, 0 for the others.", Kind::Gauge, &labels, is_it);
+        all.add_own("health", "1 for the cluster's current health state, as shown by perennial status; 0 for the other states.", Kind::Gauge, &labels, is_it);
     }
     for (kind, name, verdict) in ReasonKind::rules() {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
@@ -184,16 +184,16 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
     }
     for setpoint in &health.setpoints {
         let labels = none.with_exact("kind", &setpoint.kind).with_exact("deployment", &setpoint.subject);
-        let help = "Target value of a setting that the leader reconciles.";
+        let help = "Desired value of a quantity that the leader manages, such as the number of TaskManagers.";
         all.add_own("desired", help, Kind::Gauge, &labels, MetricValue::count(setpoint.desired));
         if let Some(actual) = setpoint.actual {
-            let help = "Current value of a setting that the leader reconciles.";
+            let help = "Actual value of a quantity that the leader manages, such as the number of TaskManagers.";
             all.add_own("actual", help, Kind::Gauge, &labels, MetricValue::count(actual));
         }
     }
     for member in &health.members {
         let labels = none.with_exact("member", &member.name);
-        let help = "1 if this JobManager answers the leader and keeps up with it.";
+        let help = "1 if this JobManager is reachable from the leader and its Raft log is not lagging, otherwise 0.";
         all.add_own("member_healthy", help, Kind::Gauge, &labels, MetricValue::Flag(member.fault.is_none()));
     }
 }

@@ -201,12 +201,13 @@ fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
     } else if target.is_churning {
         let busy: Vec<&str> = target.busy.iter().map(|name| name.0.as_str()).collect();
         format!(
-            "the resource provider keeps starting TaskManagers that are not needed; it does not seem \
-             to manage one of [{}]",
+            "the resource provider keeps starting TaskManagers that are not needed; it probably does not manage one \
+             of the busy TaskManagers [{}]",
             busy.join(", ")
         )
     } else if postponed >= REGISTRATION_TIMEOUT {
-        format!("a scale-down has waited for {timeout}, for a rollout or for a busy pod that is not ready")
+        format!("removing idle TaskManagers has been postponed for {timeout}, because a Kubernetes rollout is in progress \
+             or a pod that runs tasks is not ready")
     } else {
         return None;
     })

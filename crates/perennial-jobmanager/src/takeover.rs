@@ -16,7 +16,7 @@ use tokio::sync::watch;
 pub(crate) type Finding = Result<Option<String>, String>;
 
 /// Shown for a job that a drill has not checked yet.
-pub(crate) const UNCHECKED: &str = "it is being checked";
+pub(crate) const UNCHECKED: &str = "the test restore has not checked this job yet";
 
 /// See the [module](self).
 #[derive(Debug, Clone, PartialEq, Eq)]

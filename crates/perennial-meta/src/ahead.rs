@@ -30,7 +30,8 @@ impl MetaStore {
             tracing::warn!(
                 term,
                 seen = epoch.0,
-                "TaskManagers have seen a later leader epoch: the data directory of this JobManager is outdated"
+                "TaskManagers have seen a later Raft term than this JobManager: the data directory of this JobManager \
+                 is outdated"
             );
             let last_log_id = Some(log_id(epoch.0, 0));
             let request =
@@ -41,7 +42,7 @@ impl MetaStore {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = elected {
-                tracing::warn!(error, "this JobManager cannot start an election for a later leader epoch");
+                tracing::warn!(error, "this JobManager cannot start an election for a later Raft term");
             }
         })
     }

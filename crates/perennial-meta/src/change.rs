@@ -129,8 +129,8 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
                 |lag| format!("is {lag} Raft log entries behind"),
             );
             Err(GroupError::Refused(format!(
-                "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when \
-                 perennial member list shows less"
+                "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when perennial member list shows \
+                 less lag"
             )))
         }
     }

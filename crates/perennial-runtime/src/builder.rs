@@ -283,7 +283,7 @@ impl TaskBuilder {
         match self.edges.first() {
             None => Ok((self.writers, self.threads.into_inner())),
             Some(OutEdge { index, .. }) => {
-                let reason = format!("`{}` does not write to its edge {index}", self.context.vertex_name);
+                let reason = format!("`{}` does not write to its output edge {index}", self.context.vertex_name);
                 Err(TaskError::WrongJob { reason })
             }
         }

@@ -216,9 +216,9 @@ fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
 /// Checkpoints would lie where only this machine finds them.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{directory} is not the same directory on this machine as on the JobManager's, which has left a file \
-     `{CLUSTER_MARK}…` there; execution.checkpointing.dir has to be one that all machines share, such as a network \
-     file system or a bucket"
+    "{directory} is not the same directory on this machine as on the JobManager's: the JobManager's marker file \
+     `{CLUSTER_MARK}…` is missing here; execution.checkpointing.dir has to be one that all machines share, such as a \
+     network file system or a bucket"
 )]
 struct NotShared {
     directory: String,

@@ -164,7 +164,7 @@ impl Wiring {
         for (index, edge) in self.graph.edges.iter().enumerate().filter(|(_, edge)| edge.source == vertex) {
             let (Some(source), Some(target)) = (self.graph.vertices.get(vertex), self.graph.vertices.get(edge.target))
             else {
-                return Err(TaskError::WrongJob { reason: format!("edge {index} has no target") });
+                return Err(TaskError::WrongJob { reason: format!("edge {index} of the job graph has no target") });
             };
             let mut channels = Vec::new();
             let consumers = edge.ship.targets(attempt.subtask, source.parallelism, target.parallelism);

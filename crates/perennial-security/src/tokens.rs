@@ -48,7 +48,7 @@ impl FromStr for Role {
     fn from_str(text: &str) -> Result<Self, String> {
         let roles = [Self::Viewer, Self::Submitter, Self::Operator];
         let role = roles.into_iter().find(|role| role.as_str() == text);
-        role.ok_or_else(|| format!("`{text}` is not a valid role: viewer, submitter or operator"))
+        role.ok_or_else(|| format!("`{text}` is not a valid role: expected viewer, submitter or operator"))
     }
 }
 

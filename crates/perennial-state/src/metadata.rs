@@ -150,7 +150,7 @@ pub fn read_metadata(places: &Places, location: &str) -> Result<EncodedMetadata,
     }
     let damaged = |problem: String| MetadataError::Damaged { location: at(), problem };
     if crc32fast::hash(rest) != header.crc {
-        return Err(damaged(format!("its checksum is wrong, over {} bytes", rest.len())));
+        return Err(damaged(format!("its checksum is wrong (computed over {} bytes)", rest.len())));
     }
     let metadata = serde_json::from_slice(rest).map_err(|error| damaged(error.to_string()))?;
     Ok(EncodedMetadata { metadata, encoded: rest.to_vec(), crc: header.crc })

@@ -227,7 +227,7 @@ impl Storage for LocalDirectory {
         file.seek(SeekFrom::Start(range.start)).map_err(failed("read", &path))?;
         file.take(range.end - range.start).read_to_end(&mut bytes).map_err(failed("read", &path))?;
         if bytes.len() as u64 != range.end - range.start {
-            let text = format!("only {} bytes exist from offset {}", bytes.len(), range.start);
+            let text = format!("the file is too short: only {} bytes exist from offset {}", bytes.len(), range.start);
             return Err(failed("read", &path)(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
         }
         Ok(bytes)

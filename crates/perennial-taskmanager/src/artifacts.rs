@@ -260,7 +260,7 @@ async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path)
         GetArtifactError::Unavailable(_) => Refused::Transfer(error.to_string()),
     })?;
     if content.size != size {
-        return Err(Refused::Peer(format!("offers {} bytes instead of {size}", content.size)));
+        return Err(Refused::Peer(format!("the JobManager's copy has {} bytes instead of the expected {size}", content.size)));
     }
     let file = write(content.bytes, *digest.as_bytes(), size, to).await?;
     let synced = spawn_blocking(move || file.sync_all()).await;
@@ -278,7 +278,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
         let chunk = chunk.map_err(|error| Refused::Transfer(error.to_string()))?;
         written += chunk.len() as u64;
         if written > size {
-            return Err(Refused::Peer(format!("sent more than {size} bytes")));
+            return Err(Refused::Peer(format!("the JobManager sent more than the expected {size} bytes")));
         }
         (file, hash) = spawn_blocking(move || {
             hash.update(&chunk);
@@ -291,7 +291,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
     let actual: [u8; 32] = hash.finalize();
     if actual != digest {
         let actual = ArtifactDigest::from_bytes(actual);
-        return Err(Refused::Peer(format!("sent {written} bytes with digest {actual}")));
+        return Err(Refused::Peer(format!("sent {written} bytes with digest {actual}, which does not match the expected digest")));
     }
     Ok(file)
 }

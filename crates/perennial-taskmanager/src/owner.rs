@@ -400,7 +400,8 @@ impl Owner {
                 let (ours, jobmanager) = (self.registrar.cluster(), self.address(stream));
                 warn!(
                     jobmanager, cluster = %theirs, ?ours,
-                    "JobManager belongs to another cluster; this TaskManager switches only if all JobManagers are in it and no job runs here"
+                    "JobManager belongs to another cluster; this TaskManager joins that cluster only if all its \
+                     JobManagers belong to it and no job runs on this TaskManager"
                 );
             }
         }

@@ -24,7 +24,7 @@ pub use foreign::Serde;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Fewer bytes than the value needs.
-    #[error("ends early: {needed} more bytes are needed, {left} are left")]
+    #[error("the encoded record ends early: {needed} more bytes are needed, {left} are left")]
     EndsEarly {
         /// Bytes the next field takes.
         needed: usize,
@@ -32,7 +32,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// More bytes than the values take.
-    #[error("{0} bytes are left over")]
+    #[error("{0} bytes are left over after decoding")]
     LeftOver(usize),
     /// A field holds what its type cannot.
     #[error("not a {0}")]

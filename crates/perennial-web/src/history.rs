@@ -110,7 +110,7 @@ async fn about_job(
     let path = uri.path().strip_prefix("/v1").unwrap_or(uri.path()).to_owned();
     let read = move || match (history.open)(job) {
         Ok(archive) => {
-            archive.answer(&path).map(str::to_owned).ok_or(format!("Not found: {path} has no archived response"))
+            archive.answer(&path).map(str::to_owned).ok_or(format!("Not found: {path} is not in the job's archive"))
         }
         Err(reason) => Err(reason),
     };

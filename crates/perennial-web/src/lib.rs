@@ -126,7 +126,7 @@ async fn not_found(uri: Uri) -> Refusal {
 }
 
 async fn not_taken(method: Method, uri: Uri) -> Refusal {
-    Refusal::new(StatusCode::METHOD_NOT_ALLOWED, format!("{} does not take {method}", uri.path()))
+    Refusal::new(StatusCode::METHOD_NOT_ALLOWED, format!("{} does not support the HTTP method {method}", uri.path()))
 }
 
 /// As Flink does (`web.access-control-allow-origin`).

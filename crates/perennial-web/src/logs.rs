@@ -146,7 +146,7 @@ async fn text(web: Arc<Web>, whom: Whom, file: LogName) -> Result<Response, Refu
             let bytes = match next {
                 Some(bytes) => bytes,
                 None => {
-                    piece(&web, whom, file, offset).await.map_err(|_| std::io::Error::other("no longer readable"))?
+                    piece(&web, whom, file, offset).await.map_err(|_| std::io::Error::other("the log file is no longer readable"))?
                 }
             };
             let end = offset + bytes.len() as u64;

@@ -103,8 +103,8 @@ impl Operation {
 }
 
 const JVM: &str = "there is no Java virtual machine whose stacks could be sampled; use perf on the executor's process";
-const DISABLED_UPSTREAM: &str = "disabled in Flink since 1.9, whatever the job; use resource-requirements";
-const DATA_SETS: &str = "jobs leave no cluster data sets, so there is none to delete";
+const DISABLED_UPSTREAM: &str = "this endpoint has been disabled in Flink since 1.9; rescale a job with its resource-requirements endpoint";
+const DATA_SETS: &str = "Perennial jobs create no cluster data sets, so there is none to delete";
 
 /// How old the answer to a read of jobs may be.
 const STALE: &[&str] = &["stale"];
@@ -237,29 +237,33 @@ pub static OPERATIONS: &[Operation] = &[
     refused("POST", "/jobs/{jobid}/coordinators/{operatorid}", "there are no operator coordinators written in Java")
         .of(Of::Flink),
     // What Flink has no operation for.
-    read("/openapi.json", || get(openapi::serve)).of(Of::Ours("this list as an OpenAPI document")),
+    read("/openapi.json", || get(openapi::serve)).of(Of::Ours("the description of this REST API as an OpenAPI document")),
     operate("POST", "/cluster/transfer", || post(cluster::transfer))
         .parameters(&["to"])
-        .of(Of::Ours("transfers leadership, `?to=` a member by name or number; returns once that member leads")),
+        .of(Of::Ours("transfers leadership to the JobManager whose name or number is given in `?to=`; returns once it is the \
+             leader")),
     read("/cluster/members", || get(cluster::members))
-        .of(Of::Ours("the JobManager group as the asked member sees it, with or without a leader")),
+        .of(Of::Ours("the members of the Raft group, as seen by the JobManager that answers; works even without a leader")),
     read("/cluster/leaderships", || get(cluster::leaderships))
         .of(Of::Ours("recent leader elections and the duration of each failover phase")),
     read("/cluster/deployments", || get(deployments::list))
         .of(Of::Ours("the deployments of `perennial deploy`, each with its job and the outcomes of its revisions")),
     read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment")),
     of_jobs("/cluster/jobs", || get(ours::jobs))
-        .of(Of::Ours("`/jobs/overview` with what a job waits for, its slots, restarts and failure")),
+        .of(Of::Ours("like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting")),
     of_jobs("/cluster/jobs/{jobid}", || get(ours::job))
-        .of(Of::Ours("`/jobs/{jobid}` with the same, its artifact, where its checkpoints go, and every subtask")),
+        .of(Of::Ours("like `/jobs/{jobid}`, but also shows the job's slots, restarts, failure, reason for waiting, artifact, \
+             checkpoint location and subtasks")),
     read("/cluster/jobs/{jobid}/autoscaling", || get(ours::autoscaling))
         .of(Of::Ours("the autoscaler's latest evaluation and its decisions with their reasons, newest first")),
     read("/cluster/jobs/{jobid}/checkpoints", || get(ours::kept_checkpoints))
         .of(Of::Ours("the checkpoints and savepoints from which the job can be started now, newest first")),
     read("/cluster/taskmanagers", || get(ours::taskmanagers))
-        .of(Of::Ours("`/taskmanagers` with the process id and the commands of deposed leaders it refused")),
+        .of(Of::Ours("like `/taskmanagers`, but also shows each TaskManager's process id and how many commands it refused from \
+             former leaders")),
     read("/cluster/taskmanagers/{taskmanagerid}", || get(ours::taskmanager))
-        .of(Of::Ours("`/taskmanagers/{taskmanagerid}` with the same")),
+        .of(Of::Ours("like `/taskmanagers/{taskmanagerid}`, but also shows the process id and how many commands the \
+             TaskManager refused from former leaders")),
     sql("GET", "/api_versions", || get(sql_gateway::versions)),
     sql("GET", "/info", || get(sql_gateway::info)),
     sql("POST", "/sessions", || post(sql_gateway::open)).body(Body::Session),
@@ -273,9 +277,9 @@ pub static OPERATIONS: &[Operation] = &[
         .parameters(&["rowFormat"]),
     sql("POST", "/sessions/{session}/operations/{operation}/cancel", || post(sql_gateway::cancel)),
     sql("DELETE", "/sessions/{session}/operations/{operation}/close", || delete(sql_gateway::close_operation)),
-    refused("GET", "/sessions/{session}/complete-statement", "only the shell of `perennial sql` completes statements")
+    refused("GET", "/sessions/{session}/complete-statement", "statement auto-completion is available only in the `perennial sql` shell")
         .of(Of::Gateway),
-    refused("POST", "/sessions/{session}/scripts", "a script becomes a job with `perennial deploy`").of(Of::Gateway),
+    refused("POST", "/sessions/{session}/scripts", "to run a SQL script as a job, use `perennial deploy`").of(Of::Gateway),
 ];
 
 /// The routes of the chosen operations.
@@ -315,17 +319,18 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
     (
         "JobConfigInfo",
         &["jid", "name", "execution-config"],
-        "written by `JobConfigInfo.Serializer`; the document has the names of the Java getters",
+        "Flink's `JobConfigInfo.Serializer` writes these fields; its OpenAPI document lists the Java getter names \
+         instead",
     ),
     (
         "JobResult",
         &["id", "application-status", "accumulator-results", "net-runtime", "failure-cause"],
-        "written by `JobResultSerializer`; the document has the names of the Java getters",
+        "Flink's `JobResultSerializer` writes these fields; its OpenAPI document lists the Java getter names instead",
     ),
     (
         "SerializedThrowable",
         &["class", "stack-trace"],
-        "written by `SerializedThrowableSerializer` beside `serialized-throwable`",
+        "Flink's `SerializedThrowableSerializer` writes these fields in addition to `serialized-throwable`",
     ),
     ("JobDetails", &["pending-operators"], "required by Flink 2 clients to list jobs"),
     ("JobDetailsInfo", &["pending-operators"], "required by Flink 2 clients to read a job"),
@@ -339,12 +344,13 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
     (
         "SlotSharingGroupId",
         &[],
-        "written by `SlotSharingGroupIDSerializer` as 32 hexadecimal digits; in the document an object",
+        "Flink's `SlotSharingGroupIDSerializer` writes 32 hexadecimal digits, although its OpenAPI document specifies \
+         an object",
     ),
     ("ProcessingMode", &[], "written by `CheckpointConfigInfo.ProcessingModeSerializer` in lower case"),
     ("MetricCollectionResponseBody", &[], "written by `MetricCollectionResponseBody.Serializer` as a list"),
     ("AggregatedMetricsResponseBody", &[], "written by `AggregatedMetricsResponseBody.Serializer` as a list"),
-    ("ResourceID", &[], "a TaskManager has a name, in Flink as well; in the document 32 hexadecimal digits"),
+    ("ResourceID", &[], "a TaskManager's id is a name, as in Flink, although Flink's OpenAPI document specifies 32 hexadecimal digits"),
 ];
 
 /// Whether a path is of this form.

@@ -128,7 +128,7 @@ fn refusal(error: RequestError) -> Refusal {
 fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Refusal> {
     serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(|error| {
         Refusal::bad_request(format!(
-            "the body is invalid at {}:{}; expected JSON like {example}",
+            "the request body is invalid at line {}, column {}; expected JSON like {example}",
             error.line(),
             error.column()
         ))
@@ -205,7 +205,7 @@ pub(crate) async fn configure(call: Call, body: Bytes) -> Result<Json<Done>, Ref
     match response {
         SessionResponse::Ended(ending) => result::output(ending).map(|_| Json(Done {})),
         SessionResponse::Page { .. } => {
-            Err(Refusal::bad_request("configure-session accepts no SELECT; send it to `statements`"))
+            Err(Refusal::bad_request("configure-session accepts no SELECT; send it to the `statements` endpoint"))
         }
         _ => {
             Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the statement has timed out, but may still take effect"))

@@ -536,7 +536,7 @@ async fn requests_are_refused_in_flinks_form() {
         ("DELETE", "/cluster".to_owned(), false, 503, "quorum is lost"),
         ("GET", format!("/jobs/{RUNNING}/vertices/12"), true, 400, "(vertexid) from value `12`"),
         ("GET", "/jobmanager/profiler".to_owned(), true, 404, "/jobmanager/profiler is not served: there is no Java"),
-        ("DELETE", "/overview".to_owned(), true, 405, "/overview does not take DELETE"),
+        ("DELETE", "/overview".to_owned(), true, 405, "/overview does not support the HTTP method DELETE"),
         ("PATCH", job(ENDED), true, 409, "has ended already: FAILED"),
         ("PATCH", job(JobId::from_bytes([5; 16])), true, 404, "not found"),
         ("PATCH", format!("/jobs/{RUNNING}?mode=stop"), true, 308, "/stop"),

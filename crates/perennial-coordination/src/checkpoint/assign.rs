@@ -450,7 +450,8 @@ mod tests {
         mixed.vertices[2].max_parallelism = MaxParallelism::new(7).unwrap();
         assert_eq!(
             adapted(&mixed, job(&[(2, &["source"]), (2, &["count", "sink"])]), false).unwrap_err(),
-            "operators of `count` have state with different max parallelism, 128 and 7; do not chain them: start_new_chain"
+            "operators of `count` have state with different max parallelism, 128 and 7; do not chain them: \
+             call `start_new_chain` to separate them"
         );
     }
 

@@ -179,7 +179,7 @@ fn describe_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, Strin
     let dropped = dropped.map(|name| format!("drops its {name}"));
     let others = new.iter().filter_map(|(name, now)| match old.get(name) {
         None if is_optional(name) => None,
-        None => Some(format!("has the new {name}, which covers only later input")),
+        None => Some(format!("has the new {name}, which applies only to input read from now on")),
         Some(before) if before != now => {
             Some(format!("changes its {name} from `{before}` to `{now}`, but only for later input"))
         }

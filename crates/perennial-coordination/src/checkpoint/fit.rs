@@ -81,7 +81,7 @@ pub enum CannotRestore {
     /// Operators of one vertex were taken with different numbers of key groups.
     #[error(
         "operators of `{vertex}` have state with different max parallelism, {first} and {second}; do not chain them: \
-         start_new_chain"
+         call `start_new_chain` to separate them"
     )]
     MixedMaxParallelism {
         /// Name of the vertex.
@@ -113,8 +113,8 @@ pub enum CannotRestore {
     },
     /// A changed query has no place for records that wait for a lookup.
     #[error(
-        "{count} records wait for their lookups in `{uid}`, and the changed query would drop them; `perennial stop` finishes them, \
-         and its savepoint can be used"
+        "{count} records wait for their lookups in `{uid}`, and the changed query would drop them; `perennial stop` \
+         finishes them, so stop the old job with it and start from that savepoint"
     )]
     PendingRecords {
         /// The operator of the checkpoint.
@@ -124,8 +124,8 @@ pub enum CannotRestore {
     },
     /// No operator of a changed query would commit the transactions of a sink.
     #[error(
-        "`{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits them, \
-         and its savepoint can be used"
+        "`{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits them, so \
+         stop the old job with it and start from that savepoint"
     )]
     PendingTransactions {
         /// The sink.

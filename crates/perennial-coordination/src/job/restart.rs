@@ -141,7 +141,7 @@ impl Job {
             self.restart_wait += 1;
             out.push(Effect::SetTimer(Timer::Restart(self.restart_wait), after));
             let after = perennial_types::format_duration(Duration::from_millis(after.as_millis() as u64));
-            self.waiting_for = format!("its restart, delayed by {after}, after: {cause}");
+            self.waiting_for = format!("its restart, delayed by {after}, after this failure: {cause}");
         }
         let mut attempts = Vec::new();
         for region in regions {

@@ -48,7 +48,7 @@ pub enum BackupError {
     NotFound(String),
     /// A file of a backup is missing or has changed.
     #[error(
-        "the backup is damaged: {path} {problem}; use another one from `perennial backup list`, or, if the cluster \
+        "the backup is damaged: {path} {problem}; use another backup from `perennial backup list`, or, if the cluster \
          still runs, delete this file and create a new backup"
     )]
     Damaged {
@@ -64,7 +64,7 @@ pub enum BackupError {
     )]
     Incomplete(Vec<String>),
     /// The manifest at this path has an unknown version.
-    #[error("{0} was written by a newer version of Perennial; use that version")]
+    #[error("{0} was written by a newer version of Perennial; use that version to read it")]
     Newer(String),
     /// A restore would overwrite data in this directory.
     #[error("{} already contains JobManager data; restore into an empty directory", .0.display())]

@@ -37,7 +37,8 @@ pub enum OwnerError {
         dir: PathBuf,
     },
     /// It has the files of another cluster or member.
-    #[error("{} (jobmanager.blobs.dir) has checkpoint files of {owner}; this is {this}, which would delete them", dir.display())]
+    #[error("{} (jobmanager.blobs.dir) has checkpoint files of {owner}; this is {this}, which would delete them, so give \
+         it another directory", dir.display())]
     Foreign {
         /// The directory.
         dir: PathBuf,
@@ -163,7 +164,7 @@ pub(crate) fn spawn_marking(tasks: &TaskGroup, dir: PathBuf, meta: MetaStore, na
                     }
                     Err(error) => {
                         if !std::mem::replace(&mut has_warned, true) {
-                            warn!(%error, "the owner of jobmanager.blobs.dir cannot be recorded yet");
+                            warn!(%error, "cannot mark jobmanager.blobs.dir as belonging to this JobManager; retrying");
                         }
                         tokio::time::sleep(RETRY).await;
                     }

@@ -31,7 +31,7 @@ impl Wanted {
     /// What keeps files from being deleted, as a message.
     pub(super) fn obstacles(&self) -> String {
         let reasons: Vec<String> = self.unreadable.iter().map(ToString::to_string).collect();
-        format!("{}; if it is lost, dispose of that savepoint or checkpoint", reasons.join("; "))
+        format!("{}; if the metadata is permanently lost, dispose of that savepoint or checkpoint", reasons.join("; "))
     }
 }
 

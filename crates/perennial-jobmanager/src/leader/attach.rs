@@ -120,7 +120,8 @@ impl Leader {
             }
             if Instant::now() >= deadline {
                 return Some(format!(
-                    "two TaskManagers are called {id}: process {} at {} has the name, process {pid} at {host} wants it; {remedy}",
+                    "two TaskManagers are called {id}: process {} at {} is already registered, and process {pid} at \
+                     {host} is trying to register; {remedy}",
                     other.pid, other.host
                 ));
             }
@@ -236,7 +237,8 @@ impl Leader {
                 None => "start another TaskManager first",
             };
             return Err(GroupError::Refused(format!(
-                "jobs hold {} slots of TaskManager {taskmanager}, and {free} are free elsewhere; {remedy}",
+                "jobs hold {} slots of TaskManager {taskmanager}, and {free} are free elsewhere, which is too few to \
+                 move their tasks; {remedy}",
                 held.len()
             )));
         }

@@ -405,7 +405,7 @@ impl Leader {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Unavailable::Store { reason: "the job's checkpoints are replaced faster than they can be read".to_owned() }
+        Err(Unavailable::Store { reason: "cannot read the job's latest checkpoint, because newer checkpoints keep replacing it".to_owned() }
             .into())
     }
 

@@ -32,7 +32,7 @@ impl Leader {
             Ok(Ok(scanned)) => (snapshots, answer.problems) = scanned,
             Ok(Err(panic)) => answer.problems.push(panic.to_string()),
             Err(_) => {
-                answer.problems.push(format!("external storage was not listed within {} s", STORAGE_DEADLINE.as_secs()))
+                answer.problems.push(format!("listing the savepoints and checkpoints in external storage did not finish within {} s", STORAGE_DEADLINE.as_secs()))
             }
         }
         for (name, location) in self.deployment_states().map_err(unreadable)? {

@@ -174,7 +174,7 @@ impl Leader {
                     SessionResponse::Page { job, columns, page }
                 }
                 Phase::Drained { columns, token } => {
-                    let refusal = || Page::Refused(format!("the result has ended at the token {token}"));
+                    let refusal = || Page::Refused(format!("all rows of the result have been fetched; its last page token is {token}"));
                     SessionResponse::Page {
                         job,
                         columns,

@@ -57,7 +57,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
                 Ok(false) => {}
                 Err(error) => leader
                     .takeover
-                    .enter(Phase::Pending(format!("its storage, or `perennial backup take-over`: {error}"))),
+                    .enter(Phase::Pending(format!("storage to become accessible, or for you to run `perennial backup take-over`: {error}"))),
             }
             sleep(LOOK_INTERVAL).await;
         }
@@ -137,7 +137,8 @@ impl Leader {
                         info!(%cluster, "the cluster that this one was restored from is alive, so its jobs do not run here");
                     }
                     obstacle = Some(format!(
-                        "`perennial backup take-over`: cluster {cluster}, which the backup is from, was seen alive"
+                        "`perennial backup take-over`: cluster {cluster}, which the backup is from, was seen alive; \
+                         stop that cluster, then run this command"
                     ));
                 }
             }

@@ -11,7 +11,7 @@ pub(crate) struct ArtifactUse;
 
 impl Kind for ArtifactUse {
     const PREFIX: u8 = 0x14;
-    const NAME: &'static str = "use of an artifact";
+    const NAME: &'static str = "reference from a job to its artifact";
     type Key = (ArtifactDigest, JobId);
     type Value = JobId;
 

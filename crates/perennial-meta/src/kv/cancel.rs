@@ -14,7 +14,7 @@ pub(crate) struct Cancels;
 
 impl Kind for Cancels {
     const PREFIX: u8 = 0x18;
-    const NAME: &'static str = "list of cancels";
+    const NAME: &'static str = "list of cancellation requests";
     type Key = JobId;
     type Value = Vec<RequestId>;
 

@@ -9,7 +9,7 @@ pub(crate) struct Level;
 
 impl Kind for Level {
     const PREFIX: u8 = 0x06;
-    const NAME: &'static str = "level of commands";
+    const NAME: &'static str = "metadata feature level";
     type Key = ();
     type Value = u32;
 

@@ -142,7 +142,7 @@ impl Head {
             SEGMENT => {
                 let version = body.try_get_u16().map_err(invalid)?;
                 if version != VERSION {
-                    return Err(invalid(format!("its files have version {version}, this program writes {VERSION}")));
+                    return Err(invalid(format!("the Raft log's files have version {version}, but this build supports only version {VERSION}")));
                 }
                 let before = body.try_get_u32().map_err(invalid)?;
                 let vote = optional(&mut body, get_vote)?;
@@ -160,7 +160,7 @@ impl Head {
             PURGE => get_id(&mut body).map(Record::Purge),
             COMMIT => get_id(&mut body).map(Record::Commit),
             MARK => Ok(Record::Mark),
-            kind => Err(invalid(format!("a Raft log record of unknown kind {kind}"))),
+            kind => Err(invalid(format!("a Raft log record has the unknown kind {kind}"))),
         }
     }
 }
@@ -288,7 +288,7 @@ impl StoredPayload {
                 let members: format::Membership = postcard::from_bytes(body).map_err(invalid)?;
                 Ok(Self(Payload::Membership(members.try_into().map_err(invalid)?)))
             }
-            kind => Err(invalid(format!("a Raft log entry of unknown kind {kind}"))),
+            kind => Err(invalid(format!("a Raft log entry has the unknown kind {kind}"))),
         }
     }
 }
@@ -324,7 +324,7 @@ impl TryFrom<Payload> for StoredPayload {
         match &payload {
             Payload::Normal(proposal) if proposal.0.len() > COMMAND_BYTES_MAX => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("a Raft log entry has {} bytes", proposal.0.len()),
+                format!("a Raft log entry is too large: it has {} bytes", proposal.0.len()),
             )),
             _ => Ok(Self(payload)),
         }

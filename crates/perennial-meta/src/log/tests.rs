@@ -269,7 +269,7 @@ async fn a_log_goes_on_from_file_to_file_and_drops_those_that_are_purged() {
     let files = files_of(dir.path());
     std::fs::remove_file(&files[files.len() / 2]).unwrap();
     let error = reopen_when_closed_or_refused(&dir).await.map(|log| log.last().unwrap()).unwrap_err().to_string();
-    assert!(error.contains("log is damaged: the Raft log entries from 50 to before"), "{error}");
+    assert!(error.contains("log is damaged: the Raft log entries from 50 up to but not including"), "{error}");
     assert_eq!(files_of(dir.path()).len(), files.len() - 1, "what is refused is left as it is");
 }
 

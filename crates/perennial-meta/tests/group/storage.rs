@@ -195,7 +195,7 @@ async fn what_cannot_be_rebuilt_is_refused_with_the_name_of_the_file() {
     let marker = std::fs::read(meta.join("marker")).unwrap();
     std::fs::remove_file(meta.join("marker")).unwrap();
     let refused = group.try_start(0).await.unwrap_err();
-    assert!(refused.to_string().contains("marker is damaged: it is missing"), "{refused}");
+    assert!(refused.to_string().contains("marker is damaged: the file is missing"), "{refused}");
     std::fs::write(meta.join("marker"), b"PMRK").unwrap();
     assert!(matches!(group.try_start(0).await, Err(OpenError::Damaged { .. })));
     std::fs::write(meta.join("marker"), &marker).unwrap();

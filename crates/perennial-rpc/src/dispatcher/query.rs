@@ -112,7 +112,7 @@ macro_rules! questions {
 
             pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
                 match self {
-                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query has its own protobuf message")),)*
+                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query is encoded as protobuf, not as JSON")),)*
                     $(Self::$json_name(asked) => serde_json::to_vec(asked),)*
                 }
             }
@@ -129,7 +129,7 @@ macro_rules! questions {
         impl Answer {
             pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
                 match self {
-                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query has its own protobuf message")),)*
+                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query is encoded as protobuf, not as JSON")),)*
                     $(Self::$json_name(answer) => serde_json::to_vec(answer),)*
                 }
             }

@@ -32,6 +32,6 @@ impl Record for RawSplit {
     }
 
     fn decode_batch(_: &[u8], _: usize, _: &mut Vec<Self>) -> Result<(), DecodeError> {
-        Err(DecodeError::Invalid("type for streams: a `RawSplit` has no length"))
+        Err(DecodeError::Invalid("valid stream record: a `RawSplit` cannot be sent between tasks"))
     }
 }

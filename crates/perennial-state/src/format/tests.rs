@@ -278,7 +278,7 @@ fn entries_of_other_subtasks_are_not_written() {
     let mut header = header();
     header.key_groups = KeyGroupRange { first: 0, last: 0 };
     let error = write_state_file(&Memory::default(), "f", header, sample().into(), EntryOrder::ByKeyGroup).unwrap_err();
-    assert!(error.to_string().contains("another subtask's"), "{error}");
+    assert!(error.to_string().contains("belongs to another subtask"), "{error}");
 }
 
 #[test]

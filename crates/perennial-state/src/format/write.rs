@@ -218,7 +218,7 @@ struct OpenBlock {
 enum CannotWrite {
     #[error("a key in keyed state cannot be read back; its `Record` does not read what it writes")]
     Key(#[from] DecodeError),
-    #[error("operator {uid} has state of key group {group}, which is another subtask's")]
+    #[error("operator {uid} has state of key group {group}, which belongs to another subtask")]
     NotOurs { uid: String, group: u16 },
     #[error("an entry of operator {uid} has {bytes} bytes; a block of state holds less than 4 GiB")]
     TooLarge { uid: String, bytes: usize },

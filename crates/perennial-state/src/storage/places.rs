@@ -140,7 +140,7 @@ struct Inline(Vec<u8>);
 
 impl Storage for Inline {
     fn put(&self, path: &str, _pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, format!("{path} is part of the metadata of a checkpoint")))
+        Err(io::Error::new(io::ErrorKind::Unsupported, format!("cannot write {path}: it is stored inline in the metadata of a checkpoint")))
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
@@ -150,7 +150,7 @@ impl Storage for Inline {
         bytes.and_then(|(start, end)| self.0.get(start..end)).map(<[u8]>::to_vec).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("cannot read {path}: bytes {start}..{end} of {length}"),
+                format!("cannot read {path}: bytes {start}..{end} were requested, but the file has {length} bytes"),
             )
         })
     }

@@ -52,10 +52,10 @@ impl MemoryWatch {
         // cgroup v1 reports "unlimited" as a huge number.
         let limit = self.group.as_deref().and_then(memory::limit);
         match limit.filter(|(limit, _)| machine.is_none_or(|machine| *limit < machine)) {
-            Some((limit, file)) => format!("the limit is {}, {}", ByteSize(limit), file.display()),
+            Some((limit, file)) => format!("the cgroup memory limit is {}, set in {}", ByteSize(limit), file.display()),
             None => match machine {
-                Some(bytes) => format!("the machine has {}", ByteSize(bytes)),
-                None => "the limit is not known".to_owned(),
+                Some(bytes) => format!("the machine has {} of memory", ByteSize(bytes)),
+                None => "the memory limit is not known".to_owned(),
             },
         }
     }
@@ -109,7 +109,7 @@ mod tests {
         let group = tempfile::tempdir().unwrap();
         fs::write(group.path().join("memory.limit_in_bytes"), "314572800\n").unwrap();
         let watch = MemoryWatch::of(Some(group.path().to_owned()));
-        assert!(watch.describe_limit(Some(24 << 30)).starts_with("the limit is 300 mb, "));
-        assert_eq!(watch.describe_limit(Some(200 << 20)), "the machine has 200 mb");
+        assert!(watch.describe_limit(Some(24 << 30)).starts_with("the cgroup memory limit is 300 mb, set in "));
+        assert_eq!(watch.describe_limit(Some(200 << 20)), "the machine has 200 mb of memory");
     }
 }

@@ -33,13 +33,13 @@ options! {
     JOBMANAGER_BIND_HOST: String = "jobmanager.bind-host", "0.0.0.0",
         "Address that the JobManager's RPC port listens on.";
     JOBMANAGER_RESOURCE_ID: Option<String> = "jobmanager.resource-id", "",
-        "Name of this JobManager in its group. By default, the name of the peer that has this process's address.";
+        "Name of this JobManager in its Raft group. By default, the name of the peer that has this process's address.";
     JOBMANAGER_RAFT_PEERS: Vec<String> = "jobmanager.raft.peers", "",
-        "JobManagers that bootstrap the group, each as name=host:port or host:port. Empty for a group of one. A \
-         joining JobManager contacts them.";
+        "JobManagers that bootstrap the Raft group, each as name=host:port or host:port. Leave it empty for a single \
+         JobManager. A JobManager that joins later contacts these addresses.";
     JOBMANAGER_RAFT_JOIN: bool = "jobmanager.raft.join", "false",
         "If true, this JobManager never bootstraps a group. It waits until `perennial member add` adds it to the \
-         group of `jobmanager.raft.peers`. A JobManager that is not in that list always does so.";
+         group of `jobmanager.raft.peers`. A JobManager that is not in that list always waits to be added.";
     JOBMANAGER_DATA_DIR: Option<String> = "jobmanager.data-dir", "",
         "Directory of the metadata log, its state machine and the job artifacts. By default, a directory below \
          `process.working-dir`.";
@@ -62,8 +62,8 @@ options! {
         "Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for \
          its newest backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.";
     JOBMANAGER_BACKUP_DRILL: bool = "jobmanager.backup.drill", "false",
-        "If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no job and no provider, \
-         and writes no backups or archives.";
+        "If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no jobs, starts \
+         no TaskManagers, and writes no backups or archives.";
     JOBMANAGER_RAFT_HEARTBEAT_INTERVAL: Duration = "jobmanager.raft.heartbeat-interval", "50 ms",
         "Interval between the leader's heartbeats to the other JobManagers.";
     JOBMANAGER_RAFT_ELECTION_TIMEOUT_MIN: Duration = "jobmanager.raft.election-timeout.min", "150 ms",
@@ -74,8 +74,8 @@ options! {
     JOBMANAGER_RAFT_SNAPSHOT_ENTRIES: u64 = "jobmanager.raft.snapshot-entries", "10000",
         "Number of log entries after which the metadata store writes a snapshot.";
     JOBMANAGER_RAFT_LOG_ENTRIES_KEPT: u64 = "jobmanager.raft.log-entries-kept", "50000",
-        "Number of log entries that are kept although a snapshot contains them. A member that lags behind catches \
-         up from them. Fewer are kept when they take many megabytes.";
+        "Number of Raft log entries to keep after a snapshot, so that a lagging JobManager can catch up from the log. \
+         Fewer are kept when they take many megabytes.";
     JOBMANAGER_PLAN_TIMEOUT: Duration = "jobmanager.plan-timeout", "10 s",
         "Time that a job's program has to build its JobGraph.";
     JOBSTORE_MAX_CAPACITY: u32 = "jobstore.max-capacity", "100",
@@ -87,7 +87,8 @@ options! {
     PIPELINE_JOB_ID: Option<JobId> = "pipeline.job-id", "",
         "Id of the job of `standalone-job`, unless `--job-id` is given.";
     PIPELINE_CLASSPATHS: Vec<String> = "pipeline.classpaths", "",
-        "Executable and files of `standalone-job`, unless `--jars` is given or the directory `usrlib` has any.";
+        "Job executable and additional files for `standalone-job`. Ignored if `--jars` is given or the directory \
+         `usrlib` contains files.";
     JOBMANAGER_ARCHIVE_DIR: Option<String> = "jobmanager.archive.fs.dir", "",
         "Directory or URI for archives of ended jobs, which a history server shows. The leader writes an archive when \
          a job ends. Without this option it writes none.";
@@ -103,7 +104,7 @@ options! {
         "Port on which a process serves its metrics to Prometheus. Given a range or list, the first free port is \
          used. Without it and without `metrics.reporter.prom.factory.class`, no port is opened.";
     METRICS_PROM_FACTORY: Option<String> = "metrics.reporter.prom.factory.class", "",
-        "Flink's name of the reporter for Prometheus. If it is set, metrics are served on port 9249, unless \
+        "Class name of Flink's Prometheus reporter factory. If it is set, metrics are served on port 9249, unless \
          `metrics.reporter.prom.port` names another.";
 
     // --- provisioning of TaskManagers
@@ -116,11 +117,14 @@ options! {
     PROVIDER_COMMAND_TIMEOUT: Duration = "resourcemanager.provider.command-timeout", "1 min",
         "Time after which `resourcemanager.provider.command` is killed and counts as failed.";
     TASKMANAGER_IDLE_TIMEOUT: Duration = "resourcemanager.taskmanager-timeout", "30 s",
-        "Time after which the leader releases an idle TaskManager. Applies only with a provider.";
+        "Time after which the leader releases an idle TaskManager. Applies only if a `resourcemanager.provider.…` \
+         option lets the leader start TaskManagers.";
     SLOTS_MIN: u32 = "slotmanager.number-of-slots.min", "0",
-        "Number of slots that the leader provisions even without jobs. Applies only with a provider.";
+        "Number of slots that the leader provisions even without jobs. Applies only if a `resourcemanager.provider.…` \
+         option lets the leader start TaskManagers.";
     SLOTS_MAX: Option<u32> = "slotmanager.number-of-slots.max", "",
-        "Maximum number of slots that the leader provisions. By default, there is no limit. Applies only with a provider.";
+        "Maximum number of slots that the leader provisions. By default, there is no limit. Applies only if a \
+         `resourcemanager.provider.…` option lets the leader start TaskManagers.";
 
     // --- slots, heartbeats
     SLOT_REQUEST_TIMEOUT: Duration = "slot.request.timeout", "5 min",
@@ -131,12 +135,12 @@ options! {
     HEARTBEAT_TIMEOUT: Duration = "heartbeat.timeout", "5 s",
         "Time without a heartbeat after which a process is considered lost.";
     SUSPICION_TIMEOUT: Option<Duration> = "resourcemanager.suspicion-timeout", "",
-        "Time that a TaskManager may be silent towards a majority of JobManagers before jobs with checkpoints move \
-         their tasks from it to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this \
-         off.";
+        "If a majority of JobManagers hear nothing from a TaskManager for this long, jobs with checkpoints move their \
+         tasks from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns \
+         this off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
         "Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there \
-         with it. 0 allows any time. A job may have its own value.";
+         with it. 0 disables the timeout. A job can override this value.";
 
     // --- TaskManager
     TASKMANAGER_SLOTS: NonZeroU32 = "taskmanager.numberOfTaskSlots", "1",
@@ -145,10 +149,10 @@ options! {
         "Host name or address at which other TaskManagers reach the executors of this one. By default, the address of \
          this machine that faces the JobManagers.";
     TASKMANAGER_BIND_HOST: String = "taskmanager.bind-host", "0.0.0.0",
-        "Address that the data ports of executors and the port for probes listen on.";
+        "Address to which a TaskManager binds its health probe port and the data ports of its job processes.";
     TASKMANAGER_DATA_PORT: u16 = "taskmanager.data.port", "0",
-        "First data port of the executors; each further executor takes the next free one. With 0, all take any free \
-         port.";
+        "Data exchange port of a TaskManager's first job process; each further process takes the next free port. With \
+         0, each process picks any free port.";
     TASKMANAGER_DATA_BIND_PORT: Option<u16> = "taskmanager.data.bind-port", "",
         "First data port that executors listen on, if NAT maps it to another port. By default, \
          `taskmanager.data.port`.";
@@ -183,13 +187,13 @@ options! {
          memory for state and is not a hard limit. 0 means unset.";
     MANAGED_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.managed.size", "",
         "Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset \
-         or 0, the fraction applies.";
+         or 0, `taskmanager.memory.managed.fraction` applies.";
     MANAGED_MEMORY_FRACTION: f64 = "taskmanager.memory.managed.fraction", "0.8",
         "Memory for keyed state as a fraction of the TaskManager's total memory. 0 means the default.";
     NETWORK_SEGMENT_SIZE: ByteSize = "taskmanager.memory.segment-size", "64 kb",
         "Maximum size of a batch between tasks.";
     NETWORK_BUFFERS_PER_CHANNEL: NonZeroU32 = "taskmanager.network.memory.buffers-per-channel", "8",
-        "Number of batches that may be in flight on a channel between two tasks: its credit.";
+        "Number of batches that may be in flight on a channel between two tasks (its flow-control credit).";
     OPERATOR_CHAINING: bool = "pipeline.operator-chaining.enabled", "true",
         "If true, operators run in one task where the rules for chaining allow it. If false, each operator is a \
          task of its own.";
@@ -230,8 +234,8 @@ options! {
     CHECKPOINTING_CONCURRENT_MAX: NonZeroU32 = "execution.checkpointing.max-concurrent-checkpoints", "1",
         "Number of checkpoints of a job that may be in progress at the same time.";
     CHECKPOINTING_FAILURES_TOLERATED: u32 = "execution.checkpointing.tolerable-failed-checkpoints", "0",
-        "Number of checkpoints that may fail in a row; one more is a failure of the job. A checkpoint fails if a \
-         task cannot write it, if it takes too long, or if its metadata cannot be written.";
+        "Number of checkpoints that may fail in a row; one more causes a job failure. A checkpoint fails if a task \
+         cannot write it, if it takes too long, or if its metadata cannot be written.";
     CHECKPOINTING_RETAINED: NonZeroU32 = "execution.checkpointing.num-retained", "1",
         "Number of completed checkpoints to retain for each job.";
     CHECKPOINTING_EXTERNALIZED: ExternalizedCheckpointRetention = "execution.checkpointing.externalized-checkpoint-retention", "DELETE_ON_CANCELLATION",
@@ -294,13 +298,15 @@ options! {
     AUTOSCALER_UTILIZATION_BOUNDARY: f64 = "job.autoscaler.target.utilization.boundary", "0.3",
         "How far the utilization may differ from its target without a rescale.";
     AUTOSCALER_UTILIZATION_MAX: Option<f64> = "job.autoscaler.utilization.max", "",
-        "Utilization above which the job is scaled up; at most 0.95. By default, the target plus the boundary.";
+        "Utilization above which the job is scaled up; at most 0.95. By default, the target utilization plus the \
+         utilization boundary.";
     AUTOSCALER_UTILIZATION_MIN: Option<f64> = "job.autoscaler.utilization.min", "",
-        "Utilization below which the job is scaled down. By default, the target minus the boundary.";
+        "Utilization below which the job is scaled down. By default, the target utilization minus the utilization \
+         boundary.";
     AUTOSCALER_CATCH_UP: Duration = "job.autoscaler.catch-up.duration", "5 min",
         "Time in which the job should process the backlog of its sources. 0 adds no capacity for a backlog.";
     AUTOSCALER_SCALE_UP_MAX_FACTOR: f64 = "job.autoscaler.scale-up.max-factor", "3",
-        "Largest multiple of a vertex's capacity that one scale-up aims to add.";
+        "Maximum capacity that one scale-up adds to a vertex, as a multiple of its current capacity.";
     AUTOSCALER_SCALE_DOWN_INTERVAL: Duration = "job.autoscaler.scale-down.interval", "10 min",
         "Time for which the utilization must stay low before the job is scaled down.";
     AUTOSCALER_SCALE_DOWN_MAX_FACTOR: f64 = "job.autoscaler.scale-down.max-factor", "0.6",
@@ -356,23 +362,25 @@ options! {
     SQL_GATEWAY_SESSION_IDLE_TIMEOUT: Duration = "sql-gateway.session.idle-timeout", "10 min",
         "A session of the SQL gateway is closed after this long without a request. With 0, it stays open.";
     SQL_GATEWAY_SESSIONS_MAX: u32 = "sql-gateway.session.max-num", "100",
-        "Open sessions of the SQL gateway in the cluster. Viewers get a session only while fewer than half are open.";
+        "Maximum number of open SQL gateway sessions in the cluster. Clients with the role viewer can open a session \
+         only while less than half of this limit is in use.";
     SQL_GATEWAY_QUERY_IDLE_TIMEOUT: Duration = "sql-gateway.query.idle-timeout", "2 min",
         "A `SELECT` of the SQL gateway is cancelled if its result is not read for this long. With 0, it lasts as long \
          as its session.";
     SQL_GATEWAY_QUERY_SLOT_TIMEOUT: Duration = "sql-gateway.query.slot-timeout", "15 s",
         "A `SELECT` of the SQL gateway fails if it gets no slots within this time.";
     SQL_GATEWAY_QUERIES_MAX: u32 = "sql-gateway.query.max-num", "16",
-        "`SELECT` statements of the SQL gateway that run in the cluster at a time. Further ones are refused.";
+        "Maximum number of SQL gateway `SELECT` statements that run in the cluster at a time. Further ones are \
+         refused.";
     WEB_SUBMIT_ENABLE: bool = "web.submit.enable", "true",
-        "If false, REST refuses to upload and run artifacts, and the SQL gateway only lists and describes. `perennial run` \
-         may always submit jobs.";
+        "If false, REST refuses to upload and run artifacts, and the SQL gateway accepts only statements such as \
+         `SHOW` and `DESCRIBE`. `perennial run` may always submit jobs.";
     WEB_CANCEL_ENABLE: bool = "web.cancel.enable", "true",
-        "If false, the buttons of web UIs do not cancel jobs. All other clients always may.";
+        "If false, jobs cannot be cancelled from the web UIs. Other clients can still cancel them.";
     WEB_CHECKPOINTS_HISTORY: u32 = "web.checkpoints.history", "10",
         "Number of recent checkpoints in a job's checkpoint history.";
     WEB_EXCEPTION_HISTORY_SIZE: NonZeroU32 = "web.exception-history-size", "16",
-        "Number of recent failures in a job's exception history. It also keeps at most 2 MB of them.";
+        "Number of recent failures in a job's exception history. The history is also limited to 2 MB.";
     REST_MAX_CONTENT_LENGTH: ByteSize = "rest.server.max-content-length", "256 mb",
         "Largest artifact that can be uploaded, the job's attached files included.";
     CLIENT_TIMEOUT: Duration = "client.timeout", "60 s",

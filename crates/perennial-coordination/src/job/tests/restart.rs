@@ -21,7 +21,7 @@ fn a_failed_task_restarts_its_region_in_place_after_the_strategys_delay() {
     assert!(
         f.job
             .waiting_for()
-            .starts_with("its restart, delayed by 1 s, after: `source` (1/1) attempt 0 on TaskManager a")
+            .starts_with("its restart, delayed by 1 s, after this failure: `source` (1/1) attempt 0 on TaskManager a")
     );
     assert!(f.report("b", 1, ExecutionState::Canceled).is_empty(), "the delay is not over");
     assert_eq!(f.apply(Event::TimerFired(Timer::Restart(1))), ["place a b"]);

@@ -115,7 +115,7 @@ impl World {
                 && fs::read(path).unwrap().starts_with(STATE_MAGIC)
         };
         let garbage = self.members().iter().flat_map(|node| files_below(&node.dir)).find(is_garbage)?;
-        Some(format!("{} is never collected", garbage.display()))
+        Some(format!("the unused checkpoint file {} is never deleted", garbage.display()))
     }
 }
 

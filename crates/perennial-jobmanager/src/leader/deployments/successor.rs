@@ -355,7 +355,8 @@ impl Leader {
                          resume from {location}"
                     ),
                     None => {
-                        format!("the deployment's job ended before it resumed; deploy it to resume from {location}")
+                        format!("after the backup was restored, the deployment's job was ended before it could run again; \
+                             deploy it again to resume from {location}")
                     }
                 }
             }
