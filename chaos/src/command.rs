@@ -141,7 +141,7 @@ fn parse_flags(flags: &[String]) -> Option<ChaosRun> {
 
 fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     check_planted_bug()?;
-    let defaults = parse_flags(&[]).context("`chaos run` has no defaults")?;
+    let defaults = parse_flags(&[]).context("cannot determine the default flags of `chaos run`")?;
     let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
     check_run(&each, &[]).map_err(usage)?;
     resolve_paths(&mut each)?;
@@ -199,7 +199,7 @@ fn run_all(
     let is_single = scenarios.len() == 1 && options.seeds == 1;
     if options.committed.is_some() && !is_single {
         return Err(
-            usage(anyhow!("--committed needs one scenario and one seed")).hint("empty your sink between two runs")
+            usage(anyhow!("--committed needs one scenario and one seed, because the sink must be empty before each run")).hint("empty your sink between two runs")
         );
     }
     resolve_paths(&mut options)?;
@@ -240,7 +240,7 @@ fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
         format!("{} injects the faults", driver.display())
     });
     eprintln!(
-        "This submits a job to the cluster at {}, and small jobs that never start. {who}.",
+        "This submits a job to the cluster at {}, and small jobs that never start and only test job submission. {who}.",
         options.cluster.join(", ")
     );
     eprintln!(

@@ -15,18 +15,20 @@ pub(crate) fn check_run(options: &ChaosRun, scenarios: &[Scenario]) -> Result<()
         ensure!(workload.args.is_empty(), "a SQL script takes no arguments");
         ensure!(
             options.committed.is_some() || !scenarios.iter().any(reads_sink),
-            "a SQL job writes to temporary tables, which the scenario's `sink` cannot read; use --committed"
+            "a SQL job writes to temporary tables, which the scenario's `sink` cannot read; use --committed with a \
+             script that prints the real sink's contents"
         );
     }
     let compares = workload.upsert_key.is_some() || workload.tolerance.is_some() || workload.at_least_once;
     ensure!(
         !compares || workload.check.is_none() || options.committed.is_some() || scenarios.iter().any(reads_sink),
-        "--check replaces the comparison, so --upsert-key, --tolerance and --at-least-once have no effect"
+        "--check replaces the comparison with the expected results, so --upsert-key, --tolerance and --at-least-once \
+         have no effect"
     );
     let uses_release = |it: &Scenario| it.file.cluster.released || it.text.to_lowercase().contains("released");
     ensure!(
         options.released.is_none() || scenarios.iter().any(uses_release),
-        "none of these scenarios uses --released"
+        "none of these scenarios uses --released (the binary of an earlier release)"
     );
     Ok(())
 }

@@ -200,9 +200,11 @@ fn require_deterministic(plan: Plan<'_>, first: &str, second: &str) -> Result<()
         fs::write(plan.directory.join(name), lines).context("cannot write the recorded test data")?;
     }
     let advice = match plan.job.sql() {
-        Some(_) => "Avoid random datagen fields, processing time and late rows, or use --check",
+        Some(_) => "Avoid random datagen fields, processing time and late rows, or validate the results with your own \
+             script (--check SCRIPT)",
         None => {
-            "Use `Verifier::source_by_key` or --upsert-key for running aggregates, --tolerance for floats, or --check"
+            "For running aggregates, use `Verifier::source_by_key` or --upsert-key. To allow rounding differences, \
+             use --tolerance. To validate the results with your own script, use --check"
         }
     };
     Err(Stop::Inconclusive(format!(
@@ -313,7 +315,7 @@ impl<'a> Play<'a> {
         self.check_cluster_size()?;
         let setup = &self.plan.scenario.file.cluster;
         if let Some(script) = &setup.before {
-            self.script(script)?.context("the script `before` failed")?;
+            self.script(script)?.context("the scenario's `before` script failed")?;
         }
         if let Backend::Processes(processes) = &mut self.backend {
             processes.start()?;

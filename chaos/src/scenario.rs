@@ -230,16 +230,16 @@ impl Scenario {
             let file: File = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
             let (cluster, load) = (&file.cluster, &file.load);
             let counts = [cluster.jobmanagers.into(), cluster.taskmanagers.into(), cluster.slots, load.parallelism];
-            ensure!(!counts.contains(&0) && load.rate > 0, "the counts in `cluster` and `load` must be at least 1");
+            ensure!(!counts.contains(&0) && load.rate > 0, "in a scenario, the counts in `cluster` and `load` must be at least 1");
             ensure!((1..=100_000_000).contains(&load.keys), "`keys` must be from 1 to 100,000,000");
             ensure!((1..=1_000_000).contains(&load.every), "`every` must be from 1 to 1,000,000");
             let jobs = 1 + u64::from(load.files.is_some());
             let (wanted, slots) =
                 (jobs * u64::from(load.parallelism), u64::from(cluster.taskmanagers) * u64::from(cluster.slots));
-            ensure!(wanted <= slots, "the load needs {wanted} slots, and the cluster has {slots}");
+            ensure!(wanted <= slots, "the scenario's workload needs {wanted} slots, and the cluster has {slots}");
             ensure!(
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
-                "with `files`, the parallelism must be a divisor of {KEYS}"
+                "when the scenario sets `load.files`, the parallelism must be a divisor of {KEYS}"
             );
             ensure!((10..=200).contains(&file.poll.most_ms), "`poll` must be from 10ms to 200ms");
             load.parse_graph()?;

@@ -78,7 +78,7 @@ impl Sql {
                 .workload
                 .check
                 .as_ref()
-                .map(|_| "--check receives only the results, not the input")
+                .map(|_| "the script given with --check receives only the results, not the input")
                 .or(obstacle)
             {
                 Some(why) => untested.push(format!("the sink `{table}`, because {why}")),

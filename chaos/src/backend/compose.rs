@@ -199,7 +199,7 @@ impl Compose {
         let endpoint = member.container.endpoint();
         docker(["start", &member.container.id]).with_context(|| format!("Docker cannot start {node}"))?;
         *member = Member { name: node.name.clone(), ..Member::new(member.container.inspect_again()?)? };
-        ensure!(member.container.endpoint() == endpoint, "{node} has a new address; publish it on a fixed port");
+        ensure!(member.container.endpoint() == endpoint, "{node} has a new address; publish its REST port on a fixed host port");
         self.network.as_mut().map_or(Ok(()), |network| network.restarted(index, &member.container))
     }
 
@@ -235,7 +235,7 @@ impl Compose {
         // If somebody else has restarted a container, its sidecar is left in the old network namespace.
         for member in &mut self.members {
             let has_ended = member.exit.as_mut().is_some_and(|exit| exit.ended().is_some());
-            ensure!(!has_ended, "{} has exited or restarted outside the scenario's faults", member.name);
+            ensure!(!has_ended, "{} has exited or restarted although the scenario injected no such fault", member.name);
         }
         let pairs = links.iter().map(|(from, to)| Ok((self.index(from)?, self.index(to)?)));
         let pairs = pairs.collect::<Result<Vec<_>>>()?;
@@ -250,7 +250,7 @@ impl Compose {
     }
 
     fn temporary(&self) -> Result<&Project> {
-        self.project.as_ref().context("this step needs a temporary cluster")
+        self.project.as_ref().context("this step needs a temporary cluster that the chaos run starts itself")
     }
 
     pub(super) fn arm(&self, point: &str, nth: u64) -> Result<()> {

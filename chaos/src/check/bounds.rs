@@ -66,7 +66,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
             Some((ms, start_us)) => {
                 let witness =
-                    format!("from {}, nothing was committed for {ms} ms; the limit is {most} ms", at(start_us));
+                    format!("starting at {}, nothing was committed for {ms} ms; the limit is {most} ms", at(start_us));
                 (format!("{ms} ms"), missed(witness))
             }
         };

@@ -46,7 +46,7 @@ impl Exercised {
     pub(super) fn notes(self, evidence: &Evidence) -> Vec<String> {
         let has_sink = evidence.sink.is_some();
         let advice = if evidence.scenario.file.expect.recovery {
-            "the interrupted checkpoints contained no output records, so use more input"
+            "the job wrote no output during the checkpoints that the faults interrupted; give the job more input"
         } else {
             "run job-recovery"
         };
@@ -90,7 +90,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
     }
     let first_fault_us = timeline.faults.first().map_or(0, |fault| fault.from_us);
     if timeline.committed().all(|(us, it)| us < first_fault_us || it.lines.is_empty()) {
-        let seen = "no results followed a fault; raise --rate or `load.records`".to_owned();
+        let seen = "the job committed no results after the first fault; raise --rate or `load.records`".to_owned();
         findings.push(finding("results after a fault are correct", seen, false));
     }
     // The rate of a SQL job is limited by its input, so a window may have results in few checkpoints. Its PASS is then partial.

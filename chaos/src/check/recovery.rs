@@ -66,7 +66,7 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let before =
             placements.insert(job, placement).filter(|_| event.us >= timeline.from_us && !is_explained(event.us))?;
         let changed = placement.iter().find(|task| !before.contains(task))?;
-        Some(format!("at {} a task has changed after {}: {changed}", at(event.us), after(event.us)))
+        Some(format!("at {} a task was redeployed after {}: {changed}", at(event.us), after(event.us)))
     });
     // The autoscaler replaces tasks without a fault. Its rescales do not count as restarts, so those are still checked.
     let is_fixed = !evidence.scenario.is_autoscaled();

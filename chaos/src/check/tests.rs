@@ -147,7 +147,7 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
             "checkpoint 2 after checkpoint 2",
         ),
         (|it| add(it, 1700, job(1, "here")), Fail, "the job restarts after kill jm-1"),
-        (|it| add(it, 1700, job(0, "there")), Fail, "a task has changed after kill jm-1: there"),
+        (|it| add(it, 1700, job(0, "there")), Fail, "a task was redeployed after kill jm-1: there"),
         (|it| it.events[19..].iter_mut().for_each(|event| event.us += 40_000_000), Pass, ""),
         (|it| add(it, 1700, view("jm-3", 3, "jm-3")), Fail, "the leader changed 2 times"),
         (
@@ -176,7 +176,7 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
 fn a_pause_of_commits_counts_only_while_no_fault_lasts() {
     // The fault begins at 1000 ms, and the next commit is at 1500 ms.
     for (mended_ms, reason) in
-        [(1600, ""), (1200, ""), (1100, "from 1.100 s, nothing was committed for 400 ms; the limit is 300 ms")]
+        [(1600, ""), (1200, ""), (1100, "starting at 1.100 s, nothing was committed for 400 ms; the limit is 300 ms")]
     {
         let mut evidence = passing();
         evidence.scenario.file.expect.commit_pause = "300ms".parse().ok();
@@ -292,7 +292,7 @@ fn a_failure_names_the_fault_the_likely_cause_and_the_exception() {
     add(&mut evidence, 1310, What::Exception("map: old".into()));
     add(&mut evidence, 1320, What::Exception("sink: no\nfile".into()));
     let [fault, cause, exception] = judged(&evidence).notes.try_into().unwrap();
-    assert_eq!(fault, "the preceding fault on a task: kill tm-1, at 1.000 s");
+    assert_eq!(fault, "the last fault that hit a task before this result: kill tm-1, at 1.000 s");
     assert!(cause.starts_with("likely cause: state outside checkpoints"), "{cause}");
     assert_eq!(exception, "the job's last exception, at 1.320 s: sink: no file");
     evidence.prepared = passing().prepared;

@@ -115,7 +115,7 @@ impl Play<'_> {
         _ = self.print_into(SINK, Path::new("."), script)?;
         match fs::metadata(self.scratch.join(SINK)) {
             Ok(printed) if printed.len() > 0 => {
-                Err(Stop::Inconclusive("--committed prints lines before the job has run; empty your sink".to_owned()))
+                Err(Stop::Inconclusive("the script given with --committed prints lines before the job has run; empty your sink".to_owned()))
             }
             _ => Ok(()),
         }
@@ -224,7 +224,7 @@ impl Play<'_> {
             self.run(&mut command)?.map_err(|said| Stop::Failed(format!("`perennial stop` failed: {said:#}")))?;
         let told = json_in(&said);
         let location = told.as_ref().and_then(|told| told.get("location")?.as_str());
-        Ok(location.with_context(|| format!("the command's output has no location: {said}"))?.to_owned())
+        Ok(location.with_context(|| format!("the command's output has no savepoint location: {said}"))?.to_owned())
     }
 
     pub(super) fn resubmit(&mut self, parallelism: u32) -> Result<(), Stop> {

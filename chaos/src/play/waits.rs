@@ -128,7 +128,7 @@ impl Play<'_> {
                 let committed = now.checkpoints_committed_from(first) as u64;
                 ensure!(
                     committed >= wanted,
-                    "{} prepared by the sink, but too few committed",
+                    "the sink has pre-committed {}, but has committed too few checkpoints",
                     counted(new, "transaction")
                 );
                 Ok(())

@@ -257,7 +257,8 @@ impl Compiler {
                     compiled.push(Step::Any(self.steps(steps, it)?));
                 }
                 Written::Block(_) => {
-                    bail!("a block of steps must be `repeat` with `steps`, `each` with `steps`, or `any` alone")
+                    bail!("a block of steps must be a map with the keys `repeat` and `steps`, the keys `each` and \
+                         `steps`, or only the key `any`")
                 }
             }
         }
@@ -280,7 +281,7 @@ impl Compiler {
             ["background", _, ..] => Step::Fault(Fault::Background(rest()), None),
             ["try", _, ..] => match self.sentence(&rest())? {
                 fault @ Step::Fault(..) => Step::Try(Box::new(fault)),
-                _ => bail!("only a fault can follow `try`"),
+                _ => bail!("only a fault can follow `try`, as in `try kill leader`"),
             },
             ["ask", _, ..] => Step::Fault(Fault::Ask(rest()), None),
             ["resubmit", "with", "parallelism", count] => Step::Fault(Fault::Resubmit(count.parse()?), None),
@@ -317,7 +318,7 @@ impl Compiler {
             ["let", name, "=", who] => {
                 ensure!(
                     name.chars().all(|letter| letter.is_ascii_lowercase()),
-                    "a name must consist of lowercase letters"
+                    "the variable name in a `let` step must consist of lowercase letters"
                 );
                 let target = self.target(who)?;
                 self.variables.insert(name.to_owned());

@@ -110,7 +110,7 @@ pub(crate) async fn describe(program: &Path, under: Conditions) -> Result<Artifa
         let problem = match printed.lines().find(|line| !line.trim().is_empty()) {
             Some(line) => {
                 format!(
-                    "the program printed `{}` and no manifest: does its `main` run a `JobRegistry`?",
+                    "the program printed `{}` instead of the list of its jobs: does its `main` run a `JobRegistry`?",
                     shortened(line)
                 )
             }
@@ -290,7 +290,8 @@ mod tests {
         let (_dir, program) = script("echo nonsense");
         let error = describe(&program, FREELY).await.unwrap_err().to_string();
         let expected =
-            "cannot list the artifact's jobs: the artifact's output is invalid: it printed `nonsense` and no manifest";
+            "cannot list the artifact's jobs: the artifact's output is invalid: the program printed `nonsense` \
+             instead of the list of its jobs";
         assert!(error.starts_with(expected), "{error}");
         let error = plan(&program, &PlanRequest::default(), FREELY).await.unwrap_err().to_string();
         assert!(error.contains("the program exited successfully without writing a job graph"), "{error}");

@@ -33,7 +33,8 @@ pub enum PrepareError {
     #[error(transparent)]
     Role(#[from] RoleError),
     /// It was built with another version of the library.
-    #[error("artifact {path} supports the artifact protocols {} to {} (library {library}), this version supports {} to {}", theirs.min, theirs.max, ProtocolRange::OURS.min, ProtocolRange::OURS.max)]
+    #[error("artifact {path} supports protocol versions {} to {} (library {library}), but this version of Perennial \
+         supports {} to {}", theirs.min, theirs.max, ProtocolRange::OURS.min, ProtocolRange::OURS.max)]
     Protocol {
         /// The file.
         path: String,

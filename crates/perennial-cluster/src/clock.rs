@@ -20,8 +20,8 @@ impl Clocks {
         fs::write(&source, include_str!("clock.c"))?;
         let mut cc = Command::new("cc");
         let output = cc.args(["-shared", "-fPIC", "-O", "-o"]).args([&library, &source]).arg("-ldl").output();
-        let output = output.context("cannot start cc")?;
-        ensure!(output.status.success(), "cc has failed: {}", String::from_utf8_lossy(&output.stderr));
+        let output = output.context("cannot start the C compiler `cc`")?;
+        ensure!(output.status.success(), "the C compiler `cc` has failed: {}", String::from_utf8_lossy(&output.stderr));
         Ok(Self { library })
     }
 

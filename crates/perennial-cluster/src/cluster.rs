@@ -464,7 +464,7 @@ impl Cluster {
 
     /// The network between the processes; an error unless the cluster was built with one.
     pub fn proxy(&self) -> Result<&Proxy> {
-        self.proxy.as_ref().context("this cluster has no proxy")
+        self.proxy.as_ref().context("this test cluster has no proxy for injecting network faults")
     }
 
     /// Number of JobManagers, started or not.

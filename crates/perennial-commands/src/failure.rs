@@ -148,7 +148,7 @@ impl From<GetError> for Failure {
         match error {
             GetError::Unavailable(error) => error.into(),
             GetError::NotFound(_) => Self::new(Exit::NotFound, error)
-                .hint("perennial list -a shows all jobs, perennial tm list the TaskManagers"),
+                .hint("perennial list -a shows all jobs, and perennial tm list shows the TaskManagers"),
         }
     }
 }
@@ -158,7 +158,7 @@ impl From<GroupError> for Failure {
         match error {
             GroupError::Unavailable(error) => error.into(),
             GroupError::UnknownMember(_) => Self::new(Exit::NotFound, error)
-                .hint("perennial member list shows the JobManagers, perennial tm list the TaskManagers"),
+                .hint("perennial member list shows the JobManagers, and perennial tm list shows the TaskManagers"),
             GroupError::Refused(_) => Self::new(Exit::Refused, error),
         }
     }
@@ -185,9 +185,9 @@ impl From<DeploymentError> for Failure {
                  deployment abort"
             }
             DeploymentError::CannotRestore { .. } => {
-                "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows. To discard \
-                 state instead, `allow-non-restored-state: true` in the job file drops the state of removed operators, and \
-                 `upgrade-mode: stateless` all of it; remove either line afterwards"
+                "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows. \
+                 To discard state instead, `allow-non-restored-state: true` in the job file drops the state of \
+                 removed operators, and `upgrade-mode: stateless` drops all state; remove either line afterwards"
             }
             _ => "nothing was changed",
         };
@@ -262,14 +262,14 @@ impl From<SubmitError> for Failure {
             SubmitError::Upload { source: PutArtifactError::WrongTarget { .. }, .. } => {
                 (Exit::Refused, "build the artifact for the cluster's machines: cargo build --release --target …")
             }
-            SubmitError::Upload { .. } => (Exit::Refused, "wait until the file is written, then run the command again"),
+            SubmitError::Upload { .. } => (Exit::Refused, "if the artifact is still being written, wait until it is complete, then run the command again"),
             SubmitError::Submit(SubmitJobError::InvalidGraph { .. }) => {
                 (Exit::Refused, "the artifact's perennial library is faulty or incompatible; rebuild the artifact")
             }
             SubmitError::Submit(SubmitJobError::CannotRestore { .. }) => (
                 Exit::Refused,
-                "nothing was changed; perennial savepoint inspect PATH shows its contents, and perennial savepoint check PATH ARTIFACT \
-                 whether the job can restore it",
+                "nothing was changed; perennial savepoint inspect PATH shows its contents, and perennial savepoint \
+                 check PATH ARTIFACT shows whether the job can restore it",
             ),
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
                 (Exit::Refused, "nothing was changed; perennial status shows the id of this cluster")

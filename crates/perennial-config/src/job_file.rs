@@ -214,7 +214,8 @@ impl Parser<'_> {
                 match node.value {
                     Node::Map(map) if OPERATOR_SECTIONS.contains(&key.as_str()) => self.fields(map),
                     _ if key == "namespace" || key == "deploymentName" => self.file.warnings.push(format!(
-                        "{origin}: `{key}` is ignored; --endpoints selects the cluster, and `name` the deployment in it"
+                        "{origin}: `{key}` is ignored; --endpoints selects the cluster, and the field `name` \
+                         identifies the deployment"
                     )),
                     _ if OPERATOR_KEYS.contains(&key.as_str()) => {}
                     _ => self.mistakes.push(Mistake::Unknown { origin, key }),

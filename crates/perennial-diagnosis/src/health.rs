@@ -119,7 +119,8 @@ pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]
         let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its rollout");
         reason
             .detail(format!("it waits for {obstacle}"))
-            .next_step("If the cluster that wrote the backup is lost, run `perennial backup take-over`.")
+            .next_step("If the cluster that wrote the backup is lost, run `perennial backup take-over` so that this cluster \
+                 takes over its jobs.")
     }));
     ClusterHealth::new(leader, epoch, members, reasons)
 }
@@ -141,7 +142,7 @@ const AWAIT_REPLICATION: &str = "Do not stop another JobManager. The leader repl
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let not_counted = |detail: String| {
         let next = "The leader checks the replicas every few seconds. If this persists, read its log: `perennial log tail NAME`.";
-        Reason::new(ReasonKind::FilesNotCounted, "", "checkpoint files are not counted yet")
+        Reason::new(ReasonKind::FilesNotCounted, "", "the replicas of the checkpoint files are not counted yet")
             .detail(detail)
             .next_step(next)
     };
@@ -166,7 +167,7 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let answers = |id| !matches!(facts.replies.get(&id), None | Some(Reply::Failed(_)));
     let missed = facts.cluster.members.iter().find(|member| answers(member.id) && !is_counted(member.id));
     missed
-        .map(|member| not_counted(format!("the last replica check did not include {}", member.name)))
+        .map(|member| not_counted(format!("the leader has not yet checked which checkpoint files JobManager {} stores", member.name)))
         .into_iter()
         .collect()
 }
@@ -180,7 +181,8 @@ fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
         let TaskManagerSummary { id, unfit, heartbeat_age_ms, .. } = taskmanager;
         if let Some(problem) = unfit {
             let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors");
-            let next = format!("Fix the cause, and the TaskManager offers its slots again: `perennial tm get {id}`.");
+            let next = format!("See `perennial tm get {id}` for details. Once the cause is fixed, the TaskManager offers its slots \
+                 again.");
             return Some(reason.detail(first_line(problem)).next_step(next));
         }
         let is_late = Duration::from_millis(*heartbeat_age_ms) > known.heartbeat_timeout / 2;

@@ -94,7 +94,7 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     let cause = match shared.map(|(work, slot)| (percent(work), percent(slot))) {
         Some((work, slot)) => format!(
             "{name} and the other tasks of its slot are the bottleneck: their thread is busy {slot} % of the time, \
-             {work} % for this task."
+             and this task alone accounts for {work} %."
         ),
         None if is_waited_for => {
             format!("{name} is the bottleneck: it is busy {busy} % of the time, and backpressures its inputs.")
@@ -103,8 +103,9 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     };
     let next = if main_share(task, SLOT_BLOCKED_TIME).is_some() {
         format!(
-            "The code mostly sleeps or waits for I/O. Make such calls with `unordered_wait`, declare such a sink \
-             `is_blocking`, or give the operator its own thread with `slot_sharing_group`. {rescale}"
+            "The code mostly sleeps or waits for I/O. Use async I/O (`unordered_wait`) for external calls, return \
+             true from `is_blocking` in a sink that blocks, or give the operator its own thread with \
+             `slot_sharing_group`. {rescale}"
         )
     } else if shared.is_some() {
         format!("{rescale} `slot_sharing_group` gives an operator its own thread.")
@@ -123,8 +124,8 @@ fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
         subtasks.map(|other| own(other, name)).sum::<f64>() / 1e6
     });
     let cause = format!(
-        "{} waits for the disk: 100 records cost {:.0} reads of state. It has {memory:.0} MB in memory and \
-         {disk:.0} MB on disk.",
+        "{} waits for the disk: it reads state from disk {:.0} times per 100 records. Its state has {memory:.0} MB \
+         in memory and {disk:.0} MB on disk.",
         vertex.name_of(operator),
         reads(operator) * 100.0
     );

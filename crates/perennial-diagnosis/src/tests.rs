@@ -233,7 +233,7 @@ const CASES: [Case; 34] = [
         "several tasks saturate a slot",
         |job| job.is_slow(&[(WORK_TIME, 330.0), (SLOT_BUSY_TIME, 980.0)]),
         "bottleneck",
-        "the other tasks of its slot are the bottleneck: their thread is busy 98 % of the time, 33 % for this task.",
+        "the other tasks of its slot are the bottleneck: their thread is busy 98 % of the time, and this task alone accounts for 33 %.",
     ),
     (
         "half of the records have one key",
@@ -488,7 +488,7 @@ const CASES: [Case; 34] = [
             });
         },
         "state-on-disk",
-        "`Count` waits for the disk: 100 records cost 40 reads of state. It has 60 MB in memory and 900 MB on disk.",
+        "`Count` waits for the disk: it reads state from disk 40 times per 100 records. Its state has 60 MB in memory and 900 MB on disk.",
     ),
     (
         "it does nothing but work",

@@ -47,7 +47,7 @@ pub(super) fn running_from(file: &Path) -> Result<Vec<Container>> {
     let projects = Vec::from_iter(containers.iter().map(|it| it.label("project")).collect::<BTreeSet<_>>());
     ensure!(
         projects.len() <= 1,
-        "{} is running as the projects {}; choose one with COMPOSE_PROJECT_NAME",
+        "{} is used by several running Compose projects ({}); choose one with COMPOSE_PROJECT_NAME",
         file.display(),
         projects.join(", ")
     );
@@ -153,7 +153,7 @@ impl Container {
 
     /// The pids, inside the container, of the executors or else of the TaskManager.
     pub(super) fn pids(&self, kind: Kind) -> Result<Vec<String>> {
-        ensure!(self.text("/HostConfig/PidMode").is_empty(), "the container shares its PID namespace");
+        ensure!(self.text("/HostConfig/PidMode").is_empty(), "cannot identify the container's processes, because the container shares its PID namespace");
         let table = docker(["exec", &self.id, "ps", "-A", "-o", "pid,args"])?;
         let pid = |line: &str| match (kind, &line.split_whitespace().collect::<Vec<_>>()[..]) {
             (Kind::Executor, [pid, args @ ..]) => args.contains(&"--spec").then(|| (*pid).to_owned()),

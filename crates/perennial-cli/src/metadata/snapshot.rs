@@ -17,7 +17,8 @@ use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
 const NOT_INSIDE: &str =
-    "the metadata snapshot has no checkpoint files, savepoints or artifacts: perennial backup create copies them too";
+    "the metadata snapshot has no checkpoint files, savepoints or artifacts; to include them, use perennial backup \
+     create";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     match command {

@@ -70,9 +70,10 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
             StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 picks a free port",
             StartError::Config(_) => "jobmanager.raft.peers lists all JobManagers as name=host:port, jobmanager.resource-id selects this JobManager's entry",
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
-            StartError::Owner(_) => "is jobmanager.data-dir mounted? Each JobManager needs a jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
+            StartError::Owner(_) => "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \
+                 jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
             StartError::Meta(_) | StartError::Files { .. } => {
-                "jobmanager.data-dir (or process.working-dir) names the directory; nothing in it was changed"
+                "the data directory is set by jobmanager.data-dir (or process.working-dir); nothing in it was changed"
             }
         };
         Failure::new(Exit::Failed, error).hint(hint)

@@ -175,7 +175,7 @@ fn failure(error: RequestError) -> Failure {
         RequestError::Unavailable(error) => error.into(),
         RequestError::Refused { code: ErrorCode::Unsupported, message } => Failure::new(
             Exit::Refused,
-            anyhow!("the catalog `cluster` needs all JobManagers to be upgraded: {message}"),
+            anyhow!("all JobManagers must be upgraded before the catalog `cluster` can be used: {message}"),
         ),
         error => Failure::new(Exit::Refused, error),
     }

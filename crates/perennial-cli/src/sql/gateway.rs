@@ -224,7 +224,7 @@ async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> R
     while Instant::now() < deadline
         && dispatcher.deployments().await?.iter().any(|it| it.name == name && it.phase.is_some())
     {
-        result = Err(retry("the table is being changed"));
+        result = Err(retry("the table is being changed by another statement"));
         sleep(BUSY_INTERVAL).await;
     }
     result

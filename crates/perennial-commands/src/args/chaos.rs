@@ -198,7 +198,7 @@ pub struct ChaosWorkload {
 
 fn tolerance(text: &str) -> anyhow::Result<f64> {
     let fraction = text.parse()?;
-    anyhow::ensure!((0.0..1.0).contains(&fraction), "expected at least 0 and less than 1");
+    anyhow::ensure!((0.0..1.0).contains(&fraction), "expected a number that is at least 0 and less than 1");
     Ok(fraction)
 }
 

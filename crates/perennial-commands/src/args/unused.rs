@@ -40,7 +40,8 @@ const UNUSED: [Unused; 10] = [
     Unused {
         commands: &["jobmanager", "standalone-job"],
         flags: ENDPOINTS,
-        reason: "it starts a JobManager\nhint: set its own address with --host and --webui-port, and its Raft peers with -D jobmanager.raft.peers=…",
+        reason: "this command starts a JobManager\nhint: set its own address with --host and --webui-port, and its Raft \
+             peers with -D jobmanager.raft.peers=…",
         is_ignored_in_front: false,
     },
     Unused {
@@ -110,7 +111,7 @@ const UNUSED: [Unused; 10] = [
     Unused {
         commands: &["demo failover"],
         flags: &[("once", "--once")],
-        reason: "this command kills the leader repeatedly\nhint: use --times 1",
+        reason: "this command kills the leader repeatedly\nhint: use --times 1 to kill it only once",
         is_ignored_in_front: false,
     },
     Unused {

@@ -68,7 +68,7 @@ pub(super) async fn roll_back(client: &Client, options: Rollback) -> Result<Exit
     let plan = client.roll_back_deployment(request).await.map_err(|error| match error {
         DeploymentError::CannotRestore { .. } => Failure::new(Exit::Refused, error).hint(
             "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows, and \
-             --allow-non-restored-state drops the state of operators that the version does not have",
+             --allow-non-restored-state drops the state of operators that the new version of the job does not have",
         ),
         error => error.into(),
     })?;

@@ -72,7 +72,8 @@ pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> 
     reasons.extend(problems.iter().map(|(job, name, problem)| {
         let mut reason = Reason::new(JobDown, name, "is not verified").detail(problem);
         reason.job = Some(*job);
-        reason.next_step("Unless the check is still running, a real restore of this backup could not resume the job.")
+        reason.next_step("Wait for the test restore to finish. If this problem remains, the job cannot be restored from this \
+             backup.")
     }));
     let drill = Reason::new(ReasonKind::Drill, "", "this is a test restore (jobmanager.backup.drill), so no job runs");
     reasons.push(drill.next_step("`perennial list` shows what each job would resume from."));
@@ -117,9 +118,9 @@ fn setpoints(deployment: &DeploymentStatus) -> Vec<Setpoint> {
 fn failing_backups(backups: &Backups<'_>) -> Option<Reason> {
     let waited = backups.age.unwrap_or(Duration::MAX).min(backups.scheduled_for);
     let detail = if backups.failures >= BACKUP_FAILURES {
-        format!("the last {} have failed: {}", backups.failures, backups.error)
+        format!("the last {} backups have failed: {}", backups.failures, backups.error)
     } else if waited >= backups.interval.saturating_mul(BACKUP_OVERDUE_INTERVALS).max(BACKUP_OVERDUE_MIN) {
-        format!("none has completed for {}", span(waited.as_millis() as u64))
+        format!("no backup has completed for {}", span(waited.as_millis() as u64))
     } else {
         return None;
     };

@@ -56,7 +56,7 @@ impl Holder {
                 "Speed up this operator or the system that it calls: `perennial job explain {job}` shows why it is slow."
             )
         } else {
-            format!("Check the disk and network of this subtask's TaskManager, then `perennial job explain {job}`.")
+            format!("Check the disk and network of this subtask's TaskManager, then run `perennial job explain {job}`.")
         }
     }
 }

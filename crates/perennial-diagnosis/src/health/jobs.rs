@@ -147,7 +147,7 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         _ if !job.takes_checkpoints => return None,
         Some(newest) if failed.len() >= CHECKPOINTS_FAILED as usize => {
             let why = first_line(newest.failure.as_deref().unwrap_or_default());
-            format!("the last {} have failed: {why}", failed.len())
+            format!("the last {} checkpoints have failed: {why}", failed.len())
         }
         _ if storing_ms >= WAIT_MAX_MS.max(usual_ms.saturating_mul(3)) => {
             format!("the leader has waited {} for the checkpoint storage or its own disk", span(storing_ms))
@@ -155,7 +155,7 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
             let holder = pending.and_then(|pending| Holder::of(job, pending));
             let holder = holder.map(|holder| format!("; {}", holder.describe())).unwrap_or_default();
-            format!("the job has been trying for {}{holder}", span(spent_ms))
+            format!("the job has been trying to complete a checkpoint for {}{holder}", span(spent_ms))
         }
         _ => return slow_checkpoint(job, pending?),
     };

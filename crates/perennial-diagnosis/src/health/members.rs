@@ -46,7 +46,7 @@ pub(super) fn no_leader(facts: &Facts<'_>) -> Option<Reason> {
             .next_step("Start a majority of the JobManagers in `jobmanager.raft.peers`."),
         _ if reached < quorum => reason
             .detail(format!("{reached} of {all} JobManagers are reachable, quorum is {quorum}"))
-            .next_step("Start the other JobManagers. If their disks are lost: `perennial recover quorum --help`."),
+            .next_step("Start the other JobManagers. If their disks are lost, see `perennial recover quorum --help`."),
         _ => reason.detail(format!("{reached} of {all} JobManagers are reachable")).next_step(
             "Wait for the election. If no leader is elected, check the network: `perennial endpoint status --cluster`.",
         ),
@@ -95,7 +95,7 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
             Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
         }
         Ok(own) => {
-            let next = format!("Wait until the JobManager has caught up. If it does not: `perennial log tail {name}`.");
+            let next = format!("Wait until the JobManager has caught up. If it does not, read its log: `perennial log tail {name}`.");
             let detail = behind(member, own, facts.cluster).or_else(|| stalled(member, facts))?;
             Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
         }
@@ -108,7 +108,7 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
     let is_known = view.leader == Some(view.from) && member.id != view.from;
     Some(match (own, member.lag) {
         (Some(own), _) if own.epoch < view.epoch => {
-            format!("the JobManager is in leader epoch {}, not {}", own.epoch, view.epoch)
+            format!("the JobManager is still in leader epoch (Raft term) {}, but the current one is {}", own.epoch, view.epoch)
         }
         (Some(ClusterStatus { age_ms: None, .. }), _) => "the JobManager has not heard from a leader yet".to_owned(),
         (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {
@@ -138,7 +138,7 @@ fn warnings(name: &str, own: &ClusterStatus, now_ms: u64) -> impl Iterator<Item 
     let maintenance = own.own.maintenance.then(|| {
         Reason::new(ReasonKind::Maintenance, name, "is in maintenance")
             .detail("the JobManager votes in elections but does not become leader")
-            .next_step(format!("When the work is done: `perennial maintenance disable {name}`."))
+            .next_step(format!("When the maintenance is done, run `perennial maintenance disable {name}`."))
     });
     let certificate = own.own.certificate.as_ref().filter(|end| end.is_soon(now_ms)).map(|end| {
         Reason::new(ReasonKind::Certificate, name, "needs a new certificate")
