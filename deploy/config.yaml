@@ -82,8 +82,8 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # execution.checkpointing.timeout: 10 min
 
-# Number of checkpoints that may fail in a row; one more is a failure of the job. A checkpoint fails if a task cannot
-# write it, if it takes too long, or if its metadata cannot be written.
+# Number of checkpoints that may fail in a row; one more causes a job failure. A checkpoint fails if a task cannot write
+# it, if it takes too long, or if its metadata cannot be written.
 # Takes a whole number.
 # execution.checkpointing.tolerable-failed-checkpoints: 0
 
@@ -167,7 +167,7 @@
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.scale-down.max-factor: 0.6
 
-# Largest multiple of a vertex's capacity that one scale-up aims to add.
+# Maximum capacity that one scale-up adds to a vertex, as a multiple of its current capacity.
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.scale-up.max-factor: 3
 
@@ -191,11 +191,12 @@
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.target.utilization.boundary: 0.3
 
-# Utilization above which the job is scaled up; at most 0.95. By default, the target plus the boundary.
+# Utilization above which the job is scaled up; at most 0.95. By default, the target utilization plus the utilization
+# boundary.
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.utilization.max: ~
 
-# Utilization below which the job is scaled down. By default, the target minus the boundary.
+# Utilization below which the job is scaled down. By default, the target utilization minus the utilization boundary.
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.utilization.min: ~
 
@@ -220,8 +221,8 @@
 # Takes a string.
 # jobmanager.backup.dir: ~
 
-# If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no job and no provider,
-# and writes no backups or archives.
+# If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no jobs, starts no
+# TaskManagers, and writes no backups or archives.
 # Takes `true` or `false`.
 # jobmanager.backup.drill: false
 
@@ -280,17 +281,17 @@
 # jobmanager.raft.heartbeat-interval: 50 ms
 
 # If true, this JobManager never bootstraps a group. It waits until `perennial member add` adds it to the group of
-# `jobmanager.raft.peers`. A JobManager that is not in that list always does so.
+# `jobmanager.raft.peers`. A JobManager that is not in that list always waits to be added.
 # Takes `true` or `false`.
 # jobmanager.raft.join: false
 
-# Number of log entries that are kept although a snapshot contains them. A member that lags behind catches up from them.
-# Fewer are kept when they take many megabytes.
+# Number of Raft log entries to keep after a snapshot, so that a lagging JobManager can catch up from the log. Fewer are
+# kept when they take many megabytes.
 # Takes a whole number.
 # jobmanager.raft.log-entries-kept: 50000
 
-# JobManagers that bootstrap the group, each as name=host:port or host:port. Empty for a group of one. A joining
-# JobManager contacts them.
+# JobManagers that bootstrap the Raft group, each as name=host:port or host:port. Leave it empty for a single
+# JobManager. A JobManager that joins later contacts these addresses.
 # Takes a list such as `a,b,c`.
 # jobmanager.raft.peers: ~
 
@@ -298,7 +299,7 @@
 # Takes a whole number.
 # jobmanager.raft.snapshot-entries: 10000
 
-# Name of this JobManager in its group. By default, the name of the peer that has this process's address.
+# Name of this JobManager in its Raft group. By default, the name of the peer that has this process's address.
 # Takes a string.
 # jobmanager.resource-id: ~
 
@@ -335,7 +336,7 @@
 # Takes `true` or `false`.
 # log.stderr: true
 
-# Flink's name of the reporter for Prometheus. If it is set, metrics are served on port 9249, unless
+# Class name of Flink's Prometheus reporter factory. If it is set, metrics are served on port 9249, unless
 # `metrics.reporter.prom.port` names another.
 # Takes a string.
 # metrics.reporter.prom.factory.class: ~
@@ -353,7 +354,8 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # pipeline.auto-watermark-interval: 200 ms
 
-# Executable and files of `standalone-job`, unless `--jars` is given or the directory `usrlib` has any.
+# Job executable and additional files for `standalone-job`. Ignored if `--jars` is given or the directory `usrlib`
+# contains files.
 # Takes a list such as `a,b,c`.
 # pipeline.classpaths: ~
 
@@ -417,12 +419,13 @@
 # Takes a string.
 # resourcemanager.provider.kubernetes-deployment: ~
 
-# Time that a TaskManager may be silent towards a majority of JobManagers before jobs with checkpoints move their tasks
-# from it to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
+# If a majority of JobManagers hear nothing from a TaskManager for this long, jobs with checkpoints move their tasks
+# from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # resourcemanager.suspicion-timeout: ~
 
-# Time after which the leader releases an idle TaskManager. Applies only with a provider.
+# Time after which the leader releases an idle TaskManager. Applies only if a `resourcemanager.provider.…` option lets
+# the leader start TaskManagers.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # resourcemanager.taskmanager-timeout: 30 s
 
@@ -576,11 +579,13 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # slot.request.timeout: 5 min
 
-# Maximum number of slots that the leader provisions. By default, there is no limit. Applies only with a provider.
+# Maximum number of slots that the leader provisions. By default, there is no limit. Applies only if a
+# `resourcemanager.provider.…` option lets the leader start TaskManagers.
 # Takes a whole number.
 # slotmanager.number-of-slots.max: ~
 
-# Number of slots that the leader provisions even without jobs. Applies only with a provider.
+# Number of slots that the leader provisions even without jobs. Applies only if a `resourcemanager.provider.…` option
+# lets the leader start TaskManagers.
 # Takes a whole number.
 # slotmanager.number-of-slots.min: 0
 
@@ -589,7 +594,7 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # sql-gateway.query.idle-timeout: 2 min
 
-# `SELECT` statements of the SQL gateway that run in the cluster at a time. Further ones are refused.
+# Maximum number of SQL gateway `SELECT` statements that run in the cluster at a time. Further ones are refused.
 # Takes a whole number.
 # sql-gateway.query.max-num: 16
 
@@ -601,12 +606,13 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # sql-gateway.session.idle-timeout: 10 min
 
-# Open sessions of the SQL gateway in the cluster. Viewers get a session only while fewer than half are open.
+# Maximum number of open SQL gateway sessions in the cluster. Clients with the role viewer can open a session only while
+# less than half of this limit is in use.
 # Takes a whole number.
 # sql-gateway.session.max-num: 100
 
 # Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there with it. 0
-# allows any time. A job may have its own value.
+# disables the timeout. A job can override this value.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # task.cancellation.timeout: 3 min
 
@@ -614,7 +620,7 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.artifact-cache.max-size: 1 gb
 
-# Address that the data ports of executors and the port for probes listen on.
+# Address to which a TaskManager binds its health probe port and the data ports of its job processes.
 # Takes a string.
 # taskmanager.bind-host: 0.0.0.0
 
@@ -622,7 +628,8 @@
 # Takes a port, 0 to 65535.
 # taskmanager.data.bind-port: ~
 
-# First data port of the executors; each further executor takes the next free one. With 0, all take any free port.
+# Data exchange port of a TaskManager's first job process; each further process takes the next free port. With 0, each
+# process picks any free port.
 # Takes a port, 0 to 65535.
 # taskmanager.data.port: 0
 
@@ -644,8 +651,8 @@
 # Takes a number such as `1.5`, not negative.
 # taskmanager.memory.managed.fraction: 0.8
 
-# Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset or 0, the
-# fraction applies.
+# Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset or 0,
+# `taskmanager.memory.managed.fraction` applies.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.managed.size: ~
 
@@ -658,7 +665,7 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.segment-size: 64 kb
 
-# Number of batches that may be in flight on a channel between two tasks: its credit.
+# Number of batches that may be in flight on a channel between two tasks (its flow-control credit).
 # Takes a whole number, at least 1.
 # taskmanager.network.memory.buffers-per-channel: 8
 
@@ -688,7 +695,7 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.stdout.max-size: 16 mb
 
-# If false, the buttons of web UIs do not cancel jobs. All other clients always may.
+# If false, jobs cannot be cancelled from the web UIs. Other clients can still cancel them.
 # Takes `true` or `false`.
 # web.cancel.enable: true
 
@@ -696,11 +703,11 @@
 # Takes a whole number.
 # web.checkpoints.history: 10
 
-# Number of recent failures in a job's exception history. It also keeps at most 2 MB of them.
+# Number of recent failures in a job's exception history. The history is also limited to 2 MB.
 # Takes a whole number, at least 1.
 # web.exception-history-size: 16
 
-# If false, REST refuses to upload and run artifacts, and the SQL gateway only lists and describes. `perennial run` may
-# always submit jobs.
+# If false, REST refuses to upload and run artifacts, and the SQL gateway accepts only statements such as `SHOW` and
+# `DESCRIBE`. `perennial run` may always submit jobs.
 # Takes `true` or `false`.
 # web.submit.enable: true

@@ -198,9 +198,10 @@ fn run_all(
     }
     let is_single = scenarios.len() == 1 && options.seeds == 1;
     if options.committed.is_some() && !is_single {
-        return Err(
-            usage(anyhow!("--committed needs one scenario and one seed, because the sink must be empty before each run")).hint("empty your sink between two runs")
-        );
+        return Err(usage(anyhow!(
+            "--committed needs one scenario and one seed, because the sink must be empty before each run"
+        ))
+        .hint("empty your sink between two runs"));
     }
     resolve_paths(&mut options)?;
     if !options.cluster.is_empty() || options.compose.is_some() {

@@ -200,8 +200,10 @@ fn require_deterministic(plan: Plan<'_>, first: &str, second: &str) -> Result<()
         fs::write(plan.directory.join(name), lines).context("cannot write the recorded test data")?;
     }
     let advice = match plan.job.sql() {
-        Some(_) => "Avoid random datagen fields, processing time and late rows, or validate the results with your own \
-             script (--check SCRIPT)",
+        Some(_) => {
+            "Avoid random datagen fields, processing time and late rows, or validate the results with your own \
+             script (--check SCRIPT)"
+        }
         None => {
             "For running aggregates, use `Verifier::source_by_key` or --upsert-key. To allow rounding differences, \
              use --tolerance. To validate the results with your own script, use --check"

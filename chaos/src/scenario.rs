@@ -230,7 +230,10 @@ impl Scenario {
             let file: File = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
             let (cluster, load) = (&file.cluster, &file.load);
             let counts = [cluster.jobmanagers.into(), cluster.taskmanagers.into(), cluster.slots, load.parallelism];
-            ensure!(!counts.contains(&0) && load.rate > 0, "in a scenario, the counts in `cluster` and `load` must be at least 1");
+            ensure!(
+                !counts.contains(&0) && load.rate > 0,
+                "in a scenario, the counts in `cluster` and `load` must be at least 1"
+            );
             ensure!((1..=100_000_000).contains(&load.keys), "`keys` must be from 1 to 100,000,000");
             ensure!((1..=1_000_000).contains(&load.every), "`every` must be from 1 to 1,000,000");
             let jobs = 1 + u64::from(load.files.is_some());

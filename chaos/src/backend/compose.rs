@@ -199,7 +199,10 @@ impl Compose {
         let endpoint = member.container.endpoint();
         docker(["start", &member.container.id]).with_context(|| format!("Docker cannot start {node}"))?;
         *member = Member { name: node.name.clone(), ..Member::new(member.container.inspect_again()?)? };
-        ensure!(member.container.endpoint() == endpoint, "{node} has a new address; publish its REST port on a fixed host port");
+        ensure!(
+            member.container.endpoint() == endpoint,
+            "{node} has a new address; publish its REST port on a fixed host port"
+        );
         self.network.as_mut().map_or(Ok(()), |network| network.restarted(index, &member.container))
     }
 

@@ -259,7 +259,10 @@ fn machines(jobmanagers: usize, taskmanagers: usize) -> impl Iterator<Item = Str
 
 fn handles_sigterm(pid: u32) -> Result<()> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).context("the process status in /proc has no signal mask")?;
+    let caught = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigCgt:"))
+        .context("the process status in /proc has no signal mask")?;
     ensure!(
         u64::from_str_radix(caught.trim(), 16)? & (1 << (Signal::TERM.as_raw() - 1)) != 0,
         "the process has no SIGTERM handler"

@@ -62,7 +62,9 @@ pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String
 /// Faults that hit no task cannot change a result.
 fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
     match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
-        Some(fault) => format!("the last fault that hit a task before this result: {}, at {}", fault.text, at(fault.from_us)),
+        Some(fault) => {
+            format!("the last fault that hit a task before this result: {}, at {}", fault.text, at(fault.from_us))
+        }
         None => "no fault had hit a task before this result".to_owned(),
     }
 }
@@ -74,8 +76,10 @@ fn cause_in_job<P>(difference: &Difference<'_, P>) -> Option<String> {
         (_, 0, 0) => {
             "a source restores an offset that is too late, or a buffer or filter has state outside checkpoints"
         }
-        _ => "state outside checkpoints (in a plain field or a static variable), or a key or result that is \
-             not deterministic",
+        _ => {
+            "state outside checkpoints (in a plain field or a static variable), or a key or result that is \
+             not deterministic"
+        }
     };
     Some(format!("likely cause: {cause}"))
 }
@@ -94,7 +98,9 @@ fn cause_in_sink(difference: &Difference<'_, ()>, evidence: &Evidence) -> Option
             "the sink is at-least-once; set 'sink.delivery-guarantee' = 'exactly-once', or accept duplicates with --at-least-once"
         }
         _ if is_copy => "the sink is not exactly-once, or the last row of a key depends on the order of the input",
-        (_, _, 1..) if evidence.run.is_sql => "the script given with --committed must print each row as comma-separated columns",
+        (_, _, 1..) if evidence.run.is_sql => {
+            "the script given with --committed must print each row as comma-separated columns"
+        }
         (_, _, 1..) => {
             "the script given with --committed prints a different format than the job's output lines, or the sink \
              has partial writes"

@@ -114,9 +114,9 @@ impl Play<'_> {
         let Some(script) = &self.plan.options.committed else { return Ok(()) };
         _ = self.print_into(SINK, Path::new("."), script)?;
         match fs::metadata(self.scratch.join(SINK)) {
-            Ok(printed) if printed.len() > 0 => {
-                Err(Stop::Inconclusive("the script given with --committed prints lines before the job has run; empty your sink".to_owned()))
-            }
+            Ok(printed) if printed.len() > 0 => Err(Stop::Inconclusive(
+                "the script given with --committed prints lines before the job has run; empty your sink".to_owned(),
+            )),
             _ => Ok(()),
         }
     }

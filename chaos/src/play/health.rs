@@ -24,7 +24,10 @@ impl Play<'_> {
                 return Ok(None);
             }
             let cause = play.cause_of_stall(now).inspect_err(|_| unexplained = Instant::now())?;
-            ensure!(unexplained.elapsed() >= CAUSE_LASTS, "the health check reported `{cause}` too briefly to explain why the job has no output");
+            ensure!(
+                unexplained.elapsed() >= CAUSE_LASTS,
+                "the health check reported `{cause}` too briefly to explain why the job has no output"
+            );
             Ok(Some(cause))
         })?;
         if let Some(cause) = cause {

@@ -77,7 +77,9 @@ impl Play<'_> {
             Step::Use { released } => {
                 let today = std::env::current_exe().ok();
                 let binary = if *released { &self.plan.options.released } else { &today };
-                self.backend.processes()?.cluster.use_binary(binary.as_ref().context("cannot find the perennial binary that the `use` step selects")?);
+                self.backend.processes()?.cluster.use_binary(
+                    binary.as_ref().context("cannot find the perennial binary that the `use` step selects")?,
+                );
             }
         }
         Ok(())

@@ -36,12 +36,16 @@ fn check(script: &str, results: &Path, reference: &Path, records: u64) -> Result
             Program::start(command.env("RESULTS", absolute(results)?).env("EXPECTED", absolute(reference)?))?;
         match program.wait(TIMEOUT, console::is_interrupted) {
             Ok(_) => Ok(None),
-            Err(error) if program.ended().is_none() => Err(error.context("the script given with --check returned no result")),
+            Err(error) if program.ended().is_none() => {
+                Err(error.context("the script given with --check returned no result"))
+            }
             Err(output) => Ok(Some(output.to_string().chars().take(OUTPUT_MAX).collect())),
         }
     };
     match rejection(reference)? {
-        Some(output) => Err(Stop::Inconclusive(format!("the script given with --check rejects even a run without faults: {output}"))),
+        Some(output) => Err(Stop::Inconclusive(format!(
+            "the script given with --check rejects even a run without faults: {output}"
+        ))),
         None => Ok(rejection(results)?),
     }
 }

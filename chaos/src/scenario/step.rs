@@ -257,8 +257,10 @@ impl Compiler {
                     compiled.push(Step::Any(self.steps(steps, it)?));
                 }
                 Written::Block(_) => {
-                    bail!("a block of steps must be a map with the keys `repeat` and `steps`, the keys `each` and \
-                         `steps`, or only the key `any`")
+                    bail!(
+                        "a block of steps must be a map with the keys `repeat` and `steps`, the keys `each` and \
+                         `steps`, or only the key `any`"
+                    )
                 }
             }
         }

@@ -289,8 +289,7 @@ mod tests {
     async fn an_answer_that_is_missing_or_no_json_is_refused() {
         let (_dir, program) = script("echo nonsense");
         let error = describe(&program, FREELY).await.unwrap_err().to_string();
-        let expected =
-            "cannot list the artifact's jobs: the artifact's output is invalid: the program printed `nonsense` \
+        let expected = "cannot list the artifact's jobs: the artifact's output is invalid: the program printed `nonsense` \
              instead of the list of its jobs";
         assert!(error.starts_with(expected), "{error}");
         let error = plan(&program, &PlanRequest::default(), FREELY).await.unwrap_err().to_string();

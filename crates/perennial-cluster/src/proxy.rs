@@ -166,7 +166,12 @@ impl Proxy {
         // Data ports are a range that nobody reserves, so each TaskManager has a loopback address to itself. No other proxy has this
         // one's front, which makes the address unique on the machine.
         let [high, low] = self.fronts.values().next().context("the proxy has no listening port")?.to_be_bytes();
-        let ip = Ipv4Addr::new(127, high, low, u8::try_from(homes.len()).context("there are too many TaskManagers for the network fault proxy")?);
+        let ip = Ipv4Addr::new(
+            127,
+            high,
+            low,
+            u8::try_from(homes.len()).context("there are too many TaskManagers for the network fault proxy")?,
+        );
         for offset in 0..DATA_PORTS {
             let front = SocketAddrV4::new(ip, DATA_FRONT + offset);
             let listener = runtime.block_on(TcpListener::bind(front));

@@ -262,7 +262,10 @@ impl From<SubmitError> for Failure {
             SubmitError::Upload { source: PutArtifactError::WrongTarget { .. }, .. } => {
                 (Exit::Refused, "build the artifact for the cluster's machines: cargo build --release --target …")
             }
-            SubmitError::Upload { .. } => (Exit::Refused, "if the artifact is still being written, wait until it is complete, then run the command again"),
+            SubmitError::Upload { .. } => (
+                Exit::Refused,
+                "if the artifact is still being written, wait until it is complete, then run the command again",
+            ),
             SubmitError::Submit(SubmitJobError::InvalidGraph { .. }) => {
                 (Exit::Refused, "the artifact's perennial library is faulty or incompatible; rebuild the artifact")
             }

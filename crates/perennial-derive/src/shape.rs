@@ -107,9 +107,13 @@ impl Said {
                     said.is_timestamp = true;
                 } else {
                     return Err(meta.error(match place {
-                        Place::StructField => "the attributes allowed on a field are `default = …`, `alias = \"…\"` and `timestamp`",
-                        Place::VariantField => "the attributes allowed on a field of an enum variant are `default = …` and `alias = \
-                             \"…\"`",
+                        Place::StructField => {
+                            "the attributes allowed on a field are `default = …`, `alias = \"…\"` and `timestamp`"
+                        }
+                        Place::VariantField => {
+                            "the attributes allowed on a field of an enum variant are `default = …` and `alias = \
+                             \"…\"`"
+                        }
                         Place::Variant => "the only attribute allowed on an enum variant is `alias = \"…\"`",
                     }));
                 }

@@ -172,7 +172,10 @@ impl Autoscaler {
         }
         let age_ms = vertices.iter().flat_map(|vertex| &vertex.tasks).map(Task::age_ms).min().unwrap_or_default();
         if age_ms <= self.settings.stabilization_ms {
-            return Err(Hold::new("waiting", "The autoscaler is waiting for the job to stabilize after its tasks started."));
+            return Err(Hold::new(
+                "waiting",
+                "The autoscaler is waiting for the job to stabilize after its tasks started.",
+            ));
         }
         if self.settings.is_scaling && !job.takes_checkpoints {
             return Err(Hold::new("no-checkpoints", "Rescaling needs `execution.checkpointing.interval`."));

@@ -117,10 +117,10 @@ pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     reasons.extend(blocked.iter().map(|(name, obstacle)| {
         let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its rollout");
-        reason
-            .detail(format!("it waits for {obstacle}"))
-            .next_step("If the cluster that wrote the backup is lost, run `perennial backup take-over` so that this cluster \
-                 takes over its jobs.")
+        reason.detail(format!("it waits for {obstacle}")).next_step(
+            "If the cluster that wrote the backup is lost, run `perennial backup take-over` so that this cluster \
+                 takes over its jobs.",
+        )
     }));
     ClusterHealth::new(leader, epoch, members, reasons)
 }
@@ -167,7 +167,12 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     let answers = |id| !matches!(facts.replies.get(&id), None | Some(Reply::Failed(_)));
     let missed = facts.cluster.members.iter().find(|member| answers(member.id) && !is_counted(member.id));
     missed
-        .map(|member| not_counted(format!("the leader has not yet checked which checkpoint files JobManager {} stores", member.name)))
+        .map(|member| {
+            not_counted(format!(
+                "the leader has not yet checked which checkpoint files JobManager {} stores",
+                member.name
+            ))
+        })
         .into_iter()
         .collect()
 }
@@ -181,8 +186,10 @@ fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
         let TaskManagerSummary { id, unfit, heartbeat_age_ms, .. } = taskmanager;
         if let Some(problem) = unfit {
             let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors");
-            let next = format!("See `perennial tm get {id}` for details. Once the cause is fixed, the TaskManager offers its slots \
-                 again.");
+            let next = format!(
+                "See `perennial tm get {id}` for details. Once the cause is fixed, the TaskManager offers its slots \
+                 again."
+            );
             return Some(reason.detail(first_line(problem)).next_step(next));
         }
         let is_late = Duration::from_millis(*heartbeat_age_ms) > known.heartbeat_timeout / 2;

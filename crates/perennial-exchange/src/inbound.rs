@@ -86,7 +86,9 @@ impl Inbound {
     }
 
     fn channel(&self, number: u32, kind: Kind) -> io::Result<&Arc<InChannel>> {
-        self.channels.get(&number).ok_or_else(|| invalid(format!("received a network frame of kind {kind:?} on channel {number}, which is not open")))
+        self.channels.get(&number).ok_or_else(|| {
+            invalid(format!("received a network frame of kind {kind:?} on channel {number}, which is not open"))
+        })
     }
 
     /// Ends the connection. Tasks whose channels have not ended fail. `own` is this executor's name.

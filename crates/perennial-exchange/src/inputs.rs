@@ -62,7 +62,9 @@ impl Inputs {
         } else if state.waiting.len() < WAITING_MAX {
             state.waiting.insert(key, Arc::clone(&channel));
         } else {
-            return Err(invalid(format!("cannot open another input channel: {WAITING_MAX} channels wait for tasks that are not deployed here")));
+            return Err(invalid(format!(
+                "cannot open another input channel: {WAITING_MAX} channels wait for tasks that are not deployed here"
+            )));
         }
         Ok(channel)
     }

@@ -173,7 +173,13 @@ fn show_health(all: &mut Exposition, health: &ClusterHealth) {
     let none = Labels::default();
     for verdict in Verdict::ALL {
         let (labels, is_it) = (none.with("verdict", verdict.as_str()), MetricValue::Flag(health.verdict() == verdict));
-        all.add_own("health", "1 for the cluster's current health state, as shown by perennial status; 0 for the other states.", Kind::Gauge, &labels, is_it);
+        all.add_own(
+            "health",
+            "1 for the cluster's current health state, as shown by perennial status; 0 for the other states.",
+            Kind::Gauge,
+            &labels,
+            is_it,
+        );
     }
     for (kind, name, verdict) in ReasonKind::rules() {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();

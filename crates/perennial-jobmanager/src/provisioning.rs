@@ -206,8 +206,10 @@ fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
             busy.join(", ")
         )
     } else if postponed >= REGISTRATION_TIMEOUT {
-        format!("removing idle TaskManagers has been postponed for {timeout}, because a Kubernetes rollout is in progress \
-             or a pod that runs tasks is not ready")
+        format!(
+            "removing idle TaskManagers has been postponed for {timeout}, because a Kubernetes rollout is in progress \
+             or a pod that runs tasks is not ready"
+        )
     } else {
         return None;
     })

@@ -413,7 +413,9 @@ impl Command {
                 Ok((_, rest)) => Err(DecodeCommandError(format!("{} unexpected trailing bytes", rest.len()))),
                 Err(error) => Err(DecodeCommandError(error.to_string())),
             },
-            [version, ..] => Err(DecodeCommandError(format!("it has format version {version}, but this build reads version {VERSION}"))),
+            [version, ..] => Err(DecodeCommandError(format!(
+                "it has format version {version}, but this build reads version {VERSION}"
+            ))),
             [] => Err(DecodeCommandError("no bytes".to_owned())),
         }
     }

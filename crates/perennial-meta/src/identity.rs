@@ -187,7 +187,10 @@ impl Identity {
         let mut speakers = self.speakers.lock().unwrap_or_else(PoisonError::into_inner);
         match speakers.speaks(from.from.0, from.start, from.incarnation) {
             true => Ok(()),
-            false => Err(RaftRpcError::Refused(format!("another process has started as {}, so this process may no longer use that JobManager name", self.name(from.from)))),
+            false => Err(RaftRpcError::Refused(format!(
+                "another process has started as {}, so this process may no longer use that JobManager name",
+                self.name(from.from)
+            ))),
         }
     }
 

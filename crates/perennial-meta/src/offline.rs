@@ -318,7 +318,7 @@ pub fn recover_quorum(data_dir: &Path, mode: RecoverMode) -> BoxFuture<'_, Resul
         let members = filed(Members::read(&members, &[]));
         let this = members.iter().find(|member| member.id.0 == held.member).cloned().ok_or_else(|| {
             OpenError::Refused(format!(
-                "{} belongs to JobManager {}, which is not in its Raft group",
+                "{} belongs to JobManager {}, which is not among the Raft members that this directory lists",
                 dir.display(),
                 held.member
             ))

@@ -183,7 +183,7 @@ impl StateDb {
     /// Sees to it that the next start rebuilds the state.
     pub(crate) fn mark_for_rebuild(&self) {
         if let Err(error) = std::fs::write(rebuild_mark(&self.inner.dir), []) {
-            tracing::error!(%error, dir = %self.inner.dir.display(), "could not mark the metadata state for a rebuild; remove it by hand");
+            tracing::error!(%error, dir = %self.inner.dir.display(), "could not mark the metadata state for a rebuild; remove the state directory by hand");
         }
     }
 

@@ -146,7 +146,10 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
     let found = MarkerFile::open(&path)?;
     let beside = ["log", "snapshot"].into_iter().find(|part| found.is_none() && dir.join(part).exists());
     if let Some(part) = beside {
-        return Err(OpenError::Damaged { path, what: format!("the file is missing, although the Raft {part} directory next to it exists") });
+        return Err(OpenError::Damaged {
+            path,
+            what: format!("the file is missing, although the Raft {part} directory next to it exists"),
+        });
     }
     // The member of this name was replaced before this directory was used.
     let is_outdated = |marker: &Marker| {

@@ -77,7 +77,8 @@ impl StateMemory {
             return None;
         }
         let size = |bytes: u64| ByteSize(bytes >> 20 << 20);
-        let short = format!("the job uses {} of memory, and the limit for its slots is {}", size(resident), size(limit));
+        let short =
+            format!("the job uses {} of memory, and the limit for its slots is {}", size(resident), size(limit));
         if state < resident / BLAMED_PART {
             let warning =
                 format!("{short}: only {} of it is keyed state, so spilling to disk cannot help", size(state));

@@ -260,7 +260,8 @@ impl RestServer {
         let mut clients = None;
         if config.get(&options::SSL_REST_AUTHENTICATION) {
             let (switch, option) = (options::SSL_REST_AUTHENTICATION.key, options::SSL_REST_TRUSTSTORE);
-            let missing = || SecurityError::Missing { switch, option: option.key, what: "the CA for client certificates" };
+            let missing =
+                || SecurityError::Missing { switch, option: option.key, what: "the CA for client certificates" };
             let store = rest_authority(config).ok_or_else(missing)?;
             paths.push(store.path.clone());
             clients = Some(store);

@@ -260,7 +260,10 @@ async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path)
         GetArtifactError::Unavailable(_) => Refused::Transfer(error.to_string()),
     })?;
     if content.size != size {
-        return Err(Refused::Peer(format!("the JobManager's copy has {} bytes instead of the expected {size}", content.size)));
+        return Err(Refused::Peer(format!(
+            "the JobManager's copy has {} bytes instead of the expected {size}",
+            content.size
+        )));
     }
     let file = write(content.bytes, *digest.as_bytes(), size, to).await?;
     let synced = spawn_blocking(move || file.sync_all()).await;
@@ -291,7 +294,9 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
     let actual: [u8; 32] = hash.finalize();
     if actual != digest {
         let actual = ArtifactDigest::from_bytes(actual);
-        return Err(Refused::Peer(format!("sent {written} bytes with digest {actual}, which does not match the expected digest")));
+        return Err(Refused::Peer(format!(
+            "sent {written} bytes with digest {actual}, which does not match the expected digest"
+        )));
     }
     Ok(file)
 }

@@ -436,7 +436,10 @@ fn check(hello: &Hello, record: &Record) -> Result<(), String> {
         return Err(format!("the process runs job {} instead of {}", hello.job, record.job));
     }
     if i64::from(hello.pid) != i64::from(record.pid) {
-        return Err(format!("the job's socket is served by process {} instead of the expected process {}", hello.pid, record.pid));
+        return Err(format!(
+            "the job's socket is served by process {} instead of the expected process {}",
+            hello.pid, record.pid
+        ));
     }
     Ok(())
 }

@@ -145,9 +145,9 @@ async fn text(web: Arc<Web>, whom: Whom, file: LogName) -> Result<Response, Refu
         async move {
             let bytes = match next {
                 Some(bytes) => bytes,
-                None => {
-                    piece(&web, whom, file, offset).await.map_err(|_| std::io::Error::other("the log file is no longer readable"))?
-                }
+                None => piece(&web, whom, file, offset)
+                    .await
+                    .map_err(|_| std::io::Error::other("the log file is no longer readable"))?,
             };
             let end = offset + bytes.len() as u64;
             Ok::<_, std::io::Error>((end > offset && offset < FILE_BYTES_MAX).then_some((bytes, (end, None))))

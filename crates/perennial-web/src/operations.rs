@@ -103,7 +103,8 @@ impl Operation {
 }
 
 const JVM: &str = "there is no Java virtual machine whose stacks could be sampled; use perf on the executor's process";
-const DISABLED_UPSTREAM: &str = "this endpoint has been disabled in Flink since 1.9; rescale a job with its resource-requirements endpoint";
+const DISABLED_UPSTREAM: &str =
+    "this endpoint has been disabled in Flink since 1.9; rescale a job with its resource-requirements endpoint";
 const DATA_SETS: &str = "Perennial jobs create no cluster data sets, so there is none to delete";
 
 /// How old the answer to a read of jobs may be.
@@ -237,33 +238,39 @@ pub static OPERATIONS: &[Operation] = &[
     refused("POST", "/jobs/{jobid}/coordinators/{operatorid}", "there are no operator coordinators written in Java")
         .of(Of::Flink),
     // What Flink has no operation for.
-    read("/openapi.json", || get(openapi::serve)).of(Of::Ours("the description of this REST API as an OpenAPI document")),
-    operate("POST", "/cluster/transfer", || post(cluster::transfer))
-        .parameters(&["to"])
-        .of(Of::Ours("transfers leadership to the JobManager whose name or number is given in `?to=`; returns once it is the \
-             leader")),
-    read("/cluster/members", || get(cluster::members))
-        .of(Of::Ours("the members of the Raft group, as seen by the JobManager that answers; works even without a leader")),
+    read("/openapi.json", || get(openapi::serve))
+        .of(Of::Ours("the description of this REST API as an OpenAPI document")),
+    operate("POST", "/cluster/transfer", || post(cluster::transfer)).parameters(&["to"]).of(Of::Ours(
+        "transfers leadership to the JobManager whose name or number is given in `?to=`; returns once it is the \
+             leader",
+    )),
+    read("/cluster/members", || get(cluster::members)).of(Of::Ours(
+        "the members of the Raft group, as seen by the JobManager that answers; works even without a leader",
+    )),
     read("/cluster/leaderships", || get(cluster::leaderships))
         .of(Of::Ours("recent leader elections and the duration of each failover phase")),
     read("/cluster/deployments", || get(deployments::list))
         .of(Of::Ours("the deployments of `perennial deploy`, each with its job and the outcomes of its revisions")),
     read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment")),
-    of_jobs("/cluster/jobs", || get(ours::jobs))
-        .of(Of::Ours("like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting")),
-    of_jobs("/cluster/jobs/{jobid}", || get(ours::job))
-        .of(Of::Ours("like `/jobs/{jobid}`, but also shows the job's slots, restarts, failure, reason for waiting, artifact, \
-             checkpoint location and subtasks")),
+    of_jobs("/cluster/jobs", || get(ours::jobs)).of(Of::Ours(
+        "like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting",
+    )),
+    of_jobs("/cluster/jobs/{jobid}", || get(ours::job)).of(Of::Ours(
+        "like `/jobs/{jobid}`, but also shows the job's slots, restarts, failure, reason for waiting, artifact, \
+             checkpoint location and subtasks",
+    )),
     read("/cluster/jobs/{jobid}/autoscaling", || get(ours::autoscaling))
         .of(Of::Ours("the autoscaler's latest evaluation and its decisions with their reasons, newest first")),
     read("/cluster/jobs/{jobid}/checkpoints", || get(ours::kept_checkpoints))
         .of(Of::Ours("the checkpoints and savepoints from which the job can be started now, newest first")),
-    read("/cluster/taskmanagers", || get(ours::taskmanagers))
-        .of(Of::Ours("like `/taskmanagers`, but also shows each TaskManager's process id and how many commands it refused from \
-             former leaders")),
-    read("/cluster/taskmanagers/{taskmanagerid}", || get(ours::taskmanager))
-        .of(Of::Ours("like `/taskmanagers/{taskmanagerid}`, but also shows the process id and how many commands the \
-             TaskManager refused from former leaders")),
+    read("/cluster/taskmanagers", || get(ours::taskmanagers)).of(Of::Ours(
+        "like `/taskmanagers`, but also shows each TaskManager's process id and how many commands it refused from \
+             former leaders",
+    )),
+    read("/cluster/taskmanagers/{taskmanagerid}", || get(ours::taskmanager)).of(Of::Ours(
+        "like `/taskmanagers/{taskmanagerid}`, but also shows the process id and how many commands the \
+             TaskManager refused from former leaders",
+    )),
     sql("GET", "/api_versions", || get(sql_gateway::versions)),
     sql("GET", "/info", || get(sql_gateway::info)),
     sql("POST", "/sessions", || post(sql_gateway::open)).body(Body::Session),
@@ -277,9 +284,14 @@ pub static OPERATIONS: &[Operation] = &[
         .parameters(&["rowFormat"]),
     sql("POST", "/sessions/{session}/operations/{operation}/cancel", || post(sql_gateway::cancel)),
     sql("DELETE", "/sessions/{session}/operations/{operation}/close", || delete(sql_gateway::close_operation)),
-    refused("GET", "/sessions/{session}/complete-statement", "statement auto-completion is available only in the `perennial sql` shell")
+    refused(
+        "GET",
+        "/sessions/{session}/complete-statement",
+        "statement auto-completion is available only in the `perennial sql` shell",
+    )
+    .of(Of::Gateway),
+    refused("POST", "/sessions/{session}/scripts", "to run a SQL script as a job, use `perennial deploy`")
         .of(Of::Gateway),
-    refused("POST", "/sessions/{session}/scripts", "to run a SQL script as a job, use `perennial deploy`").of(Of::Gateway),
 ];
 
 /// The routes of the chosen operations.
@@ -350,7 +362,11 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
     ("ProcessingMode", &[], "written by `CheckpointConfigInfo.ProcessingModeSerializer` in lower case"),
     ("MetricCollectionResponseBody", &[], "written by `MetricCollectionResponseBody.Serializer` as a list"),
     ("AggregatedMetricsResponseBody", &[], "written by `AggregatedMetricsResponseBody.Serializer` as a list"),
-    ("ResourceID", &[], "a TaskManager's id is a name, as in Flink, although Flink's OpenAPI document specifies 32 hexadecimal digits"),
+    (
+        "ResourceID",
+        &[],
+        "a TaskManager's id is a name, as in Flink, although Flink's OpenAPI document specifies 32 hexadecimal digits",
+    ),
 ];
 
 /// Whether a path is of this form.

@@ -422,8 +422,10 @@ impl StreamExecutionEnvironment {
     /// Notes a call that is about one operator, on a stream that is not directly the output of one.
     pub(crate) fn misplaced(&self, ports: &[Port], call: &str) {
         let name = ports.first().map(|port| self.name_of(port.node)).unwrap_or_default();
-        let problem = format!("`{call}` was called on a union, a side output or after a partitioner, but it applies only to a single \
-             operator");
+        let problem = format!(
+            "`{call}` was called on a union, a side output or after a partitioner, but it applies only to a single \
+             operator"
+        );
         let remedy = format!("call `{call}` right after the operator it applies to");
         self.fail(JobError::operator(&name, problem, remedy));
     }

@@ -153,7 +153,10 @@ impl Container {
 
     /// The pids, inside the container, of the executors or else of the TaskManager.
     pub(super) fn pids(&self, kind: Kind) -> Result<Vec<String>> {
-        ensure!(self.text("/HostConfig/PidMode").is_empty(), "cannot identify the container's processes, because the container shares its PID namespace");
+        ensure!(
+            self.text("/HostConfig/PidMode").is_empty(),
+            "cannot identify the container's processes, because the container shares its PID namespace"
+        );
         let table = docker(["exec", &self.id, "ps", "-A", "-o", "pid,args"])?;
         let pid = |line: &str| match (kind, &line.split_whitespace().collect::<Vec<_>>()[..]) {
             (Kind::Executor, [pid, args @ ..]) => args.contains(&"--spec").then(|| (*pid).to_owned()),

@@ -90,10 +90,16 @@ impl Service {
             let is_own = ["none", "private", "shareable"].contains(&mode) || mode.starts_with("service:");
             ensure!(is_own, "`{key}: {mode}` is shared with other projects");
         }
-        ensure!(!words(self.get("volumes_from")).contains(&"container"), "`volumes_from` names a container, whose volumes a test copy of the project would share");
+        ensure!(
+            !words(self.get("volumes_from")).contains(&"container"),
+            "`volumes_from` names a container, whose volumes a test copy of the project would share"
+        );
         ensure!(words(self.get("devices")).is_empty(), "`devices` are shared with other projects");
         let restores = ["restore-from", "RESTORE_FROM"].iter().any(|key| self.settings().contains(key));
-        ensure!(!restores, "a test copy of the project would run the jobs of the backup in `jobmanager.backup.restore-from`");
+        ensure!(
+            !restores,
+            "a test copy of the project would run the jobs of the backup in `jobmanager.backup.restore-from`"
+        );
         if let Some(peer) = self.peers().iter().find(|peer| !hosts.contains(*peer)) {
             bail!("the JobManager at {peer} is not a service in the Compose file");
         }

@@ -16,8 +16,7 @@ use serde_json::json;
 use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
-const NOT_INSIDE: &str =
-    "the metadata snapshot has no checkpoint files, savepoints or artifacts; to include them, use perennial backup \
+const NOT_INSIDE: &str = "the metadata snapshot has no checkpoint files, savepoints or artifacts; to include them, use perennial backup \
      create";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {

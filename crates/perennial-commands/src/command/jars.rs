@@ -148,7 +148,9 @@ fn found(directories: &[&Path]) -> Result<Vec<String>, Failure> {
     if let [_, _, ..] = files.as_slice() {
         let programs = files.iter().filter(|(is_data, _)| !is_data).count();
         if programs != 1 {
-            let problem = format!("the application directory has several files, and {programs} are executable; exactly one must be");
+            let problem = format!(
+                "the application directory has several files, and {programs} are executable; exactly one must be"
+            );
             return Err(usage(
                 problem,
                 "name the job's executable with --jars FILE, followed by any other files it needs",

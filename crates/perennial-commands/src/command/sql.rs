@@ -59,8 +59,10 @@ pub async fn submit(
         // The cluster may be able to read a savepoint that this machine cannot.
         let listed = savepoint::warn_of_differences(path, &prepared, global, config).await;
         listed.unwrap_or_else(|_| {
-            eprintln!("warning: {path} cannot be read on this machine, so the query is not compared with the one that \
-                 wrote the savepoint")
+            eprintln!(
+                "warning: {path} cannot be read on this machine, so the query is not compared with the one that \
+                 wrote the savepoint"
+            )
         });
     }
     run::submit_with_savepoint(&client, &prepared, restore, config).await

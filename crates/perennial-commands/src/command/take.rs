@@ -189,7 +189,8 @@ async fn completion(
         output::line("Waiting for response...")?;
     }
     let mut signals = StopSignals::listen()?;
-    let goes_on = format!("the {} continues; to resume waiting for it, run {} --trigger-id {request}", words.what, words.again);
+    let goes_on =
+        format!("the {} continues; to resume waiting for it, run {} --trigger-id {request}", words.what, words.again);
     let operation = tokio::select! {
         operation = follow(client, job, request, words.what) => match operation {
             Ok(operation) => operation,
@@ -205,7 +206,9 @@ async fn completion(
         Some(SnapshotStatus::Completed { checkpoint, location }) => Ok(Some((checkpoint.0, location))),
         Some(SnapshotStatus::Failed { reason }) => {
             Err(Failure::new(Exit::Failed, anyhow::anyhow!("the {} of job {job} failed: {reason}", words.what)).hint(
-                format!("perennial exceptions {job} shows the failures of the job, and perennial list -a shows its status"),
+                format!(
+                    "perennial exceptions {job} shows the failures of the job, and perennial list -a shows its status"
+                ),
             ))
         }
     }

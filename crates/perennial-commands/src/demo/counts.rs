@@ -40,7 +40,9 @@ pub fn read(directory: &Path) -> Result<BTreeMap<String, u64>, Failure> {
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         for line in text.lines() {
             let (word, count) = line.rsplit_once(' ').unwrap_or((line, ""));
-            let count: u64 = count.parse().with_context(|| format!("`{line}` in {} is not a word followed by its count", path.display()))?;
+            let count: u64 = count
+                .parse()
+                .with_context(|| format!("`{line}` in {} is not a word followed by its count", path.display()))?;
             *counts.entry(word.to_owned()).or_insert(0) += count;
         }
     }

@@ -132,7 +132,8 @@ async fn act(stage: &mut Stage<'_>, job: JobId, live: &mut Live) -> Result<Verdi
     let old = before.leader.name.clone();
     output::line(format_args!("{}  killing the leader {old} with SIGKILL", live.clock()))?;
     let (pid, phases) = before.kill(stage, job).await?;
-    let attached = output::counted(stage.cluster.taskmanager_count() as u64, "TaskManager") + " connected to the new leader";
+    let attached =
+        output::counted(stage.cluster.taskmanager_count() as u64, "TaskManager") + " connected to the new leader";
     let next = format!("{} leads in epoch {}", phases.next.name, phases.next.epoch);
     let lines = [
         (format!("process {pid} is dead"), Duration::ZERO),

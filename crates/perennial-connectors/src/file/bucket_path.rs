@@ -44,7 +44,9 @@ pub(super) fn sanitize(bucket: String, parts: &PartNames) -> String {
         rest = below;
     }
     path += &escape(rest, parts);
-    WARNING.call_once(|| tracing::warn!("buckets with an invalid or hidden path are renamed; the first such path is {path}"));
+    WARNING.call_once(|| {
+        tracing::warn!("buckets with an invalid or hidden path are renamed; the first such path is {path}")
+    });
     path
 }
 
@@ -86,7 +88,9 @@ pub(super) fn shorten(name: &str) -> Cow<'_, str> {
     let (start, _) = name.split_at(name.floor_char_boundary(NAME_BYTES_MAX - hash.len()));
     // Half an escape sequence could not be decoded.
     let start = start.rsplit_once('%').filter(|(_, digits)| digits.len() < 2).map_or(start, |(start, _)| start);
-    WARNING.call_once(|| tracing::warn!("bucket names that are too long are shortened; the first such name is {start}{hash}"));
+    WARNING.call_once(|| {
+        tracing::warn!("bucket names that are too long are shortened; the first such name is {start}{hash}")
+    });
     format!("{start}{hash}").into()
 }
 

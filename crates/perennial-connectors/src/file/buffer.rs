@@ -128,7 +128,10 @@ impl SpillFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<u64> {
         let offset = self.length;
         if offset + bytes.len() as u64 > SPILL_BYTES_MAX {
-            return Err(io::Error::other(format!("the spill file has reached its limit of {} MiB", SPILL_BYTES_MAX >> 20)));
+            return Err(io::Error::other(format!(
+                "the spill file has reached its limit of {} MiB",
+                SPILL_BYTES_MAX >> 20
+            )));
         }
         self.file.write_all_at(bytes, offset)?;
         self.length += bytes.len() as u64;

@@ -178,7 +178,10 @@ fn is_of_system(error: &io::Error) -> bool {
 fn hint(path: &Path) -> String {
     match std::env::current_dir() {
         Ok(directory) if path.is_relative() && !is_in_s3(path) => {
-            format!(" (resolved from {}, where the task runs; use an absolute path to avoid depending on that directory)", directory.display())
+            format!(
+                " (resolved from {}, where the task runs; use an absolute path to avoid depending on that directory)",
+                directory.display()
+            )
         }
         _ => String::new(),
     }

@@ -55,7 +55,10 @@ pub(super) fn refusal(head: &[u8]) -> Option<&'static str> {
         (b"\xfd7zXZ\0", "is compressed with xz; decompress it, or compress it with gzip, zstd or bzip2"),
         (b"\x04\x22\x4d\x18", "is compressed with lz4; decompress it, or compress it with gzip, zstd or bzip2"),
         (b"\xff\x06\0\0sNaPpY", "is compressed with snappy; decompress it, or compress it with gzip, zstd or bzip2"),
-        (b"\x1f\x9d", "is compressed with the Unix `compress` tool; decompress it, or compress it with gzip, zstd or bzip2"),
+        (
+            b"\x1f\x9d",
+            "is compressed with the Unix `compress` tool; decompress it, or compress it with gzip, zstd or bzip2",
+        ),
         (b"7z\xbc\xaf\x27\x1c", "is a 7z archive; unpack it"),
         (b"PAR1\x15", "is a Parquet file, not text: read it with the format `Parquet`"),
         (b"Obj\x01", "is an Avro file, not text: read it with the format `AvroFile`"),

@@ -173,7 +173,9 @@ impl<T: 'static> FileSink<T> {
         names.suffix.push_str(compression.map_or("", Compression::suffix));
         if file.is_some() {
             if compression.is_some() {
-                return Err("the format compresses its files itself, so remove the sink's compression setting".to_owned());
+                return Err(
+                    "the format compresses its files itself, so remove the sink's compression setting".to_owned()
+                );
             }
             policy = policy.of_files();
         }

@@ -534,7 +534,10 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
     fn abort(&mut self, transaction: &KafkaTransaction) {
         let Some(written) = &transaction.written else { return };
         if let Err(error) = written.transaction().abort(&mut self.cluster, ABORT_PATIENCE) {
-            tracing::warn!("a transaction stays open until it times out: {}", error_chain(&error));
+            tracing::warn!(
+                "could not abort a Kafka transaction, which stays open until it times out: {}",
+                error_chain(&error)
+            );
         }
     }
 }

@@ -160,7 +160,9 @@ impl<T> ExactlyOnceSink<T> {
         let rows = rows.map_or_else(|| " does not say how many rows".to_owned(), |rows| format!(" has {rows} of them"));
         let (server, way_out) = (self.session.server(), self.start.where_to_start());
         let table = &self.settings.name;
-        self.start.refuse(&format!("{problem}: {table} in {server}{rows}. Give the sink a key so that it upserts, or {way_out}"))
+        self.start.refuse(&format!(
+            "{problem}: {table} in {server}{rows}. Give the sink a key so that it upserts, or {way_out}"
+        ))
     }
 
     /// Looks for the rows of a stopped job, which leaves no transactions whose commits would do so.

@@ -72,8 +72,10 @@ pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> 
     reasons.extend(problems.iter().map(|(job, name, problem)| {
         let mut reason = Reason::new(JobDown, name, "is not verified").detail(problem);
         reason.job = Some(*job);
-        reason.next_step("Wait for the test restore to finish. If this problem remains, the job cannot be restored from this \
-             backup.")
+        reason.next_step(
+            "Wait for the test restore to finish. If this problem remains, the job cannot be restored from this \
+             backup.",
+        )
     }));
     let drill = Reason::new(ReasonKind::Drill, "", "this is a test restore (jobmanager.backup.drill), so no job runs");
     reasons.push(drill.next_step("`perennial list` shows what each job would resume from."));

@@ -95,7 +95,9 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
             Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
         }
         Ok(own) => {
-            let next = format!("Wait until the JobManager has caught up. If it does not, read its log: `perennial log tail {name}`.");
+            let next = format!(
+                "Wait until the JobManager has caught up. If it does not, read its log: `perennial log tail {name}`."
+            );
             let detail = behind(member, own, facts.cluster).or_else(|| stalled(member, facts))?;
             Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
         }
@@ -108,7 +110,10 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
     let is_known = view.leader == Some(view.from) && member.id != view.from;
     Some(match (own, member.lag) {
         (Some(own), _) if own.epoch < view.epoch => {
-            format!("the JobManager is still in leader epoch (Raft term) {}, but the current one is {}", own.epoch, view.epoch)
+            format!(
+                "the JobManager is still in leader epoch (Raft term) {}, but the current one is {}",
+                own.epoch, view.epoch
+            )
         }
         (Some(ClusterStatus { age_ms: None, .. }), _) => "the JobManager has not heard from a leader yet".to_owned(),
         (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {

@@ -263,7 +263,10 @@ fn files_count_until_all_their_replicas_are_known() {
         (|it| it.stored().short = [(0, 1)].into(), "degraded; checkpoints: 1 file has no copy"),
         (|it| it.stored = None, "degraded; the replicas of the checkpoint files are not counted yet"),
         // The count is from before the member was replaced.
-        (|it| it.stored().members[2].id = JobManagerId(9), "degraded; the replicas of the checkpoint files are not counted yet"),
+        (
+            |it| it.stored().members[2].id = JobManagerId(9),
+            "degraded; the replicas of the checkpoint files are not counted yet",
+        ),
         (|it| it.stored = Some(StoredFiles::default()), "healthy"),
     ]);
 }
@@ -403,7 +406,9 @@ fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
         ),
     ];
     for (row, (change, holder)) in rows.iter().enumerate() {
-        for (ago, start) in [(12, "checkpoint 1 has run for 12 s"), (70, "the job has been trying to complete a checkpoint for 70 s")] {
+        for (ago, start) in
+            [(12, "checkpoint 1 has run for 12 s"), (70, "the job has been trying to complete a checkpoint for 70 s")]
+        {
             let mut cluster = Cluster::new();
             cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
             cluster.pending(ago, &[1, 2, 3]);

@@ -405,8 +405,10 @@ impl Leader {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Unavailable::Store { reason: "cannot read the job's latest checkpoint, because newer checkpoints keep replacing it".to_owned() }
-            .into())
+        Err(Unavailable::Store {
+            reason: "cannot read the job's latest checkpoint, because newer checkpoints keep replacing it".to_owned(),
+        }
+        .into())
     }
 
     /// Returns false if the deployment has changed since it was read.

@@ -31,9 +31,10 @@ impl Leader {
         match timeout(STORAGE_DEADLINE, spawn_blocking(move || scan.run(logged))).await {
             Ok(Ok(scanned)) => (snapshots, answer.problems) = scanned,
             Ok(Err(panic)) => answer.problems.push(panic.to_string()),
-            Err(_) => {
-                answer.problems.push(format!("listing the savepoints and checkpoints in external storage did not finish within {} s", STORAGE_DEADLINE.as_secs()))
-            }
+            Err(_) => answer.problems.push(format!(
+                "listing the savepoints and checkpoints in external storage did not finish within {} s",
+                STORAGE_DEADLINE.as_secs()
+            )),
         }
         for (name, location) in self.deployment_states().map_err(unreadable)? {
             let needed = snapshots.get_mut(&savepoint_at(&location));

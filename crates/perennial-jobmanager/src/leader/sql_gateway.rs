@@ -174,7 +174,11 @@ impl Leader {
                     SessionResponse::Page { job, columns, page }
                 }
                 Phase::Drained { columns, token } => {
-                    let refusal = || Page::Refused(format!("all rows of the result have been fetched; its last page token is {token}"));
+                    let refusal = || {
+                        Page::Refused(format!(
+                            "all rows of the result have been fetched; its last page token is {token}"
+                        ))
+                    };
                     SessionResponse::Page {
                         job,
                         columns,

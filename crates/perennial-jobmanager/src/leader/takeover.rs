@@ -55,9 +55,9 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
             match leader.advance_takeover(&mut observers).await {
                 Ok(true) => return,
                 Ok(false) => {}
-                Err(error) => leader
-                    .takeover
-                    .enter(Phase::Pending(format!("storage to become accessible, or for you to run `perennial backup take-over`: {error}"))),
+                Err(error) => leader.takeover.enter(Phase::Pending(format!(
+                    "storage to become accessible, or for you to run `perennial backup take-over`: {error}"
+                ))),
             }
             sleep(LOOK_INTERVAL).await;
         }

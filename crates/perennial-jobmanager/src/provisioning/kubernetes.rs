@@ -43,8 +43,10 @@ enum ApiError {
     TimedOut,
     #[error("{message} (HTTP {code})")]
     Refused { code: u16, message: String },
-    #[error("the busy TaskManager {0} is not named after a pod, so its pod cannot be identified and scaling down might \
-         stop it")]
+    #[error(
+        "the busy TaskManager {0} is not named after a pod, so its pod cannot be identified and scaling down might \
+         stop it"
+    )]
     NoPod(TaskManagerId),
 }
 

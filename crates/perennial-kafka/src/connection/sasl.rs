@@ -76,7 +76,10 @@ impl Connection {
         let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(sasl.mechanism()));
         let answer = self.call(&request)?;
         let known = answer.mechanisms.iter().map(StrBytes::as_str).collect::<Vec<_>>().join(", ");
-        self.refused::<SaslHandshakeRequest>(answer.error_code, format!("the broker supports the SASL mechanisms {known}"))?;
+        self.refused::<SaslHandshakeRequest>(
+            answer.error_code,
+            format!("the broker supports the SASL mechanisms {known}"),
+        )?;
         match sasl {
             Sasl::Plain { username, password } => {
                 self.prove(format!("\0{username}\0{password}")).map(|(_, until)| until)

@@ -69,7 +69,7 @@ pub fn complete_markers(
                 tracing::warn!(
                     topic,
                     partition = open.partition,
-                    "Kafka had not written the end marker of a finished transaction"
+                    "wrote the end marker of a finished transaction, because Kafka had not"
                 );
             }
         }

@@ -142,7 +142,9 @@ impl Head {
             SEGMENT => {
                 let version = body.try_get_u16().map_err(invalid)?;
                 if version != VERSION {
-                    return Err(invalid(format!("the Raft log's files have version {version}, but this build supports only version {VERSION}")));
+                    return Err(invalid(format!(
+                        "the Raft log's files have version {version}, but this build supports only version {VERSION}"
+                    )));
                 }
                 let before = body.try_get_u32().map_err(invalid)?;
                 let vote = optional(&mut body, get_vote)?;

@@ -48,7 +48,9 @@ pub(super) fn recover(dir: &Path) -> Result<Recovered, OpenError> {
     let mut reading = Reading { dir, segments, index: Index::default() };
     let (end, bytes) = reading.replay(oldest)?;
     if let Some((from, to)) = reading.index.missing() {
-        return Err(reading.damaged(format!("the Raft log entries from {from} up to but not including {to} are missing")));
+        return Err(
+            reading.damaged(format!("the Raft log entries from {from} up to but not including {to} are missing"))
+        );
     }
     let index = reading.index;
     let unwritten = segments.iter().filter(|segment| **segment > end.segment);

@@ -740,8 +740,10 @@ impl World {
                 match &result {
                     Ok(None) => self.coverage.reads += 1,
                     Ok(Some(missing)) => {
-                        self.violated(format!("JobManager {node} was asked for the newest state, but its answer was stale and lacks \
-                             {missing}"));
+                        self.violated(format!(
+                            "JobManager {node} was asked for the newest state, but its answer was stale and lacks \
+                             {missing}"
+                        ));
                     }
                     Err(_) => {}
                 }

@@ -65,7 +65,10 @@ pub(super) fn frame(message: &impl Message) -> io::Result<Vec<u8>> {
 pub(super) fn length_of(prefix: [u8; 4]) -> Result<usize, WireError> {
     let length = u32::from_le_bytes(prefix) as usize;
     if length > MESSAGE_BYTES_MAX {
-        return Err(WireError::invalid("length", format_args!("the message has {length} bytes, but the limit is {MESSAGE_BYTES_MAX}")));
+        return Err(WireError::invalid(
+            "length",
+            format_args!("the message has {length} bytes, but the limit is {MESSAGE_BYTES_MAX}"),
+        ));
     }
     Ok(length)
 }

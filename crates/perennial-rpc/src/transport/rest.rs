@@ -36,7 +36,8 @@ pub fn get<'a>(channel: Channel, endpoint: &'a str, path: &'a str) -> BoxFuture<
     Box::pin(async move {
         let unreachable = |reason: String| Unavailable::Unreachable { reason: format!("{endpoint}: {reason}") };
         let request = Request::get(path).body(tonic::body::Body::empty());
-        let request = request.map_err(|error| GetError::NotFound(format!("`{path}` is not a valid REST path: {error}")))?;
+        let request =
+            request.map_err(|error| GetError::NotFound(format!("`{path}` is not a valid REST path: {error}")))?;
         let (status, body) = match tokio::time::timeout(DEADLINE, ask(channel, request)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => return Err(unanswered(endpoint, &status).into()),

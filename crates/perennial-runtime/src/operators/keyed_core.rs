@@ -283,6 +283,10 @@ fn report_late(of: &StateContext, unreported: &mut usize) {
     }
     let dropped = of.meters.dropped_late(count);
     if dropped.checked_ilog10() > (dropped - count as u64).checked_ilog10() {
-        tracing::warn!(operator = of.name, dropped, "late records were dropped: allow more out-of-orderness in the watermark strategy");
+        tracing::warn!(
+            operator = of.name,
+            dropped,
+            "late records were dropped: allow more out-of-orderness in the watermark strategy"
+        );
     }
 }

@@ -8,7 +8,9 @@ use super::{RawSplit, Source, SourceOutput, SourceStatus};
 use crate::{RuntimeContext, UserError};
 
 /// Reads the records of one subtask of a source.
-#[deprecated(note = "implement `Source` instead; return true from `Source::has_opaque_splits` to restore existing savepoints")]
+#[deprecated(
+    note = "implement `Source` instead; return true from `Source::has_opaque_splits` to restore existing savepoints"
+)]
 pub trait SourceReader<T>: Send {
     /// Hands over what the reader may use of its surroundings, such as the [`Waker`](crate::Waker) for a thread of its own. Called once, before
     /// anything else.

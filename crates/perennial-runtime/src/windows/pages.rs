@@ -31,7 +31,7 @@ const READ_AHEAD_MAX: u32 = 32;
 
 #[derive(Debug, thiserror::Error)]
 enum PageError {
-    #[error("a page of buffered records is missing")]
+    #[error("the state of a window is incomplete: a page of buffered records is missing")]
     Missing,
     #[error("a page of buffered records cannot be decoded")]
     Decode(#[source] DecodeError),

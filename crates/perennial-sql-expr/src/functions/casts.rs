@@ -29,10 +29,15 @@ pub(super) fn table() -> Vec<Function> {
             string(split_at(a.str(0), a.count(1)).0)
         })
         .named("AS VARCHAR"),
-        strict("CAST(x AS CHAR(n))", "Converts to a string that is truncated or padded with spaces to `n` characters.", check_length, |a| {
-            let (text, padding) = pad(a.str(0), a.count(1), " ")?;
-            string([text, &padding].concat())
-        })
+        strict(
+            "CAST(x AS CHAR(n))",
+            "Converts to a string that is truncated or padded with spaces to `n` characters.",
+            check_length,
+            |a| {
+                let (text, padding) = pad(a.str(0), a.count(1), " ")?;
+                string([text, &padding].concat())
+            },
+        )
         .named("AS CHAR"),
         rewritten("TYPEOF(x)", "The name of the type, without length or `NOT NULL`.", |s| {
             Ok(string_literal(&s.takes(&[Any])?.ty(0).to_string()))

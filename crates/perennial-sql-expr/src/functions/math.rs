@@ -25,9 +25,12 @@ pub(super) fn table() -> Vec<Function> {
         strict("SQRT(x)", "The square root.", unary, |a| double(a.float(0).sqrt())),
         strict("EXP(x)", "e to the power of `x`.", unary, |a| double(a.float(0).exp())),
         strict("LN(x)", "The natural logarithm.", unary, |a| double(a.float(0).ln())),
-        strict("LOG([base, ]x)", "The logarithm to the given base, or the natural logarithm if no base is given.", check_log, |a| {
-            double(a.float(1).ln() / a.float(0).ln())
-        }),
+        strict(
+            "LOG([base, ]x)",
+            "The logarithm to the given base, or the natural logarithm if no base is given.",
+            check_log,
+            |a| double(a.float(1).ln() / a.float(0).ln()),
+        ),
         strict("LOG2(x)", "The logarithm to base 2.", unary, |a| double(a.float(0).ln() / LN_2)),
         strict("LOG10(x)", "The logarithm to base 10.", unary, |a| double(a.float(0).log10())),
         strict("SIN(x)", "The sine.", unary, |a| double(a.float(0).sin())),

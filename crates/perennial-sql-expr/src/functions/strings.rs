@@ -30,9 +30,15 @@ pub(super) fn table() -> Vec<Function> {
             check_trim,
             |a| trim(a.str(0), a.str(2), a.str(1)),
         ),
-        strict("LTRIM(string[, characters])", "Trims the start of the string.", trimming, |a| trim("LEADING", a.str(0), a.str(1))),
-        strict("RTRIM(string[, characters])", "Trims the end of the string.", trimming, |a| trim("TRAILING", a.str(0), a.str(1))),
-        strict("BTRIM(string[, characters])", "Trims both ends of the string.", trimming, |a| trim("BOTH", a.str(0), a.str(1))),
+        strict("LTRIM(string[, characters])", "Trims the start of the string.", trimming, |a| {
+            trim("LEADING", a.str(0), a.str(1))
+        }),
+        strict("RTRIM(string[, characters])", "Trims the end of the string.", trimming, |a| {
+            trim("TRAILING", a.str(0), a.str(1))
+        }),
+        strict("BTRIM(string[, characters])", "Trims both ends of the string.", trimming, |a| {
+            trim("BOTH", a.str(0), a.str(1))
+        }),
         strict(
             "SUBSTRING(string, start[, length])",
             "A substring. A negative start counts from the end.",
@@ -101,7 +107,12 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes(&[Text; 3])?.returns_first(),
             |c| c.strict_in_first(translate),
         ),
-        compiled("ELT(n, string, …)", "The `n`th of the string arguments, or null if there is none.", check_choice, choose),
+        compiled(
+            "ELT(n, string, …)",
+            "The `n`th of the string arguments, or null if there is none.",
+            check_choice,
+            choose,
+        ),
         compiled(
             "PRINTF(format, x, …)",
             "As Java's `String.format`, with `%b %c %d %e %f %g %n %o %s %x`. Null if the format does not fit.",

@@ -148,8 +148,13 @@ fn check_to_instant(s: Signature) -> Checked {
 }
 
 fn epoch_digits(digits: i64) -> Result<u8, EvalError> {
-    let invalid =
-        || EvalError::argument("precision", &digits.to_string(), "use 0 for seconds, 3 for milliseconds, or another precision up to 9");
+    let invalid = || {
+        EvalError::argument(
+            "precision",
+            &digits.to_string(),
+            "use 0 for seconds, 3 for milliseconds, or another precision up to 9",
+        )
+    };
     u8::try_from(digits).ok().filter(|digits| *digits <= 9).ok_or_else(invalid)
 }
 

@@ -21,8 +21,11 @@ pub const AGGREGATES: &[(&str, &str)] = &[
     ("COUNT", "The number of rows in which no argument is null. `COUNT(*)` counts all rows."),
     ("DENSE_RANK", "`DENSE_RANK() OVER (…)` is `RANK` without gaps after ties."),
     ("FIRST_VALUE", "The first non-null value, in arrival order."),
-    ("GROUPING", "A bit mask with one bit per argument, set if the row's grouping set omits that argument. `GROUPING_ID` is a \
-         synonym."),
+    (
+        "GROUPING",
+        "A bit mask with one bit per argument, set if the row's grouping set omits that argument. `GROUPING_ID` is a \
+         synonym.",
+    ),
     ("LAG", "`LAG(x [, n [, default]]) OVER (…)` is the value `n` rows earlier. `n` and the default are constants."),
     ("LAST_VALUE", "The last non-null value, in arrival order."),
     ("LISTAGG", "`LISTAGG(x [, separator])` joins strings with a constant separator, by default a comma."),

@@ -90,8 +90,12 @@ impl Decorrelated {
                 _ => &mut [],
             };
             let Some(inner) = sides.iter_mut().find(|side| !is_correlated(side)) else {
-                let error = binder.unsupported("in this subquery, comparing with a column of the outer query by an operator other than `=`");
-                return Err(error.hint("use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND"));
+                let error = binder.unsupported(
+                    "in this subquery, comparing with a column of the outer query by an operator other than `=`",
+                );
+                return Err(error.hint(
+                    "use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",
+                ));
             };
             let key = build::intern(&mut all_keys, build::intern(&mut values, inner.clone()));
             inner.kind = ExprKind::Column(key);

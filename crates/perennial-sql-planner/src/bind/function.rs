@@ -136,7 +136,9 @@ impl Block<'_> {
             (DataType::String, Some(Length::Exactly(length))) => {
                 binder.call("AS CHAR", vec![result, build::int(length)])
             }
-            _ => Err(binder.unsupported("specifying a length in a cast to a binary or nested type").hint("write STRING or BYTES")),
+            _ => Err(binder
+                .unsupported("specifying a length in a cast to a binary or nested type")
+                .hint("write STRING or BYTES")),
         }
     }
 }

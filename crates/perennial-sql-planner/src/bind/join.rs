@@ -128,7 +128,10 @@ impl Binder<'_> {
                 Ok(shared.map(|column| Ident::new(&column.name)).collect())
             }
             JoinConstraint::Using(names) => {
-                self.refuse(&[(names.iter().any(|name| name.0.len() > 1), "a column qualified with a table's name in USING")])?;
+                self.refuse(&[(
+                    names.iter().any(|name| name.0.len() > 1),
+                    "a column qualified with a table's name in USING",
+                )])?;
                 Ok(names.iter().flat_map(syntax::path).collect())
             }
             JoinConstraint::UsingAlias(_, alias) => {
@@ -175,7 +178,9 @@ impl Binder<'_> {
             },
             other if function.is_some() => {
                 let error = at.error(format!("this function returns {other}, so it is not a table function"));
-                return Err(error.hint("call the function in SELECT, or make it a table function by returning a Vec from its Rust code"));
+                return Err(error.hint(
+                    "call the function in SELECT, or make it a table function by returning a Vec from its Rust code",
+                ));
             }
             other => {
                 let error = at.error(format!("UNNEST needs an ARRAY, MAP or MULTISET, but this is {other}"));

@@ -179,7 +179,10 @@ impl<'a> Block<'a> {
     fn wildcard(&mut self, qualifier: &[Ident], options: &ast::WildcardAdditionalOptions) -> Result<Vec<Output>> {
         let named = |name: &str| Ident::with_span(options.wildcard_token.0.span, name);
         let binder = self.binder.at_name(&named("*"));
-        binder.refuse(&[(*options != ast::WildcardAdditionalOptions::default(), "a modifier such as EXCEPT after `*`")])?;
+        binder.refuse(&[(
+            *options != ast::WildcardAdditionalOptions::default(),
+            "a modifier such as EXCEPT after `*`",
+        )])?;
         let mut outputs = Vec::new();
         for column in self.scope.within(qualifier) {
             self.record_use(&column.expr, &named(&column.name));

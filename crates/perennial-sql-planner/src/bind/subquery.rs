@@ -175,7 +175,8 @@ impl Stage<'_> {
                     return binder.and(binder.comparisons(&own, operator, &self.single_row(binder, relation)?)?);
                 }
                 if left.len() > 1 {
-                    let error = binder.unsupported("using a multi-column IN subquery inside an OR condition or as a value");
+                    let error =
+                        binder.unsupported("using a multi-column IN subquery inside an OR condition or as a value");
                     return Err(error.hint("use EXISTS"));
                 }
                 let mut any = |conditions: &dyn Fn(&[Expr]) -> Result<Vec<Expr>>| {

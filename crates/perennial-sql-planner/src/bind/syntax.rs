@@ -91,7 +91,9 @@ impl Binder<'_> {
         let mut null_treatment = *null_treatment;
         let (arguments, distinct) = match args {
             ast::FunctionArguments::None => (&[][..], false),
-            ast::FunctionArguments::Subquery(_) => return Err(self.unsupported("passing a query as a function's argument list")),
+            ast::FunctionArguments::Subquery(_) => {
+                return Err(self.unsupported("passing a query as a function's argument list"));
+            }
             ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment, args, clauses }) => {
                 match clauses.as_slice() {
                     [ast::FunctionArgumentClause::IgnoreOrRespectNulls(treatment)] => null_treatment = Some(*treatment),

@@ -95,7 +95,9 @@ impl Session {
     /// Resumes a session from its [`objects`](Self::objects), or from an empty text.
     pub fn resume(&mut self, objects: &str, stored: stored::Catalog) -> Result<(), SqlError> {
         let saved = if objects.is_empty() { Ok(Saved::default()) } else { serde_json::from_str(objects) };
-        let unreadable = |_| SqlError::new(Span::default(), "the saved state of the session cannot be read").hint("open a new session");
+        let unreadable = |_| {
+            SqlError::new(Span::default(), "the saved state of the session cannot be read").hint("open a new session")
+        };
         self.rebuild(saved.map_err(unreadable)?, stored)
     }
 
@@ -353,7 +355,10 @@ impl Session {
         for path in catalog.named().iter().filter(|path| **path != subject.path) {
             let read = catalog.stored_entry(path).ok_or_else(|| {
                 subject
-                    .error(format!("a stored definition cannot read `{}`, which exists only in this session", path.name))
+                    .error(format!(
+                        "a stored definition cannot read `{}`, which exists only in this session",
+                        path.name
+                    ))
                     .hint("create that object in the catalog `cluster`, without TEMPORARY")
             })?;
             entry.dependencies.insert(read.name.clone());

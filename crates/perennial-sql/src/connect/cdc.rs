@@ -20,13 +20,21 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("username", "", "Required: the database user"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new("database-name", "", "Required: the name of the database"),
-    OptionSpec::new("table-name", "", "Required: the name of one table, case-sensitive and without quotes. Patterns are not supported"),
+    OptionSpec::new(
+        "table-name",
+        "",
+        "Required: the name of one table, case-sensitive and without quotes. Patterns are not supported",
+    ),
     OptionSpec::new(
         "scan.startup.mode",
         "initial",
         "`initial` reads the rows and then their changes, `latest-offset` only changes, `snapshot` only the rows",
     ),
-    OptionSpec::new("debezium.skipped.operations", "none", "Set it to `t` to ignore `TRUNCATE` statements, which otherwise fail the job"),
+    OptionSpec::new(
+        "debezium.skipped.operations",
+        "none",
+        "Set it to `t` to ignore `TRUNCATE` statements, which otherwise fail the job",
+    ),
     OptionSpec::new("scan.incremental.*", "", ONE_QUERY),
     OptionSpec::new("scan.snapshot.fetch.size", "", ONE_QUERY),
     OptionSpec::new("chunk-*", "", ONE_QUERY),

@@ -34,7 +34,11 @@ pub(super) const DATAGEN: ConnectorSpec = ConnectorSpec {
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("rows-per-second", "10000", "The number of rows generated per second by all subtasks together"),
     OptionSpec::new("number-of-rows", "", "The source ends after this many rows"),
-    OptionSpec::new("fields.#.kind", "random", "`random` or `sequence`. The source ends when its shortest sequence ends"),
+    OptionSpec::new(
+        "fields.#.kind",
+        "random",
+        "`random` or `sequence`. The source ends when its shortest sequence ends",
+    ),
     OptionSpec::new("fields.#.start", "", "The first number of a sequence"),
     OptionSpec::new("fields.#.end", "", "The last number of a sequence"),
     OptionSpec::new(

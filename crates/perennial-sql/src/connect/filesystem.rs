@@ -56,9 +56,17 @@ const OPTIONS: &[OptionSpec] = &[
          `?`",
     ),
     OptionSpec::new("format", "", "Required"),
-    OptionSpec::new("partition.default-name", DEFAULT_NAME, "The partition name used when the partition column is null or blank"),
+    OptionSpec::new(
+        "partition.default-name",
+        DEFAULT_NAME,
+        "The partition name used when the partition column is null or blank",
+    ),
     OptionSpec::new("source.charset", "UTF-8", "The encoding of text files, such as `windows-1252`. Not in Flink"),
-    OptionSpec::new("source.monitor-interval", "", "How often the source looks for new files. Setting it makes the source unbounded"),
+    OptionSpec::new(
+        "source.monitor-interval",
+        "",
+        "How often the source looks for new files. Setting it makes the source unbounded",
+    ),
     OptionSpec::new(
         "sink.rolling-policy.file-size",
         "128 MB",

@@ -49,7 +49,11 @@ const OPTIONS: &[OptionSpec] = &[
         "Required: `jdbc:postgresql://host:port/database`, with parameters such as `sslmode` and `currentSchema`; or \
          [`jdbc:mysql://…` or `jdbc:mariadb://…`](mysql.md#connections)",
     ),
-    OptionSpec::new("table-name", "", "Required: the table's name in the database, such as `visits` or `shop.\"Visits\"`"),
+    OptionSpec::new(
+        "table-name",
+        "",
+        "Required: the table's name in the database, such as `visits` or `shop.\"Visits\"`",
+    ),
     OptionSpec::new("username", "", "The user"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new(
@@ -57,8 +61,16 @@ const OPTIONS: &[OptionSpec] = &[
         "",
         "With `exactly-once`, rows appear with checkpoints. The [default](sql-queries.md#delivery-guarantees) depends on the query. Only for PostgreSQL, and not in Flink",
     ),
-    OptionSpec::new("sink.buffer-flush.max-rows", "1000", "Flushes the buffer when it has this many rows; 0 for no limit"),
-    OptionSpec::new("sink.buffer-flush.interval", "1 s", "Flushes buffered rows after this time; 0 selects the default"),
+    OptionSpec::new(
+        "sink.buffer-flush.max-rows",
+        "1000",
+        "Flushes the buffer when it has this many rows; 0 for no limit",
+    ),
+    OptionSpec::new(
+        "sink.buffer-flush.interval",
+        "1 s",
+        "Flushes buffered rows after this time; 0 selects the default",
+    ),
     SINK_PARALLELISM,
     OptionSpec::new(
         "lookup.cache",
@@ -66,14 +78,22 @@ const OPTIONS: &[OptionSpec] = &[
         "`PARTIAL` caches lookup results, and requires `lookup.partial-cache.max-rows` or \
          `lookup.partial-cache.expire-after-write`",
     ),
-    OptionSpec::new("lookup.partial-cache.max-rows", "1000000", "The maximum number of lookup keys that each process caches"),
+    OptionSpec::new(
+        "lookup.partial-cache.max-rows",
+        "1000000",
+        "The maximum number of lookup keys that each process caches",
+    ),
     OptionSpec::new("lookup.partial-cache.expire-after-write", "", "How long a key is cached"),
     OptionSpec::new(
         "lookup.partial-cache.cache-missing-key",
         "true",
         "Lookups that find no row are cached too. `false` is not supported",
     ),
-    OptionSpec::new("lookup.cache.max-rows", "", "Legacy option that enables the lookup cache when set together with `lookup.cache.ttl`"),
+    OptionSpec::new(
+        "lookup.cache.max-rows",
+        "",
+        "Legacy option that enables the lookup cache when set together with `lookup.cache.ttl`",
+    ),
     OptionSpec::new("lookup.cache.ttl", "", "See `lookup.cache.max-rows`"),
     OptionSpec::new("driver", "", "No effect"),
     OptionSpec::new("scan.fetch-size", "", "No effect"),

@@ -42,14 +42,22 @@ pub(super) const UPSERT_KAFKA: ConnectorSpec = ConnectorSpec {
 };
 
 const COMMON_OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("topic", "", "The topic, or several separated by semicolons. A sink with several topics needs the metadata column `topic`"),
+    OptionSpec::new(
+        "topic",
+        "",
+        "The topic, or several separated by semicolons. A sink with several topics needs the metadata column `topic`",
+    ),
     OptionSpec::new(
         "topic-pattern",
         "",
         "A regular expression that a source uses instead of `topic`; it must match the whole topic name. Topics \
          created later are read from their beginning",
     ),
-    OptionSpec::new("properties.bootstrap.servers", "", "Required: the brokers, as a comma-separated list of `host:port`"),
+    OptionSpec::new(
+        "properties.bootstrap.servers",
+        "",
+        "Required: the brokers, as a comma-separated list of `host:port`",
+    ),
     OptionSpec::new("properties.group.id", "", "The consumer group to which checkpoints commit their offsets"),
     OptionSpec::new("properties.*", "", "Any other [property of the client](kafka.md#connections-and-security)"),
     OptionSpec::new("key.format", "", "The format of keys. Its options begin with `key.`"),

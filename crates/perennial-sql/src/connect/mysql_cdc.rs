@@ -38,8 +38,16 @@ const OPTIONS: &[OptionSpec] = &[
         "",
         "A [parameter of the connection](mysql.md#connections), such as `sslMode`",
     ),
-    OptionSpec::new("server-id", "", "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas"),
-    OptionSpec::new("heartbeat.interval", "", "No effect: the binary log position advances even while the table is idle"),
+    OptionSpec::new(
+        "server-id",
+        "",
+        "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas",
+    ),
+    OptionSpec::new(
+        "heartbeat.interval",
+        "",
+        "No effect: the binary log position advances even while the table is idle",
+    ),
     OptionSpec::new("connect.*", "", "No effect: the connector has its own timeouts and retries"),
     OptionSpec::new("connection.pool.size", "", "No effect"),
 ];

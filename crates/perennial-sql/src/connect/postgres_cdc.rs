@@ -62,7 +62,11 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new("decoding.plugin.name", "pgoutput", "Only `pgoutput` is supported"),
     OptionSpec::new("changelog-mode", "all", "The only value"),
-    OptionSpec::new("heartbeat.interval.ms", "", "No effect: the replication slot advances even while the table is idle"),
+    OptionSpec::new(
+        "heartbeat.interval.ms",
+        "",
+        "No effect: the replication slot advances even while the table is idle",
+    ),
 ];
 
 fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {

@@ -48,10 +48,16 @@ const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
     "Maps `TIMESTAMP` to `timestamp-*` rather than `local-timestamp-*`.",
 );
 const URL: OptionSpec = OptionSpec::new("url", "", "The address of the registry. Required.");
-const SUBJECT: OptionSpec =
-    OptionSpec::new("subject", "", "The subject under which a sink registers its schema, instead of `TOPIC-value` or `TOPIC-key`.");
-const SCHEMA: OptionSpec =
-    OptionSpec::new("schema", "", "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.");
+const SUBJECT: OptionSpec = OptionSpec::new(
+    "subject",
+    "",
+    "The subject under which a sink registers its schema, instead of `TOPIC-value` or `TOPIC-key`.",
+);
+const SCHEMA: OptionSpec = OptionSpec::new(
+    "schema",
+    "",
+    "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.",
+);
 const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "Only `USER_INFO`.");
 const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the registry.");
 const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");

@@ -35,10 +35,17 @@ const DELIMITER: OptionSpec =
     OptionSpec::new("field-delimiter", ",", r"One ASCII character, or an escape such as `\t` or `\u0001`.");
 const HEADER: OptionSpec =
     OptionSpec::new("header", "false", "Each file starts with a header, and columns are read by name. Not in Flink.");
-const SKIP_FIRST: OptionSpec =
-    OptionSpec::new("ignore-first-line", "false", "Skips the first line of each file. Unlike with `header`, columns are read by position. Not in Flink.");
+const SKIP_FIRST: OptionSpec = OptionSpec::new(
+    "ignore-first-line",
+    "false",
+    "Skips the first line of each file. Unlike with `header`, columns are read by position. Not in Flink.",
+);
 const QUOTE: OptionSpec = OptionSpec::new("quote-character", "\"", "The character that encloses a quoted field.");
-const NO_QUOTE: OptionSpec = OptionSpec::new("disable-quote-character", "false", "Disables quoting, so that quote characters are ordinary text.");
+const NO_QUOTE: OptionSpec = OptionSpec::new(
+    "disable-quote-character",
+    "false",
+    "Disables quoting, so that quote characters are ordinary text.",
+);
 const ESCAPE: OptionSpec = OptionSpec::new("escape-character", "", "Escapes the character after it.");
 const COMMENTS: OptionSpec = OptionSpec::new("allow-comments", "false", "Skips lines that start with `#`.");
 const ELEMENT_DELIMITER: OptionSpec =

@@ -25,8 +25,11 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
     kind: Kind::Debezium,
 };
 
-const SCHEMA_INCLUDE: OptionSpec =
-    OptionSpec::new("schema-include", "false", "Reads messages that include their schema, with the change event in the `payload` field.");
+const SCHEMA_INCLUDE: OptionSpec = OptionSpec::new(
+    "schema-include",
+    "false",
+    "Reads messages that include their schema, with the change event in the `payload` field.",
+);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Metadata {

@@ -17,17 +17,26 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
     kind: Kind::Parquet,
 };
 
-const COMPRESSION: OptionSpec =
-    OptionSpec::new("compression", "SNAPPY", "The compression of written files: `SNAPPY`, `GZIP`, `LZ4_RAW` or `UNCOMPRESSED`.");
+const COMPRESSION: OptionSpec = OptionSpec::new(
+    "compression",
+    "SNAPPY",
+    "The compression of written files: `SNAPPY`, `GZIP`, `LZ4_RAW` or `UNCOMPRESSED`.",
+);
 const TIME_UNIT: OptionSpec = OptionSpec::new(
     "timestamp.time.unit",
     "micros",
     "The unit of written timestamps: `millis`, `micros` or `nanos`. For a precision above 6 the default is `nanos`.",
 );
-const INT64_TIMESTAMPS: OptionSpec =
-    OptionSpec::new("write.int64.timestamp", "true", "Only `true` is supported: INT96 timestamps are read, but not written.");
-const UTC: OptionSpec =
-    OptionSpec::new("utc-timezone", "true", "Only `true` is supported: timestamps are never shifted by the machine's time zone.");
+const INT64_TIMESTAMPS: OptionSpec = OptionSpec::new(
+    "write.int64.timestamp",
+    "true",
+    "Only `true` is supported: INT96 timestamps are read, but not written.",
+);
+const UTC: OptionSpec = OptionSpec::new(
+    "utc-timezone",
+    "true",
+    "Only `true` is supported: timestamps are never shifted by the machine's time zone.",
+);
 
 pub(super) fn check_time_zone(format: &Format<'_>) -> Result<(), SqlError> {
     format.options.choice(UTC.key, &[(UTC.default, ())]).map(drop)

@@ -50,7 +50,9 @@ pub(super) fn invalid(input: &str, ty: &DataType) -> RowError {
         _ if ty.is_timestamp() && input.parse::<f64>().is_ok() => {
             error.hint("declare a numeric column, and convert it with TO_TIMESTAMP_LTZ")
         }
-        DataType::Timestamp(_) if instant(input).is_some() => error.hint("declare the column as TIMESTAMP_LTZ to read a time with an offset"),
+        DataType::Timestamp(_) if instant(input).is_some() => {
+            error.hint("declare the column as TIMESTAMP_LTZ to read a time with an offset")
+        }
         DataType::TimestampLtz(_) if timestamp(input).is_some() => {
             error.hint("declare the column as TIMESTAMP to read a time without an offset")
         }

@@ -54,7 +54,9 @@ impl Script {
     pub fn declare_functions(json: &str) -> serde_json::Result<()> {
         let declare = |declaration| UserFunction {
             declaration,
-            code: Box::new(|_| Err("this user-defined function can be called only by the executable that registers it".to_owned())),
+            code: Box::new(|_| {
+                Err("this user-defined function can be called only by the executable that registers it".to_owned())
+            }),
         };
         user::install(serde_json::from_str::<Vec<_>>(json)?.into_iter().map(declare).collect());
         Ok(())

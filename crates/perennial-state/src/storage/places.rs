@@ -140,7 +140,10 @@ struct Inline(Vec<u8>);
 
 impl Storage for Inline {
     fn put(&self, path: &str, _pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, format!("cannot write {path}: it is stored inline in the metadata of a checkpoint")))
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!("cannot write {path}: it is stored inline in the metadata of a checkpoint"),
+        ))
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {

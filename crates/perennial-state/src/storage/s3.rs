@@ -182,8 +182,11 @@ impl Storage for Directory {
                 Some(range) if range.start == range.end && range.end <= length => Ok(Vec::new()),
                 range => {
                     let Range { start, end } = range.unwrap_or_default();
-                    let text = format!("cannot read s3://{}/{at}: bytes {start}..{end} were requested, but the file has {length} \
-                         bytes", self.bucket.name);
+                    let text = format!(
+                        "cannot read s3://{}/{at}: bytes {start}..{end} were requested, but the file has {length} \
+                         bytes",
+                        self.bucket.name
+                    );
                     Err(io::Error::new(io::ErrorKind::UnexpectedEof, text))
                 }
             },

@@ -132,7 +132,11 @@ impl Owner {
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {}
             Some(_) => return Some(failed(format!("the process of job {job} is not ready"))),
-            None => return Some(failed(format!("job {job} has no executor here, so its tasks cannot be deployed on this TaskManager"))),
+            None => {
+                return Some(failed(format!(
+                    "job {job} has no executor here, so its tasks cannot be deployed on this TaskManager"
+                )));
+            }
         }
         // It may have been sent when another executor was here, whose end the leader had not heard of. Its tasks would run
         // beside those the leader deploys once it has.

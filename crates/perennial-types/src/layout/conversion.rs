@@ -163,7 +163,9 @@ impl Conversion {
                 self.run(step, input, out)?;
             }
             Step::Migrate(conversion, Code(migrate)) => {
-                let migrate = migrate.as_ref().ok_or(DecodeError::Invalid("convertible state: its migration function is not available in this process"))?;
+                let migrate = migrate.as_ref().ok_or(DecodeError::Invalid(
+                    "convertible state: its migration function is not available in this process",
+                ))?;
                 let mut old = Vec::new();
                 conversion.convert(input, &mut old)?;
                 migrate(&old, out)?;
@@ -182,7 +184,11 @@ impl Conversion {
                     self.run(step, &mut input, out)?;
                 }
                 FieldStep::Default(Code(Some(default))) => out.append(&mut default()),
-                FieldStep::Default(Code(None)) => return Err(DecodeError::Invalid("convertible value: the default of a new field is not available in this process")),
+                FieldStep::Default(Code(None)) => {
+                    return Err(DecodeError::Invalid(
+                        "convertible value: the default of a new field is not available in this process",
+                    ));
+                }
             }
         }
         Ok(())
@@ -447,7 +453,8 @@ impl Layout {
             }
             Shape::List(_) | Shape::Map(_) if let Some((list, notes)) = PageList::decode_head(input)? => {
                 let pages: Option<Vec<_>> = pages.ids(&list, notes)?.into_iter().map(|page| pages.read(page)).collect();
-                let pages = pages.ok_or(DecodeError::Invalid("complete list or map: part of its stored data is missing"))?;
+                let pages =
+                    pages.ok_or(DecodeError::Invalid("complete list or map: part of its stored data is missing"))?;
                 let mut pieces: Vec<&[u8]> = pages.iter().map(|page| &*page.0).collect();
                 pieces.push(value(&self.types, shape, input)?);
                 let count: Result<u64, _> = pieces.iter_mut().map(|piece| take(piece, 4).map(number)).sum();

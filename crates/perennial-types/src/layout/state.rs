@@ -240,8 +240,10 @@ impl OperatorInfo {
                 }
                 None if short(value) != short(&now.types.1) => Err(wrong_value(
                     None,
-                    Mismatch::new("the type names differ, and the savepoint is from an older release that stored only type \
-                         names, so the state cannot be converted"),
+                    Mismatch::new(
+                        "the type names differ, and the savepoint is from an older release that stored only type \
+                         names, so the state cannot be converted",
+                    ),
                 )),
                 None => Ok(None),
             };

@@ -170,7 +170,9 @@ impl<T: Record> RecordCode for Records<T> {
             ShipStrategy::Global => Route::Global,
             ShipStrategy::Hash | ShipStrategy::Custom => {
                 let factory = route.and_then(|route| route.downcast_ref::<RouteFactory<T>>());
-                (factory.ok_or_else(|| wrong_job("a data exchange between operators has no key selector or partitioner"))?.0)()
+                (factory
+                    .ok_or_else(|| wrong_job("a data exchange between operators has no key selector or partitioner"))?
+                    .0)()
             }
         };
         Ok(Box::new(builder.exchange::<T>(edge, route)?))
@@ -209,7 +211,10 @@ pub(crate) fn erased<T: 'static>(output: impl Output<T> + 'static) -> AnyOutput 
 fn typed<T: 'static>(output: AnyOutput) -> Result<Box<dyn Output<T>>, TaskError> {
     match output.downcast() {
         Ok(output) => Ok(*output),
-        Err(_) => Err(wrong_job(&format!("an operator's output does not have the record type {}", std::any::type_name::<T>()))),
+        Err(_) => Err(wrong_job(&format!(
+            "an operator's output does not have the record type {}",
+            std::any::type_name::<T>()
+        ))),
     }
 }
 

@@ -69,7 +69,10 @@ impl Shared {
     }
 
     fn code(&self, node: NodeId) -> Result<&NodeCode, TaskError> {
-        self.code.nodes.get(node).ok_or_else(|| TaskError::WrongJob { reason: format!("the job's program has no code for operator {node}") })
+        self.code
+            .nodes
+            .get(node)
+            .ok_or_else(|| TaskError::WrongJob { reason: format!("the job's program has no code for operator {node}") })
     }
 
     /// Builds everything after a node.
@@ -105,9 +108,12 @@ impl Shared {
                 let context = self.context(*node, builder)?;
                 match self.code(*node)? {
                     NodeCode::Operator { build, .. } => build(&context, outputs),
-                    NodeCode::Head(_) => {
-                        Err(TaskError::WrongJob { reason: format!("`{}` must be the first operator of its chain, but is in the middle of a chain", context.name) })
-                    }
+                    NodeCode::Head(_) => Err(TaskError::WrongJob {
+                        reason: format!(
+                            "`{}` must be the first operator of its chain, but is in the middle of a chain",
+                            context.name
+                        ),
+                    }),
                 }
             }
         }

@@ -70,7 +70,11 @@ impl OperatorSetup {
 
     fn check_keyed(&self, env: &StreamExecutionEnvironment) {
         if self.is_stateless {
-            env.fail(JobError::operator(&self.name, "a keyed operator always has state, so it cannot be marked as stateless", "remove `stateless`"));
+            env.fail(JobError::operator(
+                &self.name,
+                "a keyed operator always has state, so it cannot be marked as stateless",
+                "remove `stateless`",
+            ));
         }
         if let Some(name) = self.layouts.values().find_map(|(_, layout)| layout.invalid_name()) {
             let problem = format!("the field name `{name}` is used twice or starts with a digit");

@@ -400,9 +400,12 @@ fn mistakes_in_the_builder_name_the_operator_and_the_remedy() {
         ("uids given to more than one operator: same", |env| {
             env.from_sequence(0..1).uid("same").map(|n| n).uid("same").discard();
         }),
-        ("operator `Map`: records cannot be sent with `forward` from `Sequence Source` with parallelism 2 to parallelism 3", |env| {
-            env.from_sequence(0..1).forward().map(|n| n).set_parallelism(3).discard();
-        }),
+        (
+            "operator `Map`: records cannot be sent with `forward` from `Sequence Source` with parallelism 2 to parallelism 3",
+            |env| {
+                env.from_sequence(0..1).forward().map(|n| n).set_parallelism(3).discard();
+            },
+        ),
         ("operator `Socket`: parallelism 2 is set for a source that only one subtask can read", |env| {
             env.from_collection([1]).name("Socket").set_parallelism(2).discard();
         }),

@@ -79,7 +79,10 @@ async fn primary_key(source: &CdcSource, connection: &mut Connection) -> Result<
     {
         return Ok(key);
     }
-    Err(CdcError::setup(format!("the table's primary key is ({})", key.join(", ")), "declare the same PRIMARY KEY as the MySQL table has"))
+    Err(CdcError::setup(
+        format!("the table's primary key is ({})", key.join(", ")),
+        "declare the same PRIMARY KEY as the MySQL table has",
+    ))
 }
 
 async fn check_settings(connection: &mut Connection, watched: &Watched) -> Result<(), CdcError> {

@@ -60,7 +60,9 @@ async fn yield_to_ddl(source: &CdcSource, catalog: &Catalog, id: u32) -> Result<
             Err(Failure::Refused { code: 1205, .. }) => {
                 // The connection may be gone already.
                 _ = probe.execute(&format!("KILL {id}")).await;
-                return Err(CdcError::unavailable("the table snapshot is paused so that another statement can lock the table"));
+                return Err(CdcError::unavailable(
+                    "the table snapshot is paused so that another statement can lock the table",
+                ));
             }
             result => result?,
         }
@@ -70,7 +72,9 @@ async fn yield_to_ddl(source: &CdcSource, catalog: &Catalog, id: u32) -> Result<
 async fn second_connection(source: &CdcSource, catalog: &Catalog) -> Result<Connection, CdcError> {
     let mut connection = source.connect().await?;
     if connection.first("SELECT @@server_uuid").await? != [catalog.uuid.as_str()] {
-        return Err(CdcError::unavailable("the source's two connections have reached different servers, but a snapshot needs both on the same one"));
+        return Err(CdcError::unavailable(
+            "the source's two connections have reached different servers, but a snapshot needs both on the same one",
+        ));
     }
     Ok(connection)
 }

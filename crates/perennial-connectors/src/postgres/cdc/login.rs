@@ -109,7 +109,8 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
 
 async fn authenticate(connection: &mut Connection, user: &str, password: Option<&[u8]>) -> Result<(), CdcError> {
     let Connection { input, output } = connection;
-    let password = || password.ok_or_else(|| CdcError::Refused("the server asks for a password, but none is configured".into()));
+    let password =
+        || password.ok_or_else(|| CdcError::Refused("the server asks for a password, but none is configured".into()));
     // While a SCRAM exchange is open, the server has yet to prove that it knows the password.
     let mut exchange = None;
     loop {

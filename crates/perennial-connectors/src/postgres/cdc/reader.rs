@@ -119,8 +119,10 @@ impl PostgresReader {
             .await?;
         if let Some(create) = publication::check(control, settings, &table).await? {
             if existing.is_some() && settings.mode == StartupMode::LatestOffset {
-                let problem = format!("the replication slot `{name}` would be older than its publication, which does not exist yet; \
-                     PostgreSQL needs the publication to be created first");
+                let problem = format!(
+                    "the replication slot `{name}` would be older than its publication, which does not exist yet; \
+                     PostgreSQL needs the publication to be created first"
+                );
                 return Err(CdcError::setup(problem, format!("run {}", slot::drop_statement(name))));
             }
             control.execute(&create).await?;

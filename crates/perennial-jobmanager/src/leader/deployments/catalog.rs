@@ -214,9 +214,10 @@ fn request_error(error: DeploymentError) -> RequestError {
         ),
         DeploymentError::CannotRestore { reason } => {
             let key = STATE_RECOVERY_IGNORE_UNCLAIMED.key;
-            let hint =
-                format!("nothing was changed; in SQL, SET '{key}' = 'true' allows non-restored state until you RESET that \
-                     option");
+            let hint = format!(
+                "nothing was changed; in SQL, SET '{key}' = 'true' allows non-restored state until you RESET that \
+                     option"
+            );
             RequestError::refused(ErrorCode::Other, format!("{reason}\nhint: {hint}"))
         }
         error => RequestError::refused(ErrorCode::Other, error),

@@ -355,8 +355,10 @@ impl Leader {
                          resume from {location}"
                     ),
                     None => {
-                        format!("after the backup was restored, the deployment's job was ended before it could run again; \
-                             deploy it again to resume from {location}")
+                        format!(
+                            "after the backup was restored, the deployment's job was ended before it could run again; \
+                             deploy it again to resume from {location}"
+                        )
                     }
                 }
             }

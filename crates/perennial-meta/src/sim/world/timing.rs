@@ -103,7 +103,10 @@ fn distant_members_keep_their_first_leader() {
         for node in 0..world.members.len() {
             let next = JobManagerId((node as u64 + 1) % world.members.len() as u64 + 1);
             let measured = world.store(node).round_trip(next).unwrap().as_millis() as u64;
-            assert!((round_trip_ms..round_trip_ms + 10).contains(&measured), "the measured round trip is {measured} ms, but the simulated one is {round_trip_ms} ms");
+            assert!(
+                (round_trip_ms..round_trip_ms + 10).contains(&measured),
+                "the measured round trip is {measured} ms, but the simulated one is {round_trip_ms} ms"
+            );
         }
         world.end_without_violations();
     }

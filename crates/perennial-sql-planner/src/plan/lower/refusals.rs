@@ -32,7 +32,9 @@ pub(super) fn no_time_attribute(tree: &Tree, column: usize, user: &str, span: Sp
         Some((table, column)) => {
             let name = |column| exprs::field(&table.fields(), column).name;
             match &table.watermark {
-                Some(watermark) => format!("the WATERMARK of `{}` is declared for the column `{}`", table.name, name(watermark.column)),
+                Some(watermark) => {
+                    format!("the WATERMARK of `{}` is declared for the column `{}`", table.name, name(watermark.column))
+                }
                 None => {
                     format!("add `WATERMARK FOR {0} AS {0} - INTERVAL '5' SECOND` to `{1}`", name(column), table.name)
                 }
