@@ -19,6 +19,8 @@ mod deploy;
 mod deployments;
 mod exceptions;
 mod explain;
+#[cfg(feature = "sql")]
+mod external_sinks;
 mod files;
 mod golden;
 mod group;

@@ -1,7 +1,9 @@
 //! HTTP servers as sinks.
 
-mod answer;
-mod client;
+pub(crate) mod answer;
+pub(crate) mod client;
+#[cfg(feature = "elasticsearch")]
+pub(crate) mod elasticsearch;
 mod error;
 mod sink;
 #[cfg(test)]

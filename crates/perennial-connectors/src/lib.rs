@@ -1,4 +1,5 @@
-//! Sources and sinks that reach outside: files and sockets, and behind features of their names Kafka, PostgreSQL, HTTP and files in S3.
+//! Sources and sinks that reach outside: files and sockets, and behind features of their names Kafka, PostgreSQL, HTTP, Elasticsearch,
+//! Iceberg and files in S3.
 //!
 //! `use perennial_connectors::prelude::*` gives the environment `read_text_file`, `read_files` and `socket_text_stream`, and streams
 //! `write_as_text`, `write_as_csv` and `sink_to_files`. Readers of sockets have a thread of their own, and so has what reads and writes files in S3;
@@ -36,6 +37,8 @@ mod file;
 mod format;
 #[cfg(feature = "http")]
 mod http;
+#[cfg(feature = "iceberg")]
+mod iceberg;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod lines;
@@ -62,8 +65,12 @@ pub use delivery_guarantee::DeliveryGuarantee;
 pub use file::{
     BadRow, BucketAssigner, Compression, FileError, FileSink, FileSinks, FileSource, FileSources, RollingPolicy,
 };
+#[cfg(feature = "elasticsearch")]
+pub use http::elasticsearch::{BulkAction, BulkOperation, ElasticsearchSink, ElasticsearchSinks};
 #[cfg(feature = "http")]
 pub use http::{HttpError, HttpSink, HttpSinks};
+#[cfg(feature = "iceberg")]
+pub use iceberg::{IcebergSink, IcebergSinks, IcebergTable};
 #[cfg(feature = "kafka")]
 pub use kafka::{
     BadRecord, ConsumerRecord, Header, Headers, KafkaError, KafkaRecordDeserializationSchema,
@@ -96,8 +103,12 @@ pub mod prelude {
         BadRow, BucketAssigner, Compression, CsvRow, DeliveryGuarantee, FileSink, FileSinks, FileSource, FileSources,
         RollingPolicy, SocketSource, SocketSources, TextRecord,
     };
+    #[cfg(feature = "elasticsearch")]
+    pub use crate::{BulkAction, BulkOperation, ElasticsearchSink, ElasticsearchSinks};
     #[cfg(feature = "http")]
     pub use crate::{HttpSink, HttpSinks};
+    #[cfg(feature = "iceberg")]
+    pub use crate::{IcebergSink, IcebergSinks, IcebergTable};
     #[cfg(feature = "postgres-cdc")]
     pub use crate::{PostgresCdcSource, PostgresCdcSources};
     #[cfg(feature = "postgres")]
@@ -119,6 +130,12 @@ mod manual {
     #[cfg(feature = "postgres-cdc")]
     #[doc = include_str!("../../../docs/change-capture.md")]
     mod change_capture {}
+    #[cfg(feature = "elasticsearch")]
+    #[doc = include_str!("../../../docs/elasticsearch.md")]
+    mod elasticsearch {}
+    #[cfg(feature = "iceberg")]
+    #[doc = include_str!("../../../docs/iceberg.md")]
+    mod iceberg {}
     #[cfg(feature = "s3")]
     #[doc = include_str!("../../../docs/files.md")]
     mod files {}

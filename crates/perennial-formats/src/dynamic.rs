@@ -5,7 +5,7 @@ use crate::FormatError;
 #[cfg(feature = "avro")]
 pub use crate::avro::open_avro;
 #[cfg(feature = "parquet")]
-pub use crate::parquet::open_parquet;
+pub use crate::parquet::{ParquetFile, ParquetRow, open_parquet};
 pub use crate::value::{Logical, Value};
 
 /// An open file whose schema names its columns.

@@ -2,6 +2,7 @@
 
 mod column;
 mod depth;
+mod incremental;
 mod page;
 mod read;
 mod source;
@@ -23,6 +24,7 @@ use crate::field_names::fields;
 use crate::file::OpenFile;
 use crate::{DeserializationSchema, FieldNames, FormatError, Framing, Partition, SerializationSchema};
 
+pub use incremental::{ParquetFile, ParquetRow};
 pub use read::open_parquet;
 
 /// A message is a Parquet file, as pandas, Spark, DuckDB and Flink write them.

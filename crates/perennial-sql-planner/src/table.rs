@@ -5,7 +5,7 @@ use perennial_sql_expr::{DataType, Expr, Field};
 use crate::{Span, SqlError};
 
 /// A declared table, with `LIKE` and `OPTIONS` hints applied.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
     /// Without catalog and database.
     pub name: String,
@@ -118,6 +118,18 @@ impl Table {
     }
 }
 
+/// Refuses all Iceberg catalogs but REST. Flink's default is Hive.
+pub fn check_iceberg_catalog(options: &[TableOption], at: Span) -> Result<(), SqlError> {
+    let chosen =
+        ["catalog-impl", "catalog-type"].iter().find_map(|key| options.iter().find(|option| option.key == *key));
+    let (name, at) = chosen.map_or(("hive", at), |option| (&option.value, option.value_span));
+    if name.eq_ignore_ascii_case("rest") || name == "org.apache.iceberg.rest.RESTCatalog" {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(at, format!("the Iceberg catalog type `{name}`"))
+        .hint("use 'catalog-type' = 'rest' with a 'uri'"))
+}
+
 /// The kinds of changes in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
@@ -129,7 +141,7 @@ pub enum Changes {
     Retract,
 }
 
-/// Validates a table's options for one use, without I/O.
+/// Validates a table's options for one use. Only [`columns`](Self::columns) does I/O.
 pub trait Connectors {
     /// The changes that reading it gives.
     fn source(&self, table: &Table) -> Result<Changes, SqlError>;
@@ -139,4 +151,9 @@ pub trait Connectors {
 
     /// Checks that it can be the right side of a lookup join.
     fn lookup(&self, table: &Table) -> Result<(), SqlError>;
+
+    /// Asks an Iceberg catalog for the columns of a table of which only the options are known. `None` if it has no such table.
+    fn columns(&self, _table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+        Ok(None)
+    }
 }

@@ -15,11 +15,12 @@ use perennial_sql_planner::secrets;
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_types::layout::Definition;
 
+use crate::connect::is_index;
 use crate::operators::lineage::{Lineage, shorten};
 use crate::operators::{join, over, sorted, window};
 
 /// The options that say which data a table stands for. Addresses and credentials may change.
-const IDENTITY: [&str; 10] = [
+const IDENTITY: [&str; 14] = [
     "connector",
     "topic",
     "topic-pattern",
@@ -27,6 +28,10 @@ const IDENTITY: [&str; 10] = [
     "database-name",
     "schema-name",
     "table-name",
+    "catalog-database",
+    "catalog-table",
+    "index",
+    "document-id.key-delimiter",
     "format",
     "key.format",
     "value.format",
@@ -174,7 +179,9 @@ fn identity(table: &Table) -> Parts {
         .iter()
         .filter_map(|key| Some((format!("option '{key}'"), secrets::shown(key, &table.option(key)?.value))));
     let key = table.primary_key.iter().filter_map(|column| Some(table.columns.get(*column)?.name.clone()));
-    options.chain((!table.primary_key.is_empty()).then(|| ("primary key".to_owned(), set(key, ", ")))).collect()
+    // The id of a document has the columns in their declared order.
+    let key = if is_index(table) { Vec::from_iter(key).join(", ") } else { set(key, ", ") };
+    options.chain((!table.primary_key.is_empty()).then(|| ("primary key".to_owned(), key))).collect()
 }
 
 /// Where the columns come from that are not read by their names.

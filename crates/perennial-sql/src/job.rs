@@ -12,8 +12,9 @@ use perennial_types::config::options::{
 };
 use perennial_types::{PlanRequest, local_path};
 
+use crate::connect::Offline;
 use crate::verify::ChaosTest;
-use crate::{Error, execute, gateway, graph, read_script};
+use crate::{Error, gateway, graph, read_script};
 
 /// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
 /// gives the plan that older savepoints need. With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
@@ -111,7 +112,7 @@ fn only_job(session: &mut Session, name: &str, text: &str, accepts_query: bool) 
     let mut found = None;
     for statement in session.load(name, text)? {
         let refusal = |message: &str, hint: &str| Err(SqlError::new(statement.span, message).hint(hint));
-        match execute(session, &statement)? {
+        match session.execute(&statement, &Offline)? {
             Action::Insert(_) if found.is_some() => {
                 return refusal("a job can have only one INSERT", "combine them: EXECUTE STATEMENT SET BEGIN … END;");
             }

@@ -95,6 +95,12 @@ fn the_catalog_survives_a_total_loss_and_shows_no_password() -> Result<()> {
     {
         ensure!(refusal(viewer.run(statement))?.contains("needs the role submitter"), "{statement}");
     }
+    let discovery = "CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:1', 'credential' = 'a:hunter2');
+        EXPLAIN INSERT INTO lake.db.t VALUES (1)";
+    for (session, expected) in [(&viewer, "must declare the columns"), (&submitter, "the Iceberg catalog failed")] {
+        shown += &refusal(session.run(discovery))?;
+        ensure!(shown.contains(expected), "{expected}");
+    }
     ensure!(
         submitter.run("ALTER MATERIALIZED TABLE revenue SUSPEND; SELECT n FROM revenue")?
             == json!([[count()?]]).to_string()

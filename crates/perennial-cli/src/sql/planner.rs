@@ -9,9 +9,11 @@ use std::process::ExitCode;
 use perennial_commands::sql::JOB;
 use perennial_jobmanager::sql::SessionState;
 use perennial_rpc::dispatcher::sql::{Output, Statement};
-use perennial_sql::{describe_connector, execute, gateway, job};
+use perennial_sql::connect::{Offline, Registry};
+use perennial_sql::{describe_connector, gateway, job};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::session::options::DML_SYNC;
+use perennial_sql_planner::table::Connectors;
 use perennial_sql_planner::{Action, Session, Span, SqlError, script};
 use perennial_types::PlanRequest;
 use perennial_types::config::options::SAVEPOINT_DIR;
@@ -63,8 +65,10 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog }: Input) -
     }
     session.resume(&state.objects, catalog.clone())?;
     let statements = session.load(SOURCE, &statement.text)?;
+    // Only those who may run jobs may make the leader send requests.
+    let connectors: &(dyn Connectors + Sync) = if statement.restriction.is_some() { &Offline } else { &Registry };
     if statement.is_dry_run {
-        return Ok((state, Effect::Output(explain(session, &statements, catalog)?)));
+        return Ok((state, Effect::Output(explain(session, &statements, catalog, connectors)?)));
     }
     let only = match statements.as_slice() {
         [only] if script::is_complete(&format!("{}\n;", statement.text)) => only,
@@ -80,7 +84,7 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog }: Input) -
     };
     let before = options(session);
     session.load_catalog(catalog)?;
-    let effect = effect(execute(session, only)?, session)?;
+    let effect = effect(session.execute(only, connectors)?, session)?;
     if let Some(reason) = statement.restriction.filter(|_| !matches!(effect, Effect::Output(_) | Effect::ShowJobs)) {
         return Err(SqlError::new(only.span, reason));
     }
@@ -120,11 +124,16 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
 }
 
 /// The plan of each job in a script, whose changes go only to this copy of the catalog.
-fn explain(session: &mut Session, statements: &[script::Statement], mut catalog: Catalog) -> Result<Output, SqlError> {
+fn explain(
+    session: &mut Session,
+    statements: &[script::Statement],
+    mut catalog: Catalog,
+    connectors: &(dyn Connectors + Sync),
+) -> Result<Output, SqlError> {
     let mut plans = Vec::new();
     for statement in statements {
         session.load_catalog(catalog.clone())?;
-        match execute(session, statement)? {
+        match session.execute(statement, connectors)? {
             Action::Query(job) | Action::Insert(job) | Action::Explain(job) => plans.push(job.plan.explain()),
             Action::Materialize(_, entry, job) => {
                 plans.push(job.plan.explain());

@@ -6,7 +6,7 @@ use ureq::http::StatusCode;
 
 /// What to do with a batch that was answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(crate) enum Next {
     /// The server has it.
     Done,
     /// Send it again, not before this time has passed.
@@ -18,7 +18,7 @@ pub(super) enum Next {
 }
 
 /// Judges a status and the header `Retry-After`, which is a number of seconds or a date.
-pub(super) fn next(status: StatusCode, retry_after: Option<&str>, now: SystemTime) -> Next {
+pub(crate) fn next(status: StatusCode, retry_after: Option<&str>, now: SystemTime) -> Next {
     match status {
         status if status.is_success() => Next::Done,
         StatusCode::PAYLOAD_TOO_LARGE => Next::Halve,

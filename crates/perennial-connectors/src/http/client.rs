@@ -13,7 +13,7 @@ use crate::pauses::{PAUSES, wait};
 use crate::tls::provider;
 
 /// Longest pause that a server may ask for. A longer one fails the task, like a server that is gone.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+pub(super) const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// Bytes of an answer that are read. Some servers say of each record what became of it.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
@@ -42,16 +42,35 @@ pub(super) enum Sent {
 /// What comes next, the status of an answer, and its body.
 type Asked = (Next, u16, Result<Vec<u8>, ureq::Error>);
 
+/// Whether a client verifies the certificates of servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Certificates {
+    Verified,
+    #[cfg(feature = "elasticsearch")]
+    Ignored,
+}
+
+/// A connection pool. `timeout` limits a request with its response.
+pub(crate) fn agent(timeout: Duration, certificates: Certificates) -> Agent {
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::PlatformVerifier)
+        .disable_verification(certificates != Certificates::Verified);
+    let config = Agent::config_builder()
+        .timeout_global(Some(timeout))
+        .http_status_as_error(false)
+        // To follow one is to ask again without the records.
+        .max_redirects(0)
+        .tls_config(tls.unversioned_rustls_crypto_provider(provider()).build());
+    config.build().into()
+}
+
+pub(crate) fn parse_url(text: &str) -> Option<Uri> {
+    text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
+}
+
 impl Client {
-    pub(super) fn new(uri: Uri, headers: HeaderMap, timeout: Duration) -> Self {
-        let tls = TlsConfig::builder().root_certs(RootCerts::PlatformVerifier);
-        let config = Agent::config_builder()
-            .timeout_global(Some(timeout))
-            .http_status_as_error(false)
-            // To follow one is to ask again without the records.
-            .max_redirects(0)
-            .tls_config(tls.unversioned_rustls_crypto_provider(provider()).build());
-        Self { agent: config.build().into(), uri, headers, retries: None, task: None }
+    pub(super) fn new(uri: Uri, headers: HeaderMap, agent: Agent) -> Self {
+        Self { agent, uri, headers, retries: None, task: None }
     }
 
     /// Shows how often something had to be sent again, as the metric `retries`. Nothing is once the task has ended.
@@ -63,7 +82,7 @@ impl Client {
     pub(super) fn send(&self, key: &str, body: &[u8], can_halve: bool) -> Result<Sent, HttpError> {
         let mut pauses = PAUSES.into_iter();
         loop {
-            let (wanted, problem): (_, UserError) = match self.ask(key, body) {
+            let (wanted, problem): (_, UserError) = match self.ask(Some(key), body) {
                 Ok((Next::Done, _, answer)) => return Ok(Sent::Taken(answer)),
                 Ok((Next::Halve, ..)) if can_halve => return Ok(Sent::TooLarge),
                 Ok((Next::Halve | Next::Fail, status, answer)) => {
@@ -81,8 +100,12 @@ impl Client {
         }
     }
 
-    fn ask(&self, key: &str, body: &[u8]) -> Result<Asked, ureq::Error> {
-        let mut request = Request::post(&self.uri).header("idempotency-key", key).body(body)?;
+    pub(super) fn ask(&self, key: Option<&str>, body: &[u8]) -> Result<Asked, ureq::Error> {
+        let mut request = Request::post(&self.uri);
+        if let Some(key) = key {
+            request = request.header("idempotency-key", key);
+        }
+        let mut request = request.body(body)?;
         request.headers_mut().extend(self.headers.clone());
         let mut response = self.agent.run(request)?;
         let (status, headers) = (response.status(), response.headers());
@@ -94,7 +117,7 @@ impl Client {
     }
 
     /// The address without user, password and query.
-    fn server(&self) -> String {
+    pub(super) fn server(&self) -> String {
         let (scheme, host) = (self.uri.scheme_str().unwrap_or_default(), self.uri.host().unwrap_or_default());
         let port = self.uri.port().map(|port| format!(":{port}")).unwrap_or_default();
         format!("{scheme}://{host}{port}{}", self.uri.path())
@@ -102,6 +125,6 @@ impl Client {
 }
 
 /// The beginning of an answer, for people.
-fn shown(answer: Result<Vec<u8>, ureq::Error>) -> String {
+pub(super) fn shown(answer: Result<Vec<u8>, ureq::Error>) -> String {
     String::from_utf8_lossy(&answer.unwrap_or_default()).chars().take(SHOWN_CHARS_MAX).collect()
 }

@@ -8,6 +8,7 @@ use perennial_formats::{FormatError, Framing, SerializationSchema};
 use serde::Serialize;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 
+use super::client::parse_url;
 use crate::format::{ForEach, encode, unavailable};
 
 /// Appends the body of a request for these records.
@@ -153,8 +154,7 @@ impl<T: 'static> HttpSink<T> {
     pub(super) fn build(self) -> Result<Settings<T>, String> {
         let Self { address, headers: given, encode, check, batch_size, batch_interval, timeout } = self;
         // The address may hold a secret.
-        let uri = address.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-        let uri = uri.ok_or("the address is not of the form https://HOST/PATH")?;
+        let uri = parse_url(&address).ok_or("the address is not of the form https://HOST/PATH")?;
         if batch_size == 0 {
             return Err("a batch must hold at least one record".to_owned());
         }

@@ -37,7 +37,9 @@ fn server(answers: &'static [&'static str]) -> (String, Receiver<Seen>) {
                 return;
             }
             if !answer.is_empty() {
-                let text = format!("HTTP/1.1 {answer}\r\nconnection: close\r\ncontent-length: 3\r\n\r\nwhy");
+                let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, "why"));
+                let text =
+                    format!("HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.unwrap().write_all(text.as_bytes()).unwrap();
             }
         }
@@ -130,4 +132,35 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
     assert!(error.contains("not of the form https://") && !error.contains("secret"), "{error}");
     let error = problem(HttpSink::json("http://host/").with_header("x-token", "sec\nret"));
     assert_eq!(error, "the header `x-token` cannot be sent");
+}
+
+#[test]
+#[cfg(feature = "elasticsearch")]
+fn a_bulk_request_retries_only_its_failed_actions_and_before_later_changes() {
+    use crate::{BulkAction, BulkOperation, ElasticsearchSink, ElasticsearchSinks};
+
+    let (address, seen) = server(&[
+        "200 OK\r\n\r\n{\"items\": [{\"index\": {\"status\": 429}}, {\"index\": {\"status\": 201}}]}",
+        "429 Too Many Requests",
+        "200 OK\r\n\r\n{\"items\": []}",
+        "",
+        "200 OK\r\n\r\n{\"items\": [{\"index\": {\"status\": 201}}]}",
+        "403 Forbidden\r\n\r\nno permissions for [indices:data/write/bulk]",
+    ]);
+    let action =
+        |(id, n): &(u8, u8)| Ok(BulkAction::new("i", id.to_string(), BulkOperation::Index(format!("{{{n}}}").into())));
+    let sink = ElasticsearchSink::new([address], action)
+        .with_credentials("user", "password")
+        .with_backoff([Duration::ZERO; 4]);
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(1);
+    env.from_collection([(0, 1), (0, 2), (1, 3), (0, 4)])
+        .sink_to_elasticsearch(sink.with_batch_size(2).with_batch_interval(Duration::from_secs(3600)));
+    let error = perennial_types::error_chain(&env.execute("bulk").unwrap_err());
+    assert!(error.contains("403: no permissions"), "{error}");
+    let seen = Vec::from_iter(seen.try_iter());
+    let documents =
+        Vec::from_iter(seen.iter().map(|request| String::from_iter(request.body.lines().skip(1).step_by(2))));
+    assert_eq!(documents, ["{2}{3}", "{2}", "{2}", "{2}", "{2}", "{4}"]);
+    assert_eq!(seen[0].header("authorization"), "Basic dXNlcjpwYXNzd29yZA==".to_lowercase());
 }

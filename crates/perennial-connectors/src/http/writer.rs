@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use perennial::{RuntimeContext, Sink, UserError};
 
-use super::client::{Client, Sent};
+use super::client::{Certificates, Client, Sent, agent};
 use super::error::HttpError;
 use super::sink::{Body, Settings};
 
@@ -21,7 +21,11 @@ pub(super) struct HttpWriter<T> {
 
 impl<T> HttpWriter<T> {
     pub(super) fn new(settings: Arc<Settings<T>>) -> Result<Self, UserError> {
-        let client = Client::new(settings.uri.clone(), settings.headers.clone(), settings.timeout);
+        let client = Client::new(
+            settings.uri.clone(),
+            settings.headers.clone(),
+            agent(settings.timeout, Certificates::Verified),
+        );
         let keys = (getrandom::u64()?, 0);
         let encode = (settings.encode)();
         Ok(Self { settings, encode, client, batch: Vec::new(), keys })

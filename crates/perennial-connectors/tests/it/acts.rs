@@ -16,6 +16,8 @@
 
 mod act;
 mod files;
+#[cfg(feature = "iceberg")]
+mod iceberg;
 mod input;
 mod kafka;
 mod postgres;

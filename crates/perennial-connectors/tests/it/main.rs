@@ -9,6 +9,8 @@ mod columns;
 mod connectors;
 #[cfg(all(feature = "http", feature = "json", feature = "kafka", feature = "s3"))]
 mod formats;
+#[cfg(all(feature = "iceberg", feature = "s3"))]
+mod iceberg;
 #[cfg(feature = "json")]
 mod json;
 #[cfg(all(feature = "json", feature = "kafka"))]

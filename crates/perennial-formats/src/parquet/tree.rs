@@ -12,6 +12,8 @@ pub(super) struct Node {
     /// How much of its path is there where it has a value: Parquet's definition level.
     pub(super) definition: i16,
     pub(super) is_optional: bool,
+    /// Whether writing a record fails if it has a field without a column.
+    pub(super) is_strict: bool,
     /// The columns that its values are in.
     pub(super) columns: Range<usize>,
     pub(super) kind: Kind,
@@ -47,6 +49,17 @@ impl Node {
         Self::within(schema, Place::default(), &mut 0)
     }
 
+    /// Applies to nested records too.
+    pub(super) fn set_strict(&mut self) {
+        self.is_strict = true;
+        match &mut self.kind {
+            Kind::Value => {}
+            Kind::Record(fields) => fields.iter_mut().for_each(Self::set_strict),
+            Kind::List(_, element) => element.set_strict(),
+            Kind::Map(_, entry) => [&mut entry.0, &mut entry.1].into_iter().for_each(Self::set_strict),
+        }
+    }
+
     /// Finds the columns of a field. `columns` counts those before it.
     fn new(of: &Type, mut at: Place, columns: &mut usize) -> Self {
         let repetition = of.get_basic_info().repetition();
@@ -55,7 +68,7 @@ impl Node {
             let (definition, first) = (at.definition, *columns);
             let (items, element) = Self::items(of, at, columns, Self::within);
             let (name, kind) = (of.name().to_owned(), Kind::List(items, Box::new(element)));
-            return Self { name, definition, is_optional: false, columns: first..*columns, kind };
+            return Self { name, definition, is_optional: false, is_strict: false, columns: first..*columns, kind };
         }
         at.definition += i16::from(repetition == Repetition::OPTIONAL);
         Self { is_optional: repetition == Repetition::OPTIONAL, ..Self::within(of, at, columns) }
@@ -104,6 +117,7 @@ impl Node {
             name: of.name().to_owned(),
             definition: at.definition,
             is_optional: false,
+            is_strict: false,
             columns: first..*columns,
             kind,
         }

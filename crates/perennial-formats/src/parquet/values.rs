@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
-use parquet::data_type::{ByteArray, DataType, FixedLenByteArray};
+use parquet::data_type::{AsBytes, ByteArray, DataType, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
 
@@ -71,6 +71,40 @@ impl Column {
         Some(())
     }
 
+    /// The first value that is not null, in the encoding of Parquet's statistics.
+    pub(super) fn first(&self) -> Option<&[u8]> {
+        match &self.values {
+            Values::Bool(values) => values.first().map(AsBytes::as_bytes),
+            Values::Int32(values) => values.first().map(AsBytes::as_bytes),
+            Values::Int64(values) => values.first().map(AsBytes::as_bytes),
+            Values::Float(values) => values.first().map(AsBytes::as_bytes),
+            Values::Double(values) => values.first().map(AsBytes::as_bytes),
+            Values::Bytes(values) => values.first().map(AsBytes::as_bytes),
+            Values::Fixed(values) => values.first().map(AsBytes::as_bytes),
+        }
+    }
+
+    /// Takes the values of another buffer of the same column. Returns how many bytes of memory they use.
+    pub(super) fn append(&mut self, from: &mut Self) -> usize {
+        let levels =
+            append(&mut self.definitions, &mut from.definitions) + append(&mut self.repetitions, &mut from.repetitions);
+        let values = match (&mut self.values, &mut from.values) {
+            (Values::Bool(to), Values::Bool(from)) => append(to, from),
+            (Values::Int32(to), Values::Int32(from)) => append(to, from),
+            (Values::Int64(to), Values::Int64(from)) => append(to, from),
+            (Values::Float(to), Values::Float(from)) => append(to, from),
+            (Values::Double(to), Values::Double(from)) => append(to, from),
+            (Values::Bytes(to), Values::Bytes(from)) => {
+                from.iter().map(ByteArray::len).sum::<usize>() + append(to, from)
+            }
+            (Values::Fixed(to), Values::Fixed(from)) => {
+                from.iter().map(|value| value.len()).sum::<usize>() + append(to, from)
+            }
+            _ => unreachable!("the buffers of a column have the same type"),
+        };
+        levels + values
+    }
+
     /// Writes all, and is empty then.
     pub(super) fn write(&mut self, to: &mut ColumnWriter<'_>) -> Result<(), ParquetError> {
         let levels = (&self.definitions[..], &self.repetitions[..]);
@@ -85,6 +119,13 @@ impl Column {
             _ => Err(ParquetError::General(format!("the column `{}` has an unexpected type", self.of.name()))),
         }
     }
+}
+
+#[inline]
+fn append<T>(to: &mut Vec<T>, from: &mut Vec<T>) -> usize {
+    let bytes = size_of_val(from.as_slice());
+    to.append(from);
+    bytes
 }
 
 fn write<T: DataType>(

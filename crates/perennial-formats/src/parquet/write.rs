@@ -1,9 +1,11 @@
 //! Records in the columns of a file.
 
 use std::borrow::Cow;
+use std::io::Write;
 use std::sync::Arc;
 
 use parquet::basic::{Compression, Type as PhysicalType};
+use parquet::errors::ParquetError;
 use parquet::file::properties::{WriterProperties, WriterPropertiesPtr};
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
@@ -50,23 +52,35 @@ impl Table {
         for record in records {
             write(record, &self.record, 0, &mut columns)?;
         }
-        let mut group = file.next_row_group()?;
-        for column in &mut columns {
-            let Some(mut writer) = group.next_column()? else { break };
-            column.write(writer.untyped())?;
-            writer.close()?;
-        }
-        group.close()?;
+        write_row_group(&mut file, &mut columns)?;
         file.close()?;
         Ok(())
     }
+}
+
+pub(super) fn write_row_group<W: Write + Send>(
+    file: &mut SerializedFileWriter<W>,
+    columns: &mut [Column],
+) -> Result<(), ParquetError> {
+    let mut group = file.next_row_group()?;
+    for column in columns {
+        let Some(mut writer) = group.next_column()? else { break };
+        column.write(writer.untyped())?;
+        writer.close()?;
+    }
+    group.close().map(drop)
 }
 
 /// Writes a value to the columns of a node.
 ///
 /// Exact names come first, and serde passes a struct's names one by one. So fields that match loosely are written in a second pass.
 #[inline]
-fn write<T: ?Sized + Serialize>(value: &T, of: &Node, repetition: i16, columns: &mut [Column]) -> Result<(), Misfit> {
+pub(super) fn write<T: ?Sized + Serialize>(
+    value: &T,
+    of: &Node,
+    repetition: i16,
+    columns: &mut [Column],
+) -> Result<(), Misfit> {
     let mut loose = Vec::new();
     value.serialize(Field { of, repetition, columns, loose: &mut loose })?;
     if loose.is_empty() { Ok(()) } else { value.serialize(Field { of, repetition, columns, loose: &mut loose }) }
@@ -296,6 +310,7 @@ impl Parts<'_> {
                 Ok(())
             }
             Kind::List(..) | Kind::Map(..) => Ok(()),
+            Kind::Record(fields) if of.is_strict && !self.unmatched.is_empty() => self.finish_record(fields),
             Kind::Record(fields) if self.count == fields.len() || !self.field.loose.is_empty() => Ok(()),
             Kind::Record(fields) => self.finish_record(fields),
         }
@@ -308,6 +323,11 @@ impl Parts<'_> {
         let unmatched = std::mem::take(&mut self.unmatched);
         let names: Vec<&str> = unmatched.iter().map(AsRef::as_ref).collect();
         let matches = loose_matches(&names, &missing, |(_, node)| &node.name).map_err(Misfit::custom)?;
+        if self.field.of.is_strict
+            && let Some(name) = names.iter().find(|name| matches.iter().all(|found| found.field != **name))
+        {
+            return Err(Misfit::custom(format_args!("there is no column for the field `{name}`")));
+        }
         // A map may have any keys, but a struct would give nothing but nulls.
         if missing.len() == fields.len() && matches.is_empty() && matches!(unmatched.first(), Some(Cow::Borrowed(_))) {
             return Err(Misfit::custom(ColumnError::NoMatch(names.join("`, `"))));

@@ -64,6 +64,10 @@ pub(crate) fn hinted(name: &ast::ObjectName, catalog: &Catalog) -> Result<Entry>
     })
 }
 
+pub(crate) fn without_hints(name: &ast::ObjectName) -> Result<ast::ObjectName> {
+    Ok(split_hints(&syntax::path(name))?.0.to_vec().into())
+}
+
 fn split_hints(mut path: &[Ident]) -> Result<(&[Ident], Vec<TableOption>)> {
     let mut options = Vec::new();
     while let [name @ .., last] = path

@@ -11,7 +11,17 @@ use crate::parse::table::Declaration;
 use crate::table::TableOption;
 
 /// The options that say where a connector sends its credentials.
-const ADDRESSES: [&str; 4] = ["url", "hostname", "port", "properties.bootstrap.servers"];
+const ADDRESSES: [&str; 9] = [
+    "url",
+    "uri",
+    "oauth2-server-uri",
+    "s3.endpoint",
+    "hosts",
+    "connection.path-prefix",
+    "hostname",
+    "port",
+    "properties.bootstrap.servers",
+];
 
 /// The format whose schema registry has an address and credentials of its own.
 const REGISTRY: &str = "avro-confluent.";

@@ -3,6 +3,7 @@
 mod connections;
 mod declare;
 mod functions;
+mod iceberg;
 mod namespaces;
 mod saved;
 
@@ -44,7 +45,7 @@ pub(crate) struct Definition {
     pub(crate) declaration: Option<Declaration>,
     /// The statement that creates it, with passwords.
     pub(crate) sql: String,
-    /// The same for a job, which has no catalog: with the options of the table's connection.
+    /// The same for a job, which has no catalog: with the options of the table's connection or Iceberg catalog.
     standalone_sql: Option<String>,
     /// The database in which the names in `sql` are resolved.
     context: Namespace,
@@ -211,6 +212,7 @@ impl Catalog {
             base.declaration.iter().try_for_each(|base| like.apply(base, &mut declaration))?;
         }
         let complete = self.with_connection(&mut declaration)?;
+        let complete = self.with_iceberg_options(target, complete.as_ref().unwrap_or(&declaration))?.or(complete);
         let table = declare::table(&name, name_span(&target.name), complete.as_ref().unwrap_or(&declaration), self)?;
         let kind = if target.is_temporary { "TEMPORARY TABLE" } else { "TABLE" };
         let prefix = if namespace == Namespace::default() { String::new() } else { namespace.to_sql() + "." };
@@ -260,6 +262,9 @@ impl Catalog {
     }
 
     pub(crate) fn drop_relation(&mut self, object: Object, target: &Target) -> Result<(), SqlError> {
+        if let (Object::Table, Ok(path)) = (object, self.namespaces.path(&target.name)) {
+            self.check_droppable(&path.namespace, target)?;
+        }
         if self
             .namespaces
             .path(&target.name)
@@ -288,6 +293,9 @@ impl Catalog {
             Ok(found) => found,
             Err(error) => return target.fail(error),
         };
+        if !is_catalog {
+            self.check_droppable(&found, target)?;
+        }
         let is_dropped = |it: &Namespace| *it == found || is_catalog && it.catalog == found.catalog;
         let at = name_span(&target.name);
         if is_dropped(&self.namespaces.current) {
@@ -300,6 +308,7 @@ impl Catalog {
         }
         if is_catalog {
             self.namespaces.catalogs.remove(&found.catalog);
+            self.namespaces.iceberg.remove(&found.catalog);
         } else if !cascade && self.entries(&found).next().is_some() {
             return Err(SqlError::new(at, "the database is not empty").hint("add CASCADE to drop its tables too"));
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sqlparser::ast::{Ident, ObjectName, ObjectNamePart};
 
 use crate::parse::query::span;
-use crate::parse::statement::Target;
+use crate::parse::statement::{CatalogOptions, Target};
 use crate::script::quote_name;
 use crate::{Span, SqlError};
 
@@ -52,6 +52,8 @@ pub(crate) struct Namespaces {
     /// The default database of each catalog.
     pub(crate) catalogs: BTreeMap<String, String>,
     pub(super) databases: BTreeSet<Namespace>,
+    /// The options that the tables of each Iceberg catalog inherit.
+    pub(super) iceberg: BTreeMap<String, Vec<(String, String)>>,
     /// Whether a statement has named the cluster's catalog before that was loaded.
     #[serde(skip)]
     pub(crate) lacks_cluster: Cell<bool>,
@@ -61,7 +63,13 @@ impl Default for Namespaces {
     fn default() -> Self {
         let current = Namespace::default();
         let catalogs = [(current.catalog.clone(), current.database.clone())].into();
-        Self { catalogs, databases: [current.clone()].into(), current, lacks_cluster: Cell::default() }
+        Self {
+            catalogs,
+            databases: [current.clone()].into(),
+            current,
+            iceberg: BTreeMap::new(),
+            lacks_cluster: Cell::default(),
+        }
     }
 }
 
@@ -113,7 +121,8 @@ impl Namespaces {
     fn existing(&self, namespace: Namespace, at: Span) -> Result<Namespace, SqlError> {
         let Namespace { catalog, database } = &namespace;
         self.default_of(catalog, at)?;
-        if !self.databases.contains(&namespace) {
+        // The Iceberg sink creates a missing namespace.
+        if !self.databases.contains(&namespace) && !self.iceberg.contains_key(catalog) {
             let error = SqlError::new(at, format!("there is no database `{database}` in `{catalog}`"));
             return Err(error.suggest(database, self.databases_of(catalog)));
         }
@@ -143,11 +152,13 @@ impl Namespaces {
         Ok(Path { namespace: self.existing(Namespace { catalog, database }, name_span(object))?, name })
     }
 
-    pub(crate) fn create_catalog(&mut self, target: &Target, database: String) -> Result<(), SqlError> {
+    pub(crate) fn create_catalog(&mut self, target: &Target, options: CatalogOptions) -> Result<(), SqlError> {
         let [catalog] = qualify(&target.name, [""])?;
         if self.catalogs.contains_key(&catalog) {
             return target.already_exists(&catalog);
         }
+        let database = options.default_database;
+        self.iceberg.extend(options.iceberg.map(|inherited| (catalog.clone(), inherited)));
         self.catalogs.insert(catalog.clone(), database.clone());
         self.databases.insert(Namespace { catalog, database });
         Ok(())

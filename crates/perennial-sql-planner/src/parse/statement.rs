@@ -7,7 +7,7 @@ use super::cursor::Cursor;
 use super::stored::{self, Alteration, Materialized};
 use super::table::{self, Declaration, Like};
 use crate::script::Statement;
-use crate::table::TableOption;
+use crate::table::{TableOption, check_iceberg_catalog};
 use crate::{Span, SqlError};
 
 const OBJECTS: [(&str, Object); 8] = [
@@ -31,8 +31,7 @@ pub(crate) enum Command {
     /// With the text after the name.
     CreateView(Target, Vec<Ident>, Box<ast::Query>, String),
     CreateDatabase(Target),
-    /// With its default database.
-    CreateCatalog(Target, String),
+    CreateCatalog(Target, CatalogOptions),
     /// Only the comment and the options are set.
     CreateConnection(Target, Box<Declaration>),
     CreateMaterialized(Target, Box<Materialized>),
@@ -76,6 +75,12 @@ pub(crate) enum Object {
     Connection,
     MaterializedTable,
     Function,
+}
+
+pub(crate) struct CatalogOptions {
+    pub(crate) default_database: String,
+    /// Of an Iceberg catalog: the options that its tables inherit.
+    pub(crate) iceberg: Option<Vec<(String, String)>>,
 }
 
 /// What is created or dropped.
@@ -243,7 +248,7 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
         }
         Object::Catalog => {
             cursor.comment()?;
-            Ok(Command::CreateCatalog(target, default_database(cursor)?))
+            Ok(Command::CreateCatalog(target, catalog_options(cursor)?))
         }
         Object::Connection => stored::connection(cursor, target),
         Object::MaterializedTable => stored::materialized_table(cursor, target),
@@ -253,27 +258,36 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
             if !cursor.accept("LANGUAGE RUST") {
                 return Err(SqlError::unsupported(at, "CREATE FUNCTION without LANGUAGE RUST").hint(RUST_ONLY));
             }
-            cursor.refuse("CREATE FUNCTION …", "USING", "run the script with the executable that has the function")?;
+            cursor.refuse("CREATE FUNCTION …", "USING", "functions are compiled in: remove USING, and run the script with the executable that has the function (see `perennial new --sql`)")?;
             Ok(Command::CreateFunction(target, (name, at)))
         }
     }
 }
 
-/// Checks the options of a catalog.
-fn default_database(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn catalog_options(cursor: &mut Cursor) -> Result<CatalogOptions, SqlError> {
     let missing = cursor.expected("WITH ('type' = 'generic_in_memory')");
     let options = table::options(cursor)?;
     let kind = options.iter().find(|option| option.key == "type").ok_or(missing)?;
-    if kind.value != "generic_in_memory" {
-        return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{}`", kind.value))
-            .hint("use 'generic_in_memory'; USE CATALOG cluster stores tables in the cluster"));
-    }
     let known = ["type", "default-database"];
-    if let Some(TableOption { key, key_span, .. }) = options.iter().find(|option| !known.contains(&&*option.key)) {
-        return Err(SqlError::new(*key_span, format!("a catalog has no option `{key}`")).suggest(key, known));
-    }
+    let mut others = options.iter().filter(|option| !known.contains(&&*option.key));
+    let iceberg = match kind.value.as_str() {
+        "iceberg" => {
+            check_iceberg_catalog(&options, kind.value_span)?;
+            Some(others.map(|option| (option.key.clone(), option.value.clone())).collect())
+        }
+        "generic_in_memory" => match others.next() {
+            Some(TableOption { key, key_span, .. }) => {
+                return Err(SqlError::new(*key_span, format!("a catalog has no option `{key}`")).suggest(key, known));
+            }
+            None => None,
+        },
+        other => {
+            return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{other}`"))
+                .hint("use 'generic_in_memory' or 'iceberg'; USE CATALOG cluster stores tables in the cluster"));
+        }
+    };
     let database = options.iter().find(|option| option.key == "default-database");
-    Ok(database.map_or("default", |option| &option.value).to_owned())
+    Ok(CatalogOptions { default_database: database.map_or("default", |option| &option.value).to_owned(), iceberg })
 }
 
 fn drop(cursor: &mut Cursor) -> Result<Command, SqlError> {

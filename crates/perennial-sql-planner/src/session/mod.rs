@@ -154,7 +154,7 @@ impl Session {
         self.sources.render(error)
     }
 
-    /// Carries out a statement as far as that needs no I/O. After an error, the session is unchanged.
+    /// Carries out a statement as far as that needs no I/O but [`Connectors::columns`]. After an error, the session is unchanged.
     pub fn execute(&mut self, statement: &Statement, connectors: &(dyn Connectors + Sync)) -> Result<Action, SqlError> {
         let result = with_large_stack(Box::new(|| self.apply(statement, connectors)));
         self.is_up_to_date = false;
@@ -200,7 +200,7 @@ impl Session {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
             }
             Command::CreateDatabase(target) => catalog.namespaces.create_database(&target)?,
-            Command::CreateCatalog(target, database) => catalog.namespaces.create_catalog(&target, database)?,
+            Command::CreateCatalog(target, options) => catalog.namespaces.create_catalog(&target, options)?,
             Command::Drop { object: object @ (Object::Table | Object::View), target, .. } => {
                 catalog.drop_relation(object, &target)?
             }
@@ -228,12 +228,23 @@ impl Session {
                     Pipeline::Query(_) => Action::Query,
                     Pipeline::Inserts(_) => Action::Insert,
                 };
-                return self.job(&pipeline, &text, statement.span, connectors).map(action);
+                let created = catalog.created();
+                let job = self
+                    .discover_sinks(&pipeline, connectors)
+                    .and_then(|()| self.job(&pipeline, &text, statement.span, connectors));
+                // The next statement sees the columns that an Iceberg table has then.
+                self.catalog.drop_since(created);
+                return job.map(action);
             }
             Command::Help => return Ok(Action::Text(HELP.to_owned())),
             Command::Quit => return Ok(Action::Quit),
         }
         Ok(Action::Done)
+    }
+
+    fn discover_sinks(&mut self, pipeline: &Pipeline, connectors: &dyn Connectors) -> Result<(), SqlError> {
+        let Pipeline::Inserts(inserts) = pipeline else { return Ok(()) };
+        inserts.iter().try_for_each(|insert| self.catalog.discover(bind::without_hints(&insert.table)?, connectors))
     }
 
     /// `CREATE TABLE AS`. Its job has the script of the two separate statements.

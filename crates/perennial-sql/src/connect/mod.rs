@@ -5,7 +5,9 @@
 mod cdc;
 mod columns;
 mod datagen;
+mod elasticsearch;
 mod filesystem;
+mod iceberg;
 pub(crate) mod isolation;
 mod jdbc;
 mod kafka;
@@ -27,8 +29,9 @@ use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 
+pub(crate) use elasticsearch::is_index;
 pub(crate) use registry::shows_every_change;
-pub use registry::{CONNECTORS, ConnectorSpec, Registry};
+pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
 pub use warnings::warnings;
 
 use crate::formats::NulledFields;
@@ -108,12 +111,14 @@ struct TableSink {
     /// The columns by which a changelog without a primary key keeps its order, if not all.
     order_key: Vec<usize>,
     buffering: Buffering,
+    /// Whether the last operator is a committer with one subtask, whatever `sink.parallelism` says.
+    has_committer: bool,
     add: AddSink,
 }
 
 impl TableSink {
     fn new(changes: Changes, add: AddSink) -> Self {
-        Self { changes, order_key: Vec::new(), buffering: Buffering::default(), add }
+        Self { changes, order_key: Vec::new(), buffering: Buffering::default(), has_committer: false, add }
     }
 }
 
@@ -173,7 +178,7 @@ pub(crate) fn source(
 pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
     let needs_transactions = needs_transactions(context.steps, context.step);
     let target = Target { table, zone: &context.settings.zone, needs_transactions };
-    let TableSink { changes, order_key, buffering, add } = registry::sink(&target)?;
+    let TableSink { changes, order_key, buffering, has_committer, add } = registry::sink(&target)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
     let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
     let key = &table.primary_key;
@@ -194,7 +199,7 @@ pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>)
     }
     let sink = add(&rows).uid(&context.step.uid).name(&context.name);
     context.definition.into_iter().for_each(|definition| _ = sink.defined_as(definition));
-    if let Some(parallelism) = parallelism {
+    if let Some(parallelism) = parallelism.filter(|_| !has_committer) {
         sink.set_parallelism(parallelism);
     }
     Ok(())

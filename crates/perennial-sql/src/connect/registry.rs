@@ -2,13 +2,13 @@
 
 use perennial::DataStream;
 use perennial_connectors::DeliveryGuarantee;
-use perennial_sql_expr::Zone;
+use perennial_sql_expr::{Field, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
-use super::{datagen, filesystem, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print};
+use super::{datagen, elasticsearch, filesystem, iceberg, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print};
 use crate::options::{OptionSpec, Options};
 
 type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
@@ -40,6 +40,11 @@ pub const CONNECTORS: &[ConnectorSpec] = &[
     jdbc::JDBC,
     postgres_cdc::POSTGRES_CDC,
     mysql_cdc::MYSQL_CDC,
+    iceberg::ICEBERG,
+    elasticsearch::ELASTICSEARCH_7,
+    elasticsearch::ELASTICSEARCH_8,
+    elasticsearch::OPENSEARCH,
+    elasticsearch::OPENSEARCH_2,
     datagen::DATAGEN,
     print::PRINT,
     BLACKHOLE,
@@ -134,6 +139,7 @@ pub(crate) fn shows_every_change(table: &Table) -> bool {
     match table.option("connector").map(|option| option.value.as_str()) {
         Some("print") => true,
         Some("blackhole") => false,
+        _ if elasticsearch::is_index(table) => false,
         _ => Registry.sink(table).is_ok_and(|changes| changes == Changes::Retract),
     }
 }
@@ -171,5 +177,35 @@ impl Connectors for Registry {
 
     fn lookup(&self, table: &Table) -> Result<(), SqlError> {
         lookup(table, &Zone::default()).map(drop)
+    }
+
+    fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+        ConnectorSpec::of(table)?;
+        iceberg::columns(table)
+    }
+}
+
+/// The same without I/O: for viewers, and for the script of a job, which must give the same job at every start.
+pub struct Offline;
+
+impl Connectors for Offline {
+    fn source(&self, table: &Table) -> Result<Changes, SqlError> {
+        Registry.source(table)
+    }
+
+    fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
+        Registry.sink(table)
+    }
+
+    fn lookup(&self, table: &Table) -> Result<(), SqlError> {
+        Registry.lookup(table)
+    }
+
+    fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+        Err(SqlError::new(
+            table.span,
+            format!("viewers and the scripts of jobs must declare the columns of the Iceberg table `{}`", table.name),
+        )
+        .hint("add a CREATE TABLE, which keeps an existing table"))
     }
 }

@@ -5,7 +5,7 @@ use perennial_sql_planner::table::ColumnKind;
 use perennial_sql_planner::updates::needs_transactions;
 
 use super::registry::delivery_guarantee;
-use super::{is_upsert_table, jdbc, kafka};
+use super::{elasticsearch, is_upsert_table, jdbc, kafka};
 use crate::options::Options;
 
 /// What every way of running or explaining a plan shows.
@@ -24,12 +24,13 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
                 table.name
             ));
         }
-        if jdbc::mysql::location(&Options::new(table, "")).is_some()
+        let mysql = jdbc::mysql::location(&Options::new(table, "")).map(|_| "MySQL");
+        if let Some(target) = mysql.or(elasticsearch::is_index(table).then_some("an index"))
             && needs_transactions(&plan.steps, step)
             && matches!(delivery_guarantee(&Options::new(table, "")), Ok(None))
         {
             own.push(format!(
-                "a restart can leave stale rows in `{}`, because MySQL is written at least once: to accept that, set its \
+                "a restart can leave stale rows in `{}`, because {target} is written at least once: to accept that, set its \
                  'sink.delivery-guarantee' to 'at-least-once'",
                 table.name
             ));

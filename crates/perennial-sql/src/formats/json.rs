@@ -6,9 +6,11 @@ mod scanner;
 
 pub(super) use self::scanner::KeyPattern;
 
+use perennial_formats::FormatError;
+use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
 
-use super::{Format, FormatSpec, IGNORE_PARSE_ERRORS, Kind};
+use super::{Format, FormatSpec, IGNORE_PARSE_ERRORS, Kind, NamedColumns};
 use crate::options::OptionSpec;
 
 pub(super) use decode::Decoder;
@@ -48,6 +50,26 @@ pub(super) const PLAIN_DECIMALS: OptionSpec =
     OptionSpec::new("encode.decimal-as-plain-number", "false", "Writes `100.00` instead of `1E+2`.");
 pub(super) const IGNORE_NULLS: OptionSpec =
     OptionSpec::new("encode.ignore-null-fields", "false", "Leaves out fields that are null.");
+
+/// Writes rows as JSON objects. Unlike a [`Writer`](super::Writer), it can be shared by threads.
+pub(crate) struct Documents(Encoder, NamedColumns);
+
+impl Documents {
+    pub(crate) fn new(format: &Format<'_>) -> Result<Self, SqlError> {
+        format.check_types()?;
+        Ok(Self(Encoder::new(format)?, NamedColumns::new(format.columns.iter().copied())))
+    }
+
+    pub(crate) fn omits_nulls(&self) -> bool {
+        self.0.ignores_nulls
+    }
+
+    pub(crate) fn encode(&self, row: &Row) -> Result<Vec<u8>, FormatError> {
+        let mut text = String::new();
+        self.0.object(self.1.view(row), &mut text)?;
+        Ok(text.into())
+    }
+}
 
 fn is_iso(format: &Format<'_>) -> Result<bool, SqlError> {
     Ok(format.options.choice(TIMESTAMPS.key, &[("SQL", false), ("ISO-8601", true)])?.unwrap_or(false))

@@ -24,8 +24,10 @@ use perennial_sql_planner::table::{Changes, Column, Table};
 use self::node::Member;
 use crate::options::{OptionSpec, Options};
 
+pub(crate) use json::Documents;
 pub(crate) use nulled::NulledFields;
 pub(crate) use reader::Reader;
+pub(crate) use serialize::NamedColumns;
 pub(crate) use writer::Writer;
 
 /// A value of the option `format`.

@@ -1,11 +1,34 @@
 //! Rows as input for the Avro and Parquet writers.
 
-use perennial_sql_expr::{DataType, Value};
+use perennial_sql_expr::{DataType, Row, Value};
+use perennial_sql_planner::table::Column;
 use serde::ser::{Error, Serialize, Serializer};
 
 use super::error::RowError;
-use super::node::{Node, RowView};
+use super::node::{Member, Node, RowView};
 use super::scalar::{self, Style};
+
+/// Presents some columns of rows as records, for a connector that has no option `format`.
+pub(crate) struct NamedColumns {
+    positions: Vec<usize>,
+    members: Vec<Member>,
+}
+
+impl NamedColumns {
+    pub(crate) fn new<'a>(columns: impl Iterator<Item = (usize, &'a Column)>) -> Self {
+        let (positions, members) =
+            columns.map(|(index, column)| (index, Member::new(&column.name, &column.ty, None))).unzip();
+        Self { positions, members }
+    }
+
+    pub(crate) fn of<'a>(&'a self, row: &'a Row) -> impl Serialize + 'a {
+        self.view(row)
+    }
+
+    pub(super) fn view<'a>(&'a self, row: &'a Row) -> RowView<'a> {
+        RowView { members: &self.members, values: &row.values, positions: &self.positions }
+    }
+}
 
 impl Serialize for RowView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

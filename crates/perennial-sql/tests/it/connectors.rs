@@ -1,7 +1,9 @@
 //! Tables of each connector, written and read by scripts.
 
 mod datagen;
+mod elasticsearch;
 mod files;
+mod iceberg;
 mod kafka;
 mod mysql;
 mod options;

@@ -42,8 +42,9 @@ fn option_table<'a>(prefix: &str, options: impl Iterator<Item = &'a OptionSpec>)
 
 fn page() -> String {
     let mut page = format!("{INTRODUCTION}\n## Connectors\n");
-    for connector in CONNECTORS {
-        page += &format!("\n### {}\n\n{}\n", connector.name, escape(connector.description));
+    for aliases in CONNECTORS.chunk_by(|a, b| a.description == b.description) {
+        let (connector, names) = (aliases.first().unwrap(), Vec::from_iter(aliases.iter().map(|alias| alias.name)));
+        page += &format!("\n### {}\n\n{}\n", names.join(", "), escape(connector.description));
         if !connector.metadata.is_empty() {
             page += &format!("\nMetadata: {}\n", escape(connector.metadata));
         }

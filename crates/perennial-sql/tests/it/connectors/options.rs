@@ -12,6 +12,8 @@ const KAFKA: &str =
     "'connector' = 'kafka', 'topic' = 't', 'properties.bootstrap.servers' = '127.0.0.1:1', 'format' = 'json'";
 const FILES: &str = "'connector' = 'filesystem', 'path' = 'unused', 'format' = 'json'";
 const JDBC: &str = "'connector' = 'jdbc', 'table-name' = 't'";
+const ICEBERG: &str = "'connector' = 'iceberg', 'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:1'";
+const INDEX: &str = "'connector' = 'elasticsearch-7', 'hosts' = 'http://127.0.0.1:1', 'index' = 'i'";
 const DATAGEN: &str = "'connector' = 'datagen'";
 
 #[test]
@@ -46,6 +48,23 @@ fn a_wrong_option_is_reported_at_its_line() {
         ),
         (JDBC, "'url' = 'jdbc:oracle://127.0.0.1/shop?password=hunter2'", WRITE, "PostgreSQL, MySQL or MariaDB"),
         (JDBC, "'url' = 'jdbc:postgresql://127.0.0.1/shop?password=hunter2&sslmod=require'", WRITE, "`sslmode`"),
+        (
+            ICEBERG,
+            "'catalog-type' = 'hive', 'credential' = 'id:hunter2'",
+            WRITE,
+            "catalog type `hive` is not supported",
+        ),
+        (ICEBERG, "'uri' = 'thrift://127.0.0.1:1'", WRITE, "must begin with http"),
+        (ICEBERG, "'write.upsert.enabled' = 'true'", WRITE, "only appends"),
+        (ICEBERG, "'partitioning' = 'bucket(4, n)'", WRITE, "`day(ts)`"),
+        (INDEX, "'hosts' = 'localhost:9200', 'password' = 'hunter2'", WRITE, "http://host:9200"),
+        (INDEX, "'index' = 'i-{m}'", WRITE, "did you mean `n`?"),
+        (INDEX, "'index' = 'i-{n'", WRITE, "without a `}`"),
+        (INDEX, "'index' = 'i-{n|yyyy}'", WRITE, "cannot format"),
+        (INDEX, "'index' = 'i-{now()|bb}'", WRITE, "invalid date pattern"),
+        (INDEX, "'index' = 'Orders'", WRITE, "lower case"),
+        (INDEX, "'format' = 'csv'", WRITE, "json"),
+        (INDEX, "'sink.delivery-guarantee' = 'exactly-once'", WRITE, "PRIMARY KEY"),
         (DATAGEN, "'fields.m.max' = '1'", READ, "`fields.n.max`"),
         (DATAGEN, "'fields.n.max' = '3000000000'", READ, "fits INT"),
         (DATAGEN, "'fields.n.min' = '2', 'fields.n.max' = '1'", READ, "less than `min`"),

@@ -1,0 +1,137 @@
+//! The files and metadata of Iceberg tables, as PyIceberg reads them. `acts/iceberg.rs` has the faults.
+
+use perennial::prelude::*;
+use perennial_connectors::prelude::*;
+use perennial_test_servers::iceberg::Catalog;
+use perennial_test_servers::s3::{ACCESS_KEY, SECRET_KEY, Server};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+
+use crate::{env, text_of};
+
+/// A row in JSON. The sink converts text to the type of its column.
+#[derive(Clone, Record)]
+struct Row(String);
+
+impl Serialize for Row {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_json::from_str::<Value>(&self.0).unwrap().serialize(serializer)
+    }
+}
+
+fn append(table: &IcebergTable, rows: impl IntoIterator<Item = Value>) -> Result<(), String> {
+    let env = env(1);
+    env.from_collection(Vec::from_iter(rows.into_iter().map(|row| Row(row.to_string()))))
+        .sink_to_iceberg(IcebergSink::new(table.clone()));
+    env.execute("append").map(drop).map_err(text_of)
+}
+
+/// Each type with values at its edges, as Python prints them.
+fn columns() -> Vec<(&'static str, Vec<String>)> {
+    let texts = |values: &str| Vec::from_iter(values.split('|').map(str::to_owned));
+    let times = "1899-12-31 12:00:00|1969-12-31 23:59:59.999999|1970-01-01 00:00:00|2027-02-01 01:00:00";
+    let floats = "nan|-1.5|-0.0|0.0|2.5";
+    let long = ["ä".repeat(99), format!("{}z", "ä".repeat(99)), "\u{10ffff}".repeat(30)].join("|");
+    vec![
+        ("boolean", texts("False|True")),
+        ("int", texts("-2147483648|-1|255|256")),
+        ("long", texts("-256|-1|1|9223372036854775807")),
+        ("float", texts(floats)),
+        ("double", texts(floats)),
+        ("decimal(5, 2)", texts("-999.99|-1.28|0.00|1.28")),
+        ("decimal(18, 2)", texts("-1.29|0.01|2.56|9999999999999999.99")),
+        ("decimal(38, 2)", texts("-99999999999999999999999.99|-0.01|1.27|2.56")),
+        ("date", texts("1899-12-31|1969-12-31|1970-01-01|2027-02-01")),
+        ("time", texts("00:00:00|00:00:00.000256|23:59:59.999999")),
+        ("timestamp", texts(times)),
+        ("timestamptz", texts(times).into_iter().map(|time| time + "+00:00").collect()),
+        ("string", texts(&format!("|../a/b|{long}"))),
+        ("binary", texts(&format!("|z|{long}"))),
+        ("fixed[2]", texts("aa|zz|ä")),
+        ("uuid", texts("00000000-0000-0000-8000-000000000000|ffffffff-0000-0000-0000-000000000001")),
+    ]
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn filters_on_every_type_skip_no_matching_file() {
+    let (catalog, columns) = (Catalog::start(), columns());
+    let name = |index| format!("c {index}");
+    let row = |id: usize| {
+        let values = columns.iter().enumerate().map(|(index, (_, values))| (name(index), json!(values.get(id % 6))));
+        Value::from_iter(values.chain([("id".to_owned(), id.into())]))
+    };
+    // In the first table, only the metrics of columns can rule files out.
+    for transform in ["none", "identity", "year", "month", "day", "hour"] {
+        let mut table = IcebergTable::new(&catalog.uri(), "db", transform).with_required_column("id", "int");
+        for (index, (ty, _)) in columns.iter().enumerate() {
+            table = table.with_column(&name(index), ty);
+            let has_unit = ty.starts_with("timestamp") || (*ty == "date" && transform != "hour");
+            if transform == "identity" || (transform != "none" && has_unit) {
+                table = table.with_partition(&name(index), transform);
+            }
+        }
+        // The eleventh commit merges the manifests.
+        let ends: &[usize] = if ["none", "identity"].contains(&transform) {
+            &[0, 1, 2, 3, 4, 5, 6, 8, 10, 12, 15, 18]
+        } else {
+            &[0, 1, 6]
+        };
+        ends.iter().zip(ends.iter().skip(1)).for_each(|(start, end)| append(&table, (*start..*end).map(row)).unwrap());
+    }
+    let expected = json!(Vec::from_iter((0..18).map(row)));
+    assert_eq!(
+        catalog.python(&format!(
+            "{}\ncheck(catalog, r\"\"\"{expected}\"\"\")",
+            std::fs::read_to_string("tests/it/iceberg/filters.py").unwrap()
+        )),
+        "6 tables"
+    );
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn a_row_that_does_not_fit_names_its_column_and_commits_nothing() {
+    let catalog = Catalog::start();
+    let undeclared = IcebergTable::new(&catalog.uri(), "db", "t");
+    assert!(append(&undeclared, []).unwrap_err().contains("does not exist"));
+    assert!(append(&undeclared.clone().with_catalog_property("tokn", "x"), []).unwrap_err().contains("`tokn`"));
+    append(&IcebergTable::new(&catalog.uri(), "outer.inner", "t").with_column("n", "int"), [json!({"n": 1})]).unwrap();
+    let nested = r#"{"type": "struct", "fields": [{"name": "x", "type": "int"}]}"#;
+    append(&undeclared.clone().with_required_column("user_id", "int").with_column("r", nested), [json!({"userId": 1})])
+        .unwrap();
+    for (row, expected) in [
+        (json!({"user_id": 1_u64 << 40}), "the column `user_id` cannot store"),
+        (json!({"r": null}), "`user_id` cannot be null"),
+        (json!({"user_id": 1, "r": null, "z": 1}), "no column for the field `z`"),
+        (json!({"user_id": 1, "r": {"x": 1, "y": 2}}), "no column for the field `y`"),
+    ] {
+        let error = append(&undeclared, [json!({"user_id": 2}), row]).unwrap_err();
+        assert!(error.contains(expected) && error.contains("`db.t`"), "{error}");
+    }
+    assert_eq!(
+        catalog.python("print(catalog.load_table('db.t').scan().to_arrow().to_pylist())"),
+        "[{'user_id': 1, 'r': None}]"
+    );
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg and an S3 server; tests/run runs it"]
+fn a_table_in_s3_gets_large_files_in_parts() {
+    let (server, mut catalog) = (Server::start(), Catalog::with_warehouse("s3://bucket/warehouse"));
+    catalog.use_s3(&server);
+    let table = IcebergTable::new(&catalog.uri(), "db", "t")
+        .with_catalog_property("s3.endpoint", &server.endpoint())
+        .with_catalog_property("s3.path-style-access", "true")
+        .with_catalog_property("s3.access-key-id", ACCESS_KEY)
+        .with_catalog_property("s3.secret-access-key", SECRET_KEY)
+        .with_column("n", "int")
+        .with_column("s", "string");
+    // 40 MB that Snappy cannot compress give two row groups.
+    let noise = String::from_iter((1..=62_500_u64).map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15))));
+    append(&table, (0..40).map(|n| json!({"n": n, "s": format!("{n}{noise}")}))).unwrap();
+    append(&table, [json!({"n": 40})]).unwrap();
+    let script = "t = catalog.load_table('db.t')
+print([t.scan(f'n = {n}', ('n',)).to_arrow().num_rows for n in (0, 39, 40)], t.scan().to_arrow().num_rows)";
+    assert_eq!((catalog.python(script).as_str(), server.uploads()), ("[1, 1, 1] 41", 0));
+}

@@ -1,0 +1,210 @@
+//! The connectors `elasticsearch-7`, `elasticsearch-8` and `opensearch`, whose bulk APIs are the same.
+
+mod id;
+mod index;
+
+use std::time::Duration;
+
+use perennial::{DataStream, SuppressRestarts, UserError};
+use perennial_connectors::{BulkAction, BulkOperation, DeliveryGuarantee, ElasticsearchSink, ElasticsearchSinks};
+use perennial_sql_expr::{DataType, Row};
+use perennial_sql_planner::SqlError;
+use perennial_sql_planner::table::{Changes, Table, TableOption};
+use perennial_types::ByteSize;
+
+use super::columns::physical;
+use super::registry::delivery_guarantee;
+use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
+use crate::formats::{Documents, Format, Transport};
+use crate::options::{OptionSpec, Options};
+use id::DocumentId;
+use index::IndexPattern;
+
+pub(super) const ELASTICSEARCH_7: ConnectorSpec = ConnectorSpec {
+    name: "elasticsearch-7",
+    description: "A sink that appends [documents](elasticsearch.md), or upserts and deletes them by the primary key, at least once.",
+    metadata: "",
+    options: &[OPTIONS],
+    unsupported: &[
+        ("document-type", "remove it: Elasticsearch 7 has no mapping types"),
+        ("ssl.", "add the certificate to those that the TaskManagers trust, for example with SSL_CERT_FILE"),
+    ],
+    table_keys: |table| with_format(table, |format| Ok(format.option_keys())),
+    source: None,
+    sink: Some(sink),
+};
+
+pub(super) const ELASTICSEARCH_8: ConnectorSpec = ConnectorSpec { name: "elasticsearch-8", ..ELASTICSEARCH_7 };
+
+pub(super) const OPENSEARCH: ConnectorSpec = ConnectorSpec { name: "opensearch", ..ELASTICSEARCH_7 };
+
+pub(super) const OPENSEARCH_2: ConnectorSpec = ConnectorSpec { name: "opensearch-2", ..ELASTICSEARCH_7 };
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::new("hosts", "", "Required: `http://host:9200;http://other:9200`"),
+    OptionSpec::new(
+        "index",
+        "",
+        "Required: a name, or a [pattern](elasticsearch.md#index-names) with columns and times",
+    ),
+    OptionSpec::new("document-id.key-delimiter", "_", "Separates the columns of the primary key in an id"),
+    OptionSpec::new("username", "", "For basic authentication"),
+    OptionSpec::new("password", "", "The user's password"),
+    OptionSpec::new("allow-insecure", "false", "Accepts any TLS certificate"),
+    OptionSpec::new("format", "json", "Only `json`, with its options"),
+    OptionSpec::new(
+        "failure-handler",
+        "fail",
+        "`ignore` logs and skips invalid documents. `retry-rejected` is the same as `fail`",
+    ),
+    OptionSpec::new("sink.delivery-guarantee", "at-least-once", "`exactly-once` is not supported"),
+    OptionSpec::new(
+        "sink.bulk-flush.max-actions",
+        "1000",
+        "Sends a batch of this many actions, at most 10,000; 0 or -1 for that maximum",
+    ),
+    OptionSpec::new("sink.bulk-flush.max-size", "2 mb", "Sends a batch of this size; 0 for no limit"),
+    OptionSpec::new("sink.bulk-flush.interval", "1 s", "Sends a batch of this age; 0 for the default"),
+    OptionSpec::new(
+        "sink.bulk-flush.backoff.strategy",
+        "EXPONENTIAL",
+        "Or `CONSTANT`, or `DISABLED`, which is Flink's default",
+    ),
+    OptionSpec::new("sink.bulk-flush.backoff.max-retries", "8", "Retries in a row before the task fails, up to 65,535"),
+    OptionSpec::new(
+        "sink.bulk-flush.backoff.delay",
+        "100 ms",
+        "The first pause. `EXPONENTIAL` doubles it up to a minute",
+    ),
+    SINK_PARALLELISM,
+    OptionSpec::new("connection.path-prefix", "", "Precedes the path of each request"),
+    OptionSpec::new("socket.timeout", "90 s", "Limits a request with its response"),
+    OptionSpec::new("connection.timeout", "", "No effect"),
+    OptionSpec::new("connection.request-timeout", "", "No effect"),
+    OptionSpec::new("connection.max-retry-timeout", "", "No effect"),
+    OptionSpec::new("sink.bulk-flush.max-buffered-actions", "", "No effect: a subtask has one batch at a time"),
+    OptionSpec::new("sink.bulk-flush.max-in-flight-actions", "", "No effect: a subtask has one request at a time"),
+    OptionSpec::new("sink.flush-on-checkpoint", "", "No effect: each checkpoint flushes"),
+];
+
+pub(crate) fn is_index(table: &Table) -> bool {
+    let names = [ELASTICSEARCH_7.name, ELASTICSEARCH_8.name, OPENSEARCH.name, OPENSEARCH_2.name];
+    table.option("connector").is_some_and(|option| names.contains(&option.value.as_str()))
+}
+
+/// Unlike other connectors, these have a default format.
+fn with_format<T>(table: &Table, build: fn(&Format<'_>) -> Result<T, SqlError>) -> Result<T, SqlError> {
+    let mut table = table.clone();
+    if Options::new(&table, "").choice("format", &[("json", ())])?.is_none() {
+        table.options.push(TableOption::implied("format", "json"));
+    }
+    build(&Format::new(
+        &table,
+        "format",
+        &Vec::from_iter(physical(&table).map(|(index, _)| index)),
+        Transport::Messages,
+    )?)
+}
+
+/// Merging a map into a document would keep the keys that were removed.
+fn has_map(ty: &DataType) -> bool {
+    match ty {
+        DataType::Row(fields) => fields.iter().any(|field| has_map(&field.ty)),
+        _ => matches!(ty, DataType::Map(..) | DataType::Multiset(_)),
+    }
+}
+
+fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+    let options = Options::new(table, "");
+    if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
+        let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for an index");
+        return Err(error.hint("remove it, and declare a PRIMARY KEY so that repeated rows replace each other"));
+    }
+    let (index, id, documents) =
+        (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);
+    let changes = if id.is_none() || index.reads_clock() {
+        Changes::InsertOnly
+    } else if index.columns().all(|column| table.primary_key.contains(&column)) {
+        Changes::Upsert
+    } else {
+        // Only the old row tells from which index an update has to delete the document.
+        Changes::Retract
+    };
+    let upsert = if documents.omits_nulls() {
+        BulkOperation::Patch
+    } else if physical(table).any(|(_, column)| has_map(&column.ty)) {
+        BulkOperation::Index
+    } else {
+        BulkOperation::Upsert
+    };
+    let action = move |row: &Row| -> Result<BulkAction, UserError> {
+        let index = index.name(row)?;
+        Ok(match &id {
+            None => BulkAction::append(index, documents.encode(row)?),
+            Some(id) if row.kind.is_retraction() => BulkAction::new(index, id.format(row), BulkOperation::Delete),
+            Some(id) => BulkAction::new(index, id.format(row), upsert(documents.encode(row)?)),
+        })
+    };
+    let sink = ElasticsearchSink::new(hosts(&options)?, move |row| {
+        action(row).map_err(|error| SuppressRestarts(error).into())
+    });
+    let sink = configure(sink, &options)?;
+    Ok(TableSink::new(changes, Box::new(move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink))))
+}
+
+fn hosts(options: &Options<'_>) -> Result<Vec<String>, SqlError> {
+    let prefix = options.text("connection.path-prefix").unwrap_or_default().trim_matches('/');
+    let url = |host: &str| {
+        let is_valid = host
+            .split_once("://")
+            .is_some_and(|(scheme, rest)| ["http", "https"].contains(&scheme) && !rest.contains("://"));
+        is_valid.then(|| format!("{}/{prefix}", host.trim_end_matches('/')))
+    };
+    let all = |text: &str| text.trim().trim_end_matches(';').split(';').map(str::trim).map(url).collect();
+    options
+        .parse("hosts", "a list such as http://host:9200;http://other:9200", all)?
+        .ok_or_else(|| options.missing("hosts"))
+}
+
+fn configure(mut sink: ElasticsearchSink<Row>, options: &Options<'_>) -> Result<ElasticsearchSink<Row>, SqlError> {
+    let limit = |count: u64| if count == 0 { usize::MAX } else { count as usize };
+    let duration = |key| Ok::<_, SqlError>(options.get::<Duration>(key)?.filter(|duration| !duration.is_zero()));
+    if options.text("username").or(options.text("password")).is_some() {
+        sink = sink.with_credentials(options.require("username")?, options.require("password")?);
+    }
+    if options.flag("allow-insecure")? {
+        sink = sink.without_certificate_verification();
+    }
+    if options.choice("failure-handler", &[("fail", false), ("retry-rejected", false), ("ignore", true)])? == Some(true)
+    {
+        sink = sink.skipping_rejected_documents();
+    }
+    if let Some(actions) =
+        options.parse("sink.bulk-flush.max-actions", "a whole number", |text| text.parse::<i32>().ok())?
+    {
+        sink = sink.with_batch_size(limit(actions.try_into().unwrap_or(0)));
+    }
+    if let Some(ByteSize(bytes)) = options.get("sink.bulk-flush.max-size")? {
+        sink = sink.with_batch_bytes(limit(bytes));
+    }
+    if let Some(interval) = duration("sink.bulk-flush.interval")? {
+        sink = sink.with_batch_interval(interval);
+    }
+    if let Some(timeout) = duration("socket.timeout")? {
+        sink = sink.with_timeout(timeout);
+    }
+    Ok(sink.with_backoff(backoff(options)?))
+}
+
+fn backoff(options: &Options<'_>) -> Result<Vec<Duration>, SqlError> {
+    let factors = [("DISABLED", None), ("CONSTANT", Some(1)), ("EXPONENTIAL", Some(2))];
+    let Some(factor) = options.choice("sink.bulk-flush.backoff.strategy", &factors)?.unwrap_or(Some(2)) else {
+        return Ok(Vec::new());
+    };
+    let first = options.get("sink.bulk-flush.backoff.delay")?.unwrap_or(Duration::from_millis(100));
+    let count = options.get::<u32>("sink.bulk-flush.backoff.max-retries")?.unwrap_or(8).min(u16::MAX.into());
+    let longest = first.max(Duration::from_secs(60));
+    Ok(std::iter::successors(Some(first), |pause| Some(pause.saturating_mul(factor).min(longest)))
+        .take(count as usize)
+        .collect())
+}

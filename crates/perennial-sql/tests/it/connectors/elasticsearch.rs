@@ -1,0 +1,122 @@
+//! Indices in OpenSearch. The cases share one server, because it takes seconds to start.
+
+use perennial_test_servers::opensearch::Server;
+use serde_json::Value;
+
+use super::{COUNTS, NUMBERS, assert_fails, table};
+
+/// Declares `numbers`, and the sink `t`.
+fn declare(server: &Server, columns: &str, options: &str) -> String {
+    format!(
+        "{NUMBERS} CREATE TABLE t ({columns}) WITH ('connector' = 'opensearch', 'hosts' = '{}', {options});",
+        server.url()
+    )
+}
+
+/// `INDEX/ID SOURCE` of each document, sorted.
+fn documents(server: &Server, indices: &str) -> Vec<String> {
+    server.request("POST", &format!("{indices}/_refresh"), "");
+    let response: Value =
+        serde_json::from_str(&server.request("GET", &format!("{indices}/_search?size=1000"), "")).unwrap();
+    let line = |hit: &Value| {
+        format!("{}/{} {}", hit["_index"].as_str().unwrap(), hit["_id"].as_str().unwrap(), hit["_source"])
+    };
+    let mut lines = Vec::from_iter(response.pointer("/hits/hits").unwrap().as_array().unwrap().iter().map(line));
+    lines.sort();
+    lines
+}
+
+const KEYED: &str = "k INT PRIMARY KEY NOT ENFORCED";
+const ONE_BY_ONE: &str = "'sink.bulk-flush.max-actions' = '1'";
+
+#[test]
+#[ignore = "needs OpenSearch; tests/run runs it"]
+fn opensearch_has_the_result_or_the_job_fails() {
+    let server = Server::start();
+    changes_are_applied_by_key(&server);
+    values_stay_data(&server);
+    large_requests_are_split(&server);
+    failures_name_the_document(&server);
+}
+
+fn changes_are_applied_by_key(server: &Server) {
+    let columns = format!("{KEYED}, n BIGINT");
+    table(&format!("{} INSERT INTO t {COUNTS}", declare(server, &columns, "'index' = 'counts'")));
+    table(&format!(
+        "{} INSERT INTO t VALUES (0, 5)",
+        declare(server, &format!("{KEYED}, other INT"), "'index' = 'counts'")
+    ));
+    assert_eq!(documents(server, "counts"), [r#"counts/0 {"k":0,"n":33,"other":5}"#, r#"counts/2 {"k":2,"n":33}"#]);
+
+    let maps = declare(server, &format!("{KEYED}, m MAP<STRING, INT>"), "'index' = 'maps'");
+    table(&format!("{maps} INSERT INTO t SELECT 1, MAP['old', 1]; INSERT INTO t SELECT 1, MAP['new', 2]"));
+    assert_eq!(documents(server, "maps"), [r#"maps/1 {"k":1,"m":{"new":2}}"#]);
+
+    let log = tempfile::NamedTempFile::with_prefix("changes").unwrap();
+    let changes = [
+        r#"{"op": "c", "after": {"k": 1, "n": 1}}"#,
+        r#"{"op": "c", "after": {"k": 2, "n": 1}}"#,
+        r#"{"op": "u", "before": {"k": 1, "n": 1}, "after": {"k": 1, "n": 2}}"#,
+        r#"{"op": "d", "before": {"k": 2, "n": 1}}"#,
+    ];
+    std::fs::write(&log, changes.join("\n")).unwrap();
+    server.request("PUT", "moved-1/_doc/1", "{}");
+    table(&format!(
+        "{} CREATE TABLE changes ({columns}) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json');
+        INSERT INTO t SELECT * FROM changes",
+        declare(server, &columns, &format!("'index' = 'moved-{{n}}', {ONE_BY_ONE}")),
+        log.path().display()
+    ));
+    assert_eq!(documents(server, "moved-*"), [r#"moved-2/1 {"k":1,"n":2}"#]);
+}
+
+fn values_stay_data(server: &Server) {
+    let pairs = declare(server, "a STRING, b STRING, PRIMARY KEY (a, b) NOT ENFORCED", "'index' = 'pairs'");
+    table(&format!(r#"{pairs} INSERT INTO t VALUES ('x_y', 'z'), ('x', 'y_z'), ('x\', 'y_z'), ('"}}', '/ä?')"#));
+    let ids = Vec::from_iter(documents(server, "pairs").iter().map(|line| line.split(' ').next().unwrap().to_owned()));
+    assert_eq!(ids, [r#"pairs/"}_/ä?"#, r"pairs/x\\_y_z", r"pairs/x\_y_z", "pairs/x_y_z"]);
+
+    let dated = declare(server, "s STRING, d DATE, ts TIMESTAMP_LTZ(3)", "'index' = '{s}-{d|yyyy.MM}-{ts|HH}'");
+    let insert = |name: &str| {
+        format!(
+            "SET 'table.local-time-zone' = 'Asia/Tokyo'; {dated} INSERT INTO t SELECT '{name}', DATE '1969-12-31', TO_TIMESTAMP_LTZ(0, 3)"
+        )
+    };
+    table(&insert("log"));
+    assert_eq!(documents(server, "log-1969.12-09").len(), 1);
+    for (name, expected) in
+        [("counts,log", "index name must not"), (".hidden", "system index"), ("UPPER", "must be lowercase")]
+    {
+        assert_fails(&insert(name), expected);
+    }
+}
+
+/// The server accepts 1 MB.
+fn large_requests_are_split(server: &Server) {
+    let hosts = format!("'index' = 'large', 'sink.parallelism' = '1', 'hosts' = 'http://127.0.0.1:1;{}'", server.url());
+    let large = declare(server, &format!("{KEYED}, s STRING"), &hosts);
+    table(&format!("{large} INSERT INTO t SELECT n, REPEAT(' ', 50000) FROM numbers"));
+    assert_eq!(documents(server, "large").len(), 100);
+    assert_fails(
+        &format!("{large} INSERT INTO t SELECT 7, REPEAT(' ', 1100000)"),
+        "id `7` for the index `large` was rejected",
+    );
+}
+
+fn failures_name_the_document(server: &Server) {
+    server.request("PUT", "typed", r#"{"mappings": {"properties": {"price": {"type": "long"}}}}"#);
+    let insert = |options: &str| {
+        let typed = declare(server, &format!("{KEYED}, price STRING"), &format!("'index' = 'typed' {options}"));
+        format!("{typed} INSERT INTO t VALUES (1, '5'), (2, 'free'), (3, '6')")
+    };
+    assert!(assert_fails(&insert(""), "id `2`").contains("failed to parse field [price]"));
+    let ignoring = insert(", 'failure-handler' = 'ignore', 'sink.bulk-flush.backoff.max-retries' = '1'");
+    table(&ignoring);
+    assert_eq!(documents(server, "typed").len(), 2);
+    server.request("PUT", "typed,counts/_alias/both", "");
+    assert_fails(&insert(", 'failure-handler' = 'ignore', 'index' = 'both'"), "no write index");
+    server.request("PUT", "typed/_settings", r#"{"index.blocks.write": true}"#);
+    assert_fails(&ignoring, "for the index `typed`: status 403");
+    server.request("POST", "typed/_close", "");
+    assert_fails(&ignoring, "the server refused the document");
+}

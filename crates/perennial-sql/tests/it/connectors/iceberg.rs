@@ -1,0 +1,93 @@
+//! Iceberg tables, in Apache's REST catalog. PyIceberg reads them.
+
+use perennial::{Args, StreamExecutionEnvironment};
+use perennial_test_servers::iceberg::Catalog;
+
+use super::{COLUMNS, COUNTS, NUMBERS, ROWS, assert_fails, table};
+
+fn lake(catalog: &Catalog, options: &str) -> String {
+    format!(
+        "CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'rest', 'uri' = '{}' {options});",
+        catalog.uri()
+    )
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn a_new_table_has_all_types() {
+    let catalog = Catalog::start();
+    let nested = "MAP[1, 'one'], ROW(2, ARRAY[CAST(NULL AS INT)])";
+    table(&format!(
+        "{} USE CATALOG lake; CREATE DATABASE `a shop`; USE `a shop`;
+        CREATE TABLE `a+ä` ({COLUMNS}, m MAP<INT, STRING>, `r o w` ROW<x INT, y ARRAY<INT>>) PARTITIONED BY (s)
+            WITH ('partitioning' = 'days(ts)', 'history.expire.min-snapshots-to-keep' = '5', 'write.distribution-mode' = 'hash',
+                'sink.parallelism' = '2');
+        INSERT INTO `a+ä` SELECT *, {nested} FROM ({ROWS}) WHERE id = 1;
+        INSERT INTO `a+ä` (id) VALUES (2)",
+        lake(&catalog, "")
+    ));
+    let read = catalog.python(
+        "t = catalog.load_table('a shop.a+ä')
+print(*[f.transform for f in t.spec().fields], t.properties['history.expire.min-snapshots-to-keep'])
+for row in t.scan().to_arrow().sort_by('id').to_pylist(): print(*row.values(), sep='|')",
+    );
+    let values = r#"1|True|-128|32767|9223372036854775807|0.10000000149011612|1.25e-300|1234567890123456789012345678.0123456789|a,"ä"\|b'\x00\xff'"#;
+    let times = "1969-12-31|23:59:58|2025-03-30 01:59:59.125000|2025-10-26 01:30:00.001000+00:00";
+    let nested = r#"['x"\\', 'NULL', '{,}']|[(1, 'one')]|{'x': 2, 'y': [None]}"#;
+    assert_eq!(read, format!("identity day 5\n{values}|{times}|{nested}\n2{}", "|None".repeat(16)));
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn an_existing_table_is_written_by_its_field_ids_or_refused() {
+    let catalog = Catalog::start();
+    catalog.python(
+        "
+        import pyarrow as pa
+        from pyiceberg.types import StringType
+        catalog.create_namespace('db')
+        schema = pa.schema([('s', pa.string()), pa.field('n', pa.int64(), nullable=False)])
+        t = catalog.create_table('db.t', schema, properties={'format-version': '1', 'write.avro.compression-codec': 'zstd'})
+        t.append(pa.table({'s': ['dropped'], 'n': [0]}, schema))
+        t.transaction().upgrade_table_version(2).commit_transaction()
+        t.update_schema().delete_column('s').commit()
+        t.update_schema().add_column('s', StringType()).commit()
+        catalog.create_table('db.old', schema, properties={'format-version': '1'})
+        catalog.create_table('db.bucketed', schema).update_spec().add_field('n', 'bucket[4]').commit()",
+    );
+    catalog.require_token("granted");
+    let start = format!("{NUMBERS} {}", lake(&catalog, ", 'credential' = 'id:secret'"));
+    table(&format!("{start} INSERT INTO lake.db.t /*+ OPTIONS('write-parallelism' = '2') */ VALUES (1, 'discovered')"));
+    table(&format!(
+        "CREATE DATABASE db; CREATE TABLE db.t (s STRING, n INT)
+            WITH ('connector' = 'iceberg', 'catalog-name' = 'c', 'catalog-type' = 'rest', 'uri' = '{}', 'token' = 'granted');
+        INSERT INTO db.t VALUES ('declared', 2)",
+        catalog.uri()
+    ));
+    for (statements, expected) in [
+        ("CREATE TABLE lake.db.t AS SELECT 1 AS n, 2 AS extra", "it has no column `extra`"),
+        ("CREATE TABLE lake.db.t AS SELECT 'x' AS n", "`n` has the type long, but the job writes string"),
+        ("CREATE TABLE lake.db.t AS SELECT 'x' AS s", "`n` is required"),
+        ("INSERT INTO lake.db.t (s) VALUES ('x')", "`n` cannot be null"),
+        ("INSERT INTO lake.db.missing VALUES (1)", "there is no table or view `missing`"),
+        ("INSERT INTO lake.db.old VALUES ('x', 1)", "format version 1"),
+        ("INSERT INTO lake.db.bucketed VALUES ('x', 1)", "`bucket[4]`"),
+        ("DROP TABLE IF EXISTS lake.db.t", "DROP in an Iceberg catalog"),
+        ("CREATE TABLE lake.db.copy LIKE numbers", "cannot have a connector"),
+        (&format!("CREATE TABLE lake.db.c (k INT, n BIGINT); INSERT INTO lake.db.c {COUNTS}"), "the sink `c`"),
+        ("CREATE CATALOG h WITH ('type' = 'iceberg', 'catalog-type' = 'hadoop')", "`hadoop` is not supported"),
+    ] {
+        assert_fails(&format!("{start} {statements}"), expected);
+    }
+    let script = format!("{} INSERT INTO lake.db.t VALUES (3, 'x')", lake(&catalog, ""));
+    let of_job =
+        perennial_sql::job::build(&StreamExecutionEnvironment::local(), &Args::new(vec!["--script".into(), script]));
+    assert!(of_job.unwrap_err().to_string().contains("must declare the columns"));
+    for wrong in [", 'token' = 'hunter2'", ", 'credential' = 'id:hunter2'"] {
+        let error =
+            assert_fails(&format!("{} CREATE TABLE lake.db.t AS SELECT 3 AS n", lake(&catalog, wrong)), "status 401");
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+    let read = catalog.python("print(catalog.load_table('db.t').scan().to_arrow().sort_by('n').to_pydict())");
+    assert_eq!(read, "{'n': [0, 1, 2], 's': [None, 'discovered', 'declared']}");
+}
