@@ -44,7 +44,7 @@ def cpu_seconds(binary: str, sink: str) -> float:
 
 def compare(binary: str, uri: str, directory: str) -> bool:
     """The best of three alternating runs counts."""
-    ratios = []
+    ratios: list[float] = []
     for name, clause in [("plain", ""), ("partitioned", "PARTITIONED BY (region)")]:
         sinks = [iceberg(uri, name), f"'connector' = 'filesystem', 'path' = '{directory}/{name}', 'format' = 'parquet'"]
         rounds = [[cpu_seconds(binary, f"{clause} WITH ({sink})") for sink in sinks] for _ in range(3)]
