@@ -122,7 +122,7 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
     use Verdict::{Fail, Harness, Inconclusive, Pass, Skipped};
     type Change = fn(&mut Evidence);
     let table: &[(Change, Verdict, &str)] = &[
-        (|it| remove(it, 2200), Fail, "`c` is lost: it was prepared in checkpoint 3 of sink subtask 0"),
+        (|it| remove(it, 2200), Fail, "`c` is lost: this result was pre-committed in checkpoint 3 of sink subtask 0"),
         (|it| it.expected = Some("a\nb\nc\nd\n".into()), Fail, "`d` is lost: no sink pre-committed this result"),
         (|it| it.expected = Some("a\nb\nc\nc\n".into()), Fail, "`c` is lost"),
         (|it| it.prepared = "a\nb\nb\n".into(), Fail, "`b` is duplicated in checkpoint 3"),

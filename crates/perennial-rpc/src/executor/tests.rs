@@ -103,7 +103,10 @@ fn a_length_beyond_the_limit_is_refused_before_anything_is_read() {
     let mut bytes = (MESSAGE_BYTES_MAX as u32 + 1).to_le_bytes().to_vec();
     bytes.extend([0; 64]);
     let error = read_to_executor(&mut Cursor::new(&bytes)).unwrap_err();
-    assert!(error.to_string().starts_with("malformed message: `length` is not valid: 67108865 bytes"), "{error}");
+    assert!(
+        error.to_string().starts_with("malformed message: `length` is not valid: the message has 67108865 bytes"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -96,7 +96,8 @@ fn assert_error(message: &str, expected: &str) {
 
 #[test]
 fn a_certificate_is_rejected_for_the_connections_that_it_would_fail() {
-    let (expired, future) = ("days ago by this machine's clock; replace it", "days; correct this machine's clock");
+    let (expired, future) =
+        ("days ago by this machine's clock; replace the certificate", "days; correct this machine's clock");
     let both: Change = |params| params.extended_key_usages = vec![ServerAuth, ClientAuth];
     for (change, as_client, as_server, for_rest) in [
         (VALID, "", "", ""),

@@ -655,7 +655,7 @@ fn of_jobs_that_start_from_one_savepoint_only_the_first_writes() {
     jobs[0].commit(&taken[0].0).unwrap();
     assert_eq!(parts.finished(), BTreeMap::from([(1, 1), (2, 1)]));
     let problem = job(&parts, 4, Some(&savepoint)).err().unwrap().to_string();
-    assert!(problem.contains("it has a part of later checkpoints"), "{problem}");
+    assert!(problem.contains("the directory has a part from later checkpoints"), "{problem}");
     for file in parts.files().iter().filter(|file| !file.starts_with('.')) {
         fs::remove_file(parts.out().join(file.split_once(": ").unwrap().0)).unwrap();
     }
