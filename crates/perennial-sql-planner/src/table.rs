@@ -112,6 +112,14 @@ impl Table {
         ))
     }
 
+    /// The columns that a sink needs to find the row that a retraction removes: the primary key, and those that name an index.
+    pub(crate) fn locating_columns(&self) -> impl Iterator<Item = usize> {
+        let placeholders = self.option("index").into_iter().flat_map(|option| option.value.split('{').skip(1));
+        let names = placeholders.filter_map(|placeholder| placeholder.split(['|', '}']).next());
+        let in_index = names.filter_map(|name| self.columns.iter().position(|column| column.name == name.trim()));
+        self.primary_key.iter().copied().chain(in_index)
+    }
+
     /// The option with this key.
     pub fn option(&self, key: &str) -> Option<&TableOption> {
         self.options.iter().find(|option| option.key == key)

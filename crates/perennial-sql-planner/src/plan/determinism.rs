@@ -40,7 +40,7 @@ fn require(tree: Tree, stable: Columns) -> Result<Tree, SqlError> {
         let forwarded = stable.range(..input.width()).copied();
         let needed = match &tree.operator {
             Operator::Collect => Columns::new(),
-            Operator::Sink(table) => table.primary_key.iter().copied().collect(),
+            Operator::Sink(table) => table.locating_columns().collect(),
             Operator::Normalize(key) => key.iter().copied().collect(),
             Operator::Calc(_) => read.clone(),
             Operator::Union | Operator::DropUpdateBefore | Operator::Unnest(_) => {

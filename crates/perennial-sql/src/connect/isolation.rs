@@ -180,6 +180,9 @@ mod tests {
         }
         let registered = table(&[("connector", "kafka"), ("value.format", "avro-confluent")]);
         assert!(TableCopy::of(&registered, &namespace, 0).is_err());
+        for connector in ["iceberg", "opensearch"] {
+            assert!(TableCopy::of(&table(&[("connector", connector)]), &namespace, 0).is_err());
+        }
         let remote = Namespace { directory: None, ..namespace };
         assert!(TableCopy::of(&table(&[("connector", "filesystem")]), &remote, 0).is_err());
     }

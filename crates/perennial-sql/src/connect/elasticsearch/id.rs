@@ -33,6 +33,12 @@ impl DocumentId {
             columns.push((index, column.ty.clone()));
         }
         let delimiter = delimiter.unwrap_or("_");
+        // A time omits zero seconds and fractions, so the next column could pass for them.
+        let has_time = |(_, ty): &(usize, DataType)| ty.is_timestamp() || matches!(ty, DataType::Time(_));
+        if delimiter.starts_with([':', '.']) && columns.iter().rev().skip(1).any(has_time) {
+            return Err(Options::new(table, "")
+                .error("document-id.key-delimiter", "cannot begin with `:` or `.` if it follows a time in the key"));
+        }
         let occurs_in_other_types = delimiter.starts_with(|c: char| c.is_alphabetic() || "+-.:".contains(c));
         let last_string = columns.iter().rposition(|(_, ty)| *ty == DataType::String);
         let last_string = last_string.filter(|position| !occurs_in_other_types || position + 1 == columns.len());

@@ -1,7 +1,8 @@
 //! Tables that are refused when they are planned. `EXPLAIN` connects to nothing.
 
 use perennial_sql::{execute, warnings};
-use perennial_sql_planner::{Action, Session};
+use perennial_sql_planner::physical::Operator;
+use perennial_sql_planner::{Action, Job, Session};
 
 use super::assert_fails;
 
@@ -15,6 +16,14 @@ const JDBC: &str = "'connector' = 'jdbc', 'table-name' = 't'";
 const ICEBERG: &str = "'connector' = 'iceberg', 'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:1'";
 const INDEX: &str = "'connector' = 'elasticsearch-7', 'hosts' = 'http://127.0.0.1:1', 'index' = 'i'";
 const DATAGEN: &str = "'connector' = 'datagen'";
+
+fn explained(script: &str) -> Job {
+    let mut session = Session::new();
+    let statements = session.load("test.sql", script).unwrap();
+    let action = statements.iter().map(|statement| execute(&mut session, statement).unwrap()).last();
+    let Some(Action::Explain(job)) = action else { panic!("{script}") };
+    job
+}
 
 #[test]
 fn a_wrong_option_is_reported_at_its_line() {
@@ -91,13 +100,29 @@ fn what_can_go_wrong_later_gets_a_warning() {
         ("INSERT INTO u SELECT n, ts FROM t ORDER BY n LIMIT 3", "can leave stale rows in `u`"),
         ("SELECT u.ts FROM t JOIN u FOR SYSTEM_TIME AS OF t.ts ON t.n = u.n", "a tombstone of `u` has no event time"),
     ] {
-        let mut session = Session::new();
-        let statements = session.load("test.sql", &format!("{tables} EXPLAIN {statement}")).unwrap();
-        let action = statements.iter().map(|statement| execute(&mut session, statement).unwrap()).last();
-        let Some(Action::Explain(job)) = action else { panic!("{statement}") };
-        let warnings = warnings(&job.plan);
+        let warnings = warnings(&explained(&format!("{tables} EXPLAIN {statement}")).plan);
         assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{statement}: {warnings:?}");
     }
+}
+
+#[test]
+fn a_retraction_finds_its_document() {
+    let index = |key: &str, option: &str| {
+        format!(
+            "CREATE TABLE t (n INT, ts TIMESTAMP_LTZ(3) METADATA FROM 'timestamp', PRIMARY KEY (n) NOT ENFORCED)
+               WITH ({KAFKA}, 'format' = 'debezium-json', 'scan.startup.mode' = 'earliest-offset');
+             CREATE TABLE i (n INT, ts TIMESTAMP_LTZ(3), PRIMARY KEY ({key}) NOT ENFORCED) WITH ({INDEX}, {option});"
+        )
+    };
+    let monthly = index("n", "'index' = 'i-{ ts |yyyy-MM}'");
+    assert_fails(
+        &format!("{monthly} EXPLAIN INSERT INTO i SELECT n, NOW() FROM t GROUP BY n"),
+        "`NOW()` is not deterministic",
+    );
+    let copied = explained(&format!("{monthly} EXPLAIN INSERT INTO i SELECT n, ts FROM t")).plan;
+    assert!(copied.steps.iter().any(|step| matches!(step.operator, Operator::Normalize(_))), "{}", copied.explain());
+    let colons = index("ts, n", "'document-id.key-delimiter' = ':'");
+    assert_fails(&format!("{colons} EXPLAIN INSERT INTO i VALUES (1, NOW())"), "if it follows a time");
 }
 
 #[test]
