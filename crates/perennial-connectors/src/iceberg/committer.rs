@@ -125,26 +125,47 @@ impl Client {
                  another table, or {}",
                 self.context.where_to_start()
             ))?,
-            Relation::Behind => self.context.on_inexact_output(&format!(
-                "rows may be missing in the Iceberg table `{name}`: its property `{}` is at commit {}, but the restored state is at \
-                 commit {}",
-                state.property(),
-                applied.number,
-                state.commit.number
-            ))?,
+            Relation::Behind => self.report_gap(name, state, &applied)?,
         }
         self.commit_after(name, applied, pending)
+    }
+
+    fn report_gap(&self, table: &TableName, state: &Progress, applied: &CommitId) -> Result<(), UserError> {
+        self.context.on_inexact_output(&format!(
+            "rows may be missing in the Iceberg table `{table}`: its property `{}` is at commit {}, but the restored state is at \
+             commit {}",
+            state.property(),
+            applied.number,
+            state.commit.number
+        ))
     }
 
     /// The job now writes another table. Pending files have the field ids of the previous one, so they are committed there.
     fn finish_previous_table(&mut self, state: &Progress, pending: &[Transaction]) -> Result<(), UserError> {
         let name = &state.table;
-        match retry(&self.context, &mut || self.catalog.load(name))?.filter(|table| table.table_uuid == state.table_uuid) {
-            Some(table) => self.commit_after(name, state.applied(&table)?, pending).map(drop),
-            None => self.context.on_inexact_output(&format!(
+        let table = retry(&self.context, &mut || self.catalog.load(name))?;
+        let Some(table) = table.filter(|table| table.table_uuid == state.table_uuid) else {
+            return self.context.on_inexact_output(&format!(
                 "the Iceberg table `{name}` was dropped, renamed or replaced, so the rows from before the restored state would be missing"
-            )),
+            ));
+        };
+        let applied = state.applied(&table)?;
+        match state.relation(pending, &applied) {
+            Relation::Consistent => {}
+            Relation::Behind => self.report_gap(name, state, &applied)?,
+            Relation::Ahead if pending.iter().any(|transaction| transaction.follows(&applied)) => {
+                self.context.on_inexact_output(&format!(
+                    "another job has committed to the Iceberg table `{name}` in place of the restored state's pending files, so \
+                     committing those may duplicate rows"
+                ))?;
+            }
+            // The table keeps only the newest commit of a chain, so it cannot tell whether that job has applied the pending ones.
+            Relation::Ahead if !pending.is_empty() => tracing::warn!(
+                "the Iceberg table `{name}` has later commits than the restored state, whose pending files are taken as committed"
+            ),
+            Relation::Ahead => {}
         }
+        self.commit_after(name, applied, pending).map(drop)
     }
 
     fn commit_after(
@@ -154,7 +175,7 @@ impl Client {
         pending: &[Transaction],
     ) -> Result<CommitId, UserError> {
         for transaction in pending {
-            if transaction.progress.commit.number > applied.number {
+            if transaction.follows(&applied) {
                 self.commit(table, &applied, transaction)?;
                 applied.clone_from(&transaction.progress.commit);
             }

@@ -47,6 +47,13 @@ pub(super) struct Transaction {
     pub(super) files: Vec<DataFile>,
 }
 
+impl Transaction {
+    /// Whether a table at that commit certainly lacks this one. Another commit of the same number is from a job that has branched off.
+    pub(super) fn follows(&self, applied: &CommitId) -> bool {
+        self.progress.commit.number >= applied.number && self.progress.commit != *applied
+    }
+}
+
 /// How a table relates to a restored checkpoint.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Relation {

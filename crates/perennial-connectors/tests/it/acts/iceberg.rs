@@ -194,6 +194,29 @@ fn pending_files_are_committed_to_their_own_table_or_reported() {
 
 #[test]
 #[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn a_pending_commit_is_not_mistaken_for_another_of_its_number() {
+    let (catalog, job) = (Catalog::start(), Job::new());
+    let [first, second] = [(); 2].map(|()| Table::new(&catalog));
+    let checkpoint = job.die_before_commit(&first);
+    // As a job from an earlier savepoint would leave the property.
+    let mut run = job.start(&first, &[(FROM, &checkpoint)]);
+    assert!(job.commit(&mut run, 0));
+    drop(run);
+    first.python(
+        &catalog,
+        "key = next(key for key in t.properties if key.startswith('perennial.writer.'))
+t.delete()
+t.transaction().set_properties({key: '1-other'}).commit_transaction()",
+    );
+    let error = job.failure(job.start(&second, &[(FROM, &checkpoint)]));
+    assert!(error.contains("in place of the restored state's pending files"), "{error}");
+    let accepting = [(FROM, checkpoint.as_str()), ("execution.state-recovery.accept-inexact-output", "true")];
+    assert!(job.commit(&mut job.start(&second, &accepting), 0));
+    assert_eq!(first.python(&catalog, "print(sorted(t.scan().to_arrow()['n'].to_pylist()))"), "[0, 1]");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
 fn merged_manifests_keep_each_file_with_its_sequence_number() {
     let (catalog, job) = (Catalog::start(), Job::new());
     let table = Table::new(&catalog);
