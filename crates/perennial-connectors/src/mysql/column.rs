@@ -45,6 +45,8 @@ pub(super) struct Column {
     pub(super) scale: u8,
     /// Empty unless the column holds text.
     pub(super) collation: String,
+    /// The declared length of a `VARCHAR`, which keeps trailing spaces up to that length.
+    varchar_length: Option<usize>,
 }
 
 impl Column {
@@ -68,7 +70,8 @@ impl Column {
         let has_scale =
             matches!(kind, Kind::Decimal | Kind::DateTime | Kind::Timestamp | Kind::Time) || ty.starts_with("binary");
         let scale = ty.rsplit(['(', ',', ')']).nth(1).filter(|_| has_scale).and_then(|it| it.parse().ok()).unwrap_or(0);
-        Self { name, kind, scale, collation }
+        let varchar_length = ty.strip_prefix("varchar(").and_then(|rest| rest.split(')').next()?.parse().ok());
+        Self { name, kind, scale, collation, varchar_length }
     }
 
     /// The expression that reads the column. Without the addition, the server pads `ZEROFILL` columns, sends `BIT` as bytes and rounds
@@ -110,6 +113,10 @@ impl Column {
             _ = write!(out, "CONVERT({name} USING utf8mb4) COLLATE utf8mb4_bin = ");
             self.write_literal(value, out);
             out.push_str(" AND ");
+        }
+        // The same goes for 'a ' and 'a', which that collation does not tell apart.
+        if let (Some(length), Value::Text(text)) = (self.varchar_length, value) {
+            _ = write!(out, "CHAR_LENGTH({name}) = {} AND ", text.chars().count().min(length));
         }
         _ = write!(out, "{name} = ");
         let ty = match self.kind {

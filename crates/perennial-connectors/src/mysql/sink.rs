@@ -202,15 +202,49 @@ mod tests {
     use super::*;
     use crate::mysql::{Address, TableName};
 
+    fn keyed_sink(server: &Server) -> (Session, TableSink) {
+        let mut address = Address::parse(&format!("etl@{}/shop", server.address())).unwrap();
+        address.password = Some(PASSWORD.to_owned());
+        let session = Session::new(&address);
+        let table = Table { address, name: TableName::parse("t").unwrap(), columns: vec!["k".into(), "v".into()] };
+        (session, TableSink { table, key: vec![0], batch_size: None, batch_interval: None })
+    }
+
+    #[test]
+    #[ignore = "needs MySQL and MariaDB; tests/run runs it"]
+    fn a_delete_spares_a_row_whose_key_is_equal_only_in_the_collation() {
+        for server in [Server::mysql(), Server::mariadb()] {
+            let (mut session, sink) = keyed_sink(&server);
+            for (ty, stored, deleted, remaining) in [
+                ("varchar(2)", "a", "A", "1"),
+                ("varchar(2)", "a", "a ", "1"),
+                ("varchar(2)", "é ", "é ", "0"),
+                ("varchar(2)", "a ", "a  ", "0"),
+                ("char(2)", "a ", "a ", "0"),
+            ] {
+                server.sql(&format!(
+                    "SET NAMES utf8mb4; DROP TABLE IF EXISTS t; CREATE TABLE t (k {ty} COLLATE utf8mb4_general_ci PRIMARY KEY, v int);
+                     INSERT INTO t VALUES ('{stored}', 1)"
+                ));
+                let delete = async |connection: &mut Connection| {
+                    let (mut batch, _) = sink.prepare(connection).await?;
+                    batch.push(&Change { is_delete: true, values: vec![Value::Text(deleted.to_owned()), Value::Null] });
+                    for statement in batch.statements(usize::MAX)? {
+                        connection.execute(&statement).await?;
+                    }
+                    connection.execute("COMMIT").await
+                };
+                session.run(delete).unwrap();
+                assert_eq!(server.sql("SELECT COUNT(*) FROM t").trim(), remaining, "{ty}: `{stored}`, `{deleted}`");
+            }
+        }
+    }
+
     #[test]
     #[ignore = "needs MySQL and MariaDB; tests/run runs it"]
     fn collations_and_indexes_that_merge_keys_get_a_warning() {
         for server in [Server::mysql(), Server::mariadb()] {
-            let mut address = Address::parse(&format!("etl@{}/shop", server.address())).unwrap();
-            address.password = Some(PASSWORD.to_owned());
-            let mut session = Session::new(&address);
-            let table = Table { address, name: TableName::parse("t").unwrap(), columns: vec!["k".into(), "v".into()] };
-            let sink = TableSink { table, key: vec![0], batch_size: None, batch_interval: None };
+            let (mut session, sink) = keyed_sink(&server);
             for (columns, expected) in [
                 ("k varchar(9) COLLATE utf8mb4_bin PRIMARY KEY, v int, UNIQUE (v, k)", None),
                 ("id int AUTO_INCREMENT PRIMARY KEY, k int UNIQUE, v int", None),
