@@ -105,8 +105,8 @@ pub(crate) fn find(text: &str) -> Vec<Range<usize>> {
 }
 
 /// A hint may have a name as its key, but `WHERE token = 'a'` has no password.
-fn may_be_key(Lexeme { text, .. }: &Lexeme) -> bool {
-    text.contains(['\'', '"', '.', '-']) || text.trim_matches('`').eq_ignore_ascii_case("password")
+fn may_be_key(Lexeme { text, is_in_hint, .. }: &Lexeme) -> bool {
+    *is_in_hint || text.contains(['\'', '"', '.', '-']) || text.trim_matches('`').eq_ignore_ascii_case("password")
 }
 
 fn has_mismatched_quote(lexeme: &Lexeme, after: &[Lexeme]) -> bool {
@@ -218,7 +218,7 @@ pub fn insert(script: &str, values: &[String]) -> Result<String, SqlError> {
 mod tests {
     use super::*;
 
-    const VALID: [&str; 8] = [
+    const VALID: [&str; 9] = [
         "('user' = 'u', 'password' = 'hunter2', 'a' = 'b')",
         "('PASSWORD' /* c */ =\n'it''s hunter2')",
         "('url' = 'jdbc:postgresql://h/db?user=u&password=a;hunter2&ssl=true')",
@@ -227,6 +227,7 @@ mod tests {
         "('properties.sasl.jaas.config' = 'Module required\n password=\"hunter2\";')",
         "('avro-confluent.properties.basic.auth.user.info' = 'u:hunter2')",
         "SELECT * FROM t /*+ OPTIONS('password'='hunter2', password='hunter2', `a.token`='hunter2') */",
+        "INSERT INTO lake.db.t /*+ OPTIONS(token='hunter2', credential='id:hunter2') */ VALUES (1)",
     ];
 
     #[test]

@@ -19,6 +19,7 @@ pub(crate) struct Lexeme<'a> {
     pub(crate) kind: Kind,
     pub(crate) start: usize,
     pub(crate) text: &'a str,
+    pub(crate) is_in_hint: bool,
 }
 
 impl Lexeme<'_> {
@@ -59,7 +60,7 @@ pub(crate) fn lex(text: &str) -> impl Iterator<Item = Lexeme<'_>> {
         let (head, tail) = rest.split_at_checked(length)?;
         let start = text.len() - rest.len();
         rest = tail;
-        Some(Lexeme { kind, start, text: head })
+        Some(Lexeme { kind, start, text: head, is_in_hint: in_hint })
     })
 }
 
