@@ -8,6 +8,7 @@ mod local;
 pub(crate) mod planner;
 mod runner;
 mod shell;
+mod warnings;
 
 use std::fs::File;
 use std::io::{IsTerminal, stdin};

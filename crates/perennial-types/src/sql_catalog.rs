@@ -94,7 +94,7 @@ pub struct Entry {
     pub table: Option<Text>,
     /// Of a materialized table: the options of its job, which `ALTER` keeps.
     pub options: BTreeMap<String, String>,
-    /// Of a materialized table: the replication slots that it reads. No other job may advance them, even while it is suspended.
+    /// Of a materialized table: the replication slots that it reads. Sessions that use the catalog refuse other jobs on them.
     pub slots: BTreeSet<String>,
 }
 

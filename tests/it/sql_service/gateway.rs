@@ -44,6 +44,8 @@ fn a_session_and_its_query_outlive_leaders_but_not_the_taskmanager() -> Result<(
 
     let mut cursor = session.start("SELECT n FROM numbers")?;
     session.read(&mut cursor, 1)?;
+    let said = refusal(cluster.run_cli(&["stop", &cursor.job, "-p", &cluster.dir().display().to_string()]))?;
+    ensure!(said.contains("has no savepoints"), "{said}");
     cluster.kill_whole_taskmanager(0)?;
     cluster.start_taskmanager(0)?;
     ensure!(refusal(session.finish(cursor))?.contains("the query has failed"));
@@ -93,6 +95,18 @@ fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
     wait_for("the session to expire", LIMIT, || Session::open(&cluster, ""))?;
     ensure!(refusal(session.get(&session.path))?.contains("404"));
     wait_state(&cluster, &insert.job, &["RUNNING"])
+}
+
+#[test]
+fn results_have_the_warnings_that_the_shell_prints() -> Result<()> {
+    let cluster = cluster()?.taskmanagers(1, 1).start()?;
+    let session = Session::open(&cluster, "")?;
+    let said = session.run(&format!("{ENDLESS}; EXPLAIN SELECT * FROM numbers a, numbers b"))?;
+    ensure!(said.contains("warning: "), "{said}");
+    let said = session
+        .run("USE CATALOG cluster; CREATE MATERIALIZED TABLE once WITH ('connector' = 'blackhole') AS SELECT 1 AS n")?;
+    ensure!(said.contains("is deployed") && said.contains("is not refreshed"), "{said}");
+    Ok(())
 }
 
 /// A short timeout from the start would expire at any slow step of the test.

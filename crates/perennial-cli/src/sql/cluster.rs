@@ -9,8 +9,7 @@ use perennial_commands::{Exit, Failure, output, restore_settings, settings, sql}
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_sql::{Error, warnings};
-use perennial_sql_planner::physical::{Operator, Source};
+use perennial_sql::Error;
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::{Job, Session};
 use perennial_types::config::{Origin, options};
@@ -57,15 +56,6 @@ impl<'a> Cluster<'a> {
     fn request(&self, job: &Job) -> Result<PlanRequest, Failure> {
         perennial_sql::job::request(sql::JOB, job, sql::job_options(self.global, &self.config))
             .map_err(|error| Failure::new(Exit::Failed, Error::rendered(self.session, &error)))
-    }
-
-    pub(super) fn warn(&self, job: &Job) {
-        let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
-            Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
-            _ => None,
-        });
-        let parallelism = own.fold(self.config.get(&options::PARALLELISM_DEFAULT).get(), u32::max);
-        sql::warn(warnings(&job.plan), parallelism, &self.config);
     }
 
     pub(super) fn restore(&self) -> Result<Option<RestoreSettings>, Failure> {

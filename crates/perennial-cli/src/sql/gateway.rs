@@ -101,11 +101,14 @@ impl Runner {
                 let job = self.submit(dispatcher, &task, None, request).await?;
                 if waits { Started::Waiting(Wait::Job(job)) } else { Started::Finished(Output::of_job(job)) }
             }
-            Effect::Change(planned) => self.change(dispatcher, &task, change(planned), None).await?,
-            Effect::Materialize(entry, request) => {
+            Effect::Change(planned) => {
+                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change(planned), None).await?, Vec::new()))
+            }
+            Effect::Materialize { entry, request, warnings } => {
                 wait_for_rollout(dispatcher, &entry.name).await?;
                 let prepared = self.prepare(request).await?;
-                self.change(dispatcher, &task, change(materialize(entry, &prepared)), Some(&prepared)).await?
+                let change = change(materialize(entry, &prepared));
+                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change, Some(&prepared)).await?, warnings))
             }
             Effect::CancelJob(job) => {
                 dispatcher.cancel_job(find(job)?, id).await.map_err(request_error)?;
@@ -202,7 +205,7 @@ impl Runner {
         task: &Task<'_>,
         change: CatalogChange,
         mut prepared: Option<&Prepared>,
-    ) -> Result<Started, RequestError> {
+    ) -> Result<CatalogOutcome, RequestError> {
         loop {
             (task.check_cancelled)()?;
             let outcome = dispatcher.request(request::ChangeCatalog(change.clone())).await.map_err(request_error)?;
@@ -211,7 +214,7 @@ impl Runner {
                 (CatalogOutcome::Outdated | CatalogOutcome::Busy, _) => {
                     return Err(retry("the catalog is being changed by another statement"));
                 }
-                (accepted, _) => return Ok(Started::Waiting(Wait::Change(accepted))),
+                (accepted, _) => return Ok(accepted),
             }
         }
     }
@@ -233,9 +236,9 @@ async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> R
 async fn poll(dispatcher: &dyn DispatcherGateway, wait: &Wait) -> Result<Option<Output>, RequestError> {
     let unlisted = || refused("the job is no longer known to the cluster");
     match wait {
-        Wait::Change(outcome) => Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() {
+        Wait::Change(outcome, warnings) => Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() {
             0 => Output::default(),
-            _ => Output::column("result", lines),
+            _ => Output::column("result", [lines, warnings.clone()].concat()),
         })),
         &Wait::Job(job) => {
             let summary = dispatcher.ask(query::Job(job)).await?.ok_or_else(unlisted)?.summary;

@@ -14,10 +14,10 @@ use perennial_sql::{describe_connector, gateway, job};
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::session::options::DML_SYNC;
 use perennial_sql_planner::table::Connectors;
-use perennial_sql_planner::{Action, Session, Span, SqlError, script};
-use perennial_types::PlanRequest;
+use perennial_sql_planner::{Action, Job, Session, Span, SqlError, script};
 use perennial_types::config::options::SAVEPOINT_DIR;
 use perennial_types::sql_catalog::{Catalog, Change, Entry};
+use perennial_types::{Configuration, PlanRequest};
 use serde::{Deserialize, Serialize};
 
 /// The only argument of the process.
@@ -43,7 +43,7 @@ pub(super) enum Effect {
     Query { request: PlanRequest, columns: String },
     Insert { request: PlanRequest, waits: bool },
     Change(Change),
-    Materialize(Box<Entry>, PlanRequest),
+    Materialize { entry: Box<Entry>, request: PlanRequest, warnings: Vec<String> },
     CancelJob(String),
     StopJob { job: String, drain: bool, directory: Option<String> },
 }
@@ -104,7 +104,7 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
     Ok(match &action {
         Action::Done | Action::Warn(_) | Action::Quit | Action::LoadCatalog => Effect::Output(Output::default()),
         Action::Text(shown) => text(shown.clone()),
-        Action::Explain(job) => text(job.plan.explain()),
+        Action::Explain(job) => text(explained(job, &action)),
         Action::Rows(rows) => Effect::Output(output(rows)),
         Action::DescribeConnector(name, at) => Effect::Output(output(&describe_connector(name, *at)?)),
         Action::ShowJobs => Effect::ShowJobs,
@@ -114,13 +114,24 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
         },
         Action::Insert(job) => Effect::Insert { request: request(job)?, waits: session.options().is(DML_SYNC, "true") },
         Action::ChangeCatalog(_, change) => Effect::Change(change.clone()),
-        Action::Materialize(_, entry, job) => Effect::Materialize(entry.clone(), request(job)?),
+        Action::Materialize(_, entry, job) => {
+            Effect::Materialize { entry: entry.clone(), request: request(job)?, warnings: warnings(&action) }
+        }
         Action::StopJob { job, savepoint: false, .. } => Effect::CancelJob(job.clone()),
         Action::StopJob { job, drain, .. } => {
             let directory = session.options().of_job().remove(SAVEPOINT_DIR.key);
             Effect::StopJob { job: job.clone(), drain: *drain, directory }
         }
     })
+}
+
+/// The gateway has no standard error, so a plan ends with its warnings.
+fn explained(job: &Job, action: &Action) -> String {
+    warnings(action).iter().fold(job.plan.explain(), |text, warning| format!("{text}\n{warning}"))
+}
+
+fn warnings(action: &Action) -> Vec<String> {
+    super::warnings::of(action, &Configuration::new())
 }
 
 /// The plan of each job in a script, whose changes go only to this copy of the catalog.
@@ -133,13 +144,15 @@ fn explain(
     let mut plans = Vec::new();
     for statement in statements {
         session.load_catalog(catalog.clone())?;
-        match session.execute(statement, connectors)? {
-            Action::Query(job) | Action::Insert(job) | Action::Explain(job) => plans.push(job.plan.explain()),
-            Action::Materialize(_, entry, job) => {
-                plans.push(job.plan.explain());
+        let action = session.execute(statement, connectors)?;
+        if let Action::Query(job) | Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job) = &action
+        {
+            plans.push(explained(job, &action));
+        }
+        match action {
+            Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {
                 catalog.set(&entry.name.clone(), Some(*entry));
             }
-            Action::ChangeCatalog(_, Change::Put(entry)) => catalog.set(&entry.name.clone(), Some(*entry)),
             Action::ChangeCatalog(_, Change::Drop(name)) => catalog.set(&name, None),
             _ => {}
         }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster::{Cluster, Planned};
 use super::local::LocalInserts;
+use super::warnings;
 
 /// What follows a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,9 +106,7 @@ impl<'a> Runner<'a> {
         let format = self.arguments.output;
         let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
         let signals = &mut self.signals;
-        if let Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job) = &action {
-            cluster.warn(job);
-        }
+        warnings::of(&action, self.config).iter().for_each(|line| eprintln!("{line}"));
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
             Action::Done => Ok(Flow::Continue),

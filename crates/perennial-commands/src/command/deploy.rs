@@ -47,7 +47,8 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     let vertices = &prepared.plan.graph.vertices;
     let definitions = vertices.iter().flat_map(|vertex| &vertex.operators).filter_map(|operator| operator.definition());
     let parallelism = vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(1);
-    sql::warn(definitions.flat_map(|definition| definition.warnings).collect(), parallelism, &file.options);
+    let warnings = Vec::from_iter(definitions.flat_map(|definition| definition.warnings));
+    sql::warning_lines(&warnings, parallelism, &file.options).iter().for_each(|line| eprintln!("{line}"));
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
     request.dry_run = options.change.dry_run;
     request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;

@@ -22,15 +22,14 @@ pub fn job_options(global: &Global, config: &Configuration) -> BTreeMap<String, 
     run::job_options(&global.options, config)
 }
 
-/// Prints the warnings of a plan whose sources have at most this parallelism, for a job with these options.
+/// The lines for the warnings of a plan whose sources have at most this parallelism, for a job with these options.
 ///
 /// The planner cannot leave out those about parallel sources: warnings are part of the job graph, and a deployment whose
 /// operators change is upgraded instead of rescaled.
-pub fn warn(warnings: Vec<String>, parallelism: u32, config: &Configuration) {
+pub fn warning_lines(warnings: &[String], parallelism: u32, config: &Configuration) -> Vec<String> {
     let is_parallel = parallelism > 1 || config.get(&options::AUTOSCALER_ENABLED);
-    for warning in warnings.iter().filter(|warning| is_parallel || !warning.starts_with("at a parallelism above 1")) {
-        eprintln!("warning: {warning}");
-    }
+    let applicable = warnings.iter().filter(|warning| is_parallel || !warning.starts_with("at a parallelism above 1"));
+    applicable.map(|warning| format!("warning: {warning}")).collect()
 }
 
 pub(super) fn executable() -> anyhow::Result<PathBuf> {

@@ -17,6 +17,7 @@ use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, Sna
 
 use super::Leader;
 use super::jobs::{STORAGE_DEADLINE, to_the_end, unexpected, unreadable, unwritten};
+use super::sql_gateway::result_vertex;
 use crate::checkpoints::{self, CannotClaim, open_requests, recovered};
 use crate::masters::Mail;
 
@@ -75,6 +76,12 @@ impl Leader {
         }
         let coming = || Unavailable::Store { reason: format!("job {job} is already ending") };
         let master = self.masters.get(job).ok_or_else(coming)?;
+        // A stop ends the sink as the end of its input does, so the reader would take a partial result for the whole.
+        if result_vertex(&master.details().graph).is_some() {
+            let reason =
+                format!("job {job} runs a SELECT of the SQL gateway, which has no savepoints; cancel it instead");
+            return Err(RequestSnapshotError::InvalidDirectory { reason });
+        }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
         // A new leader learns in its first moments whether the cluster keeps snapshots itself.
         self.cluster_places.known().await;

@@ -17,7 +17,7 @@ use perennial_rpc::dispatcher::{ErrorCode, RequestError, Unavailable};
 use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
 use perennial_types::config::options;
 use perennial_types::sql_result::{FILE_PREFIX, Page, PageRequest, SINK_UID};
-use perennial_types::{Configuration, RequestId};
+use perennial_types::{Configuration, JobGraph, RequestId, VertexId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -81,6 +81,11 @@ impl Gateway {
 }
 
 type Update<'a> = &'a (dyn Fn(&mut Session) -> Result<(), RequestError> + Sync);
+
+/// The vertex that serves the rows of a `SELECT`.
+pub(super) fn result_vertex(graph: &JobGraph) -> Option<VertexId> {
+    Some(graph.vertices.iter().find(|vertex| vertex.operators.iter().any(|operator| operator.uid == SINK_UID))?.id)
+}
 
 impl Leader {
     /// Answers a request of the gateway's REST API.
@@ -200,8 +205,7 @@ impl Leader {
     async fn read_page(&self, request: PageRequest) -> Page {
         let read = async {
             let details = self.masters.get(request.job)?.details();
-            let mut vertices = details.graph.vertices.iter();
-            let sink = vertices.find(|vertex| vertex.operators.iter().any(|operator| operator.uid == SINK_UID))?.id;
+            let sink = result_vertex(&details.graph)?;
             let taskmanager = details.executions.into_iter().find(|it| it.vertex == sink)?.taskmanager?;
             let file = LogName::Named(format!("{FILE_PREFIX}{}", serde_json::to_string(&request).ok()?));
             match self.inspect(&taskmanager, Inquiry::ReadLog { file, offset: 0 }).await {

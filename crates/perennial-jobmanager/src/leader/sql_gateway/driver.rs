@@ -133,7 +133,7 @@ impl Driver {
             check_cancelled: &check_cancelled,
         };
         let started = match self.leader.applied_change(request).map_err(unreadable)? {
-            Some(outcome) => Ok((state.clone(), Started::Waiting(Wait::Change(outcome)))),
+            Some(outcome) => Ok((state.clone(), Started::Waiting(Wait::Change(outcome, Vec::new())))),
             None => self.runner.start(&self.dispatcher, task).await,
         };
         let (state, started) = match started {
@@ -155,7 +155,7 @@ impl Driver {
         let insert =
             self.leader.meta.state().request(request).map_err(unreadable)?.filter(|job| *job != query_job(request));
         Ok(change
-            .map(|it| Started::Waiting(Wait::Change(it)))
+            .map(|it| Started::Waiting(Wait::Change(it, Vec::new())))
             .or(insert.map(|it| Started::Finished(Output::of_job(it)))))
     }
 
@@ -208,6 +208,16 @@ impl Driver {
     }
 
     async fn end_job(&self, operation: &Operation) -> Result<(), RequestError> {
+        // An earlier leader may have carried out the statement, and died before it recorded that.
+        if operation.phase == Phase::Ended(Ending::Canceled)
+            && let Some(started) = self.earlier_effect(operation.id)?
+        {
+            let record = |session: &mut Session| {
+                session.record_start(operation.id, &session.state.clone(), &started);
+                Ok(())
+            };
+            return self.leader.update_session(self.id, &record).await;
+        }
         let (leader, job) = (&self.leader, query_job(operation.id));
         if let Phase::Drained { token, .. } = operation.phase {
             leader.read_page(PageRequest { job, token: token + 1, is_plain_text: false }).await;

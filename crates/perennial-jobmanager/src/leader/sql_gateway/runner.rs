@@ -68,6 +68,6 @@ pub enum Wait {
     Job(JobId),
     /// This savepoint of a job.
     Savepoint(JobId, RequestId),
-    /// The rollout of a change that the catalog has accepted, if it has one.
-    Change(CatalogOutcome),
+    /// The rollout of a change that the catalog has accepted, if it has one, with the planner's warnings.
+    Change(CatalogOutcome, Vec<String>),
 }

@@ -1,0 +1,31 @@
+//! The warnings about a statement's job, for the shell and the SQL gateway.
+
+use perennial_commands::sql::warning_lines;
+use perennial_sql::{is_bounded, warnings};
+use perennial_sql_planner::Action;
+use perennial_sql_planner::physical::{Operator, Source};
+use perennial_types::Configuration;
+use perennial_types::config::{Origin, options};
+
+const NOT_REFRESHED: &str = "all inputs of the materialized table are bounded, so its job finishes and the table is not refreshed \
+    after that. A `jdbc` table is read once, and so is a `filesystem` table without 'source.monitor-interval'";
+
+/// `config` has the options that the job does not set itself.
+pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
+    let (Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job)) = action else { return Vec::new() };
+    let mut config = config.clone();
+    for (key, value) in &job.options {
+        // Submission reports an invalid value.
+        _ = config.set(key, value, Origin::Flag("SET".to_owned()));
+    }
+    let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
+        Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
+        _ => None,
+    });
+    let parallelism = own.fold(config.get(&options::PARALLELISM_DEFAULT).get(), u32::max);
+    let mut warnings = warnings(&job.plan);
+    if matches!(action, Action::Materialize(..)) && is_bounded(&job.plan) {
+        warnings.push(NOT_REFRESHED.to_owned());
+    }
+    warning_lines(&warnings, parallelism, &config)
+}
