@@ -36,7 +36,8 @@ impl TypeError {
             Self::Arguments { name: "-", types, .. } if types.iter().all(crate::coercion::has_date) => {
                 Some("use `TIMESTAMPDIFF(unit, from, to)`".into())
             }
-            Self::Arguments { syntax, .. } => Some(format!("write `{syntax}`, with `CAST` where a type differs")),
+            Self::Arguments { syntax, .. } => Some(format!("write `{syntax}`, and use `CAST` if an argument has the \
+                wrong type")),
             Self::Cast(from, to) | Self::Assign(from, to) if from.is_numeric() && to.is_timestamp() => {
                 Some("use `TO_TIMESTAMP_LTZ(milliseconds, 3)` or `TO_TIMESTAMP(FROM_UNIXTIME(seconds))`".into())
             }
@@ -61,7 +62,7 @@ pub enum EvalError {
     #[error("cannot cast '{}' to {}; use `TRY_CAST` to get NULL instead", .0.0, .0.1)]
     Cast(Box<(String, DataType)>),
     /// A string would exceed the size limit.
-    #[error("the result of a string function would be larger than {} MiB", STRING_BYTES_MAX >> 20)]
+    #[error("the result of a string function would be larger than {} MiB, which is the limit", STRING_BYTES_MAX >> 20)]
     TooLarge,
     /// An argument, such as a pattern, cannot be used.
     #[error("{0}")]

@@ -50,7 +50,7 @@ pub(super) fn table() -> Vec<Function> {
         compiled("ARRAY_REMOVE(array, x)", "Removes every `x` from the array.", edited, |c| {
             c.strict_in_first(|a| collect(a.list(0).iter().filter(|item| *item != a.value(1))))
         }),
-        strict("ARRAY_DISTINCT(array)", "The array without duplicates, in its order.", unary, distinct),
+        strict("ARRAY_DISTINCT(array)", "Removes duplicates from the array and keeps the order.", unary, distinct),
         strict("ARRAY_UNION(a, b)", "The distinct elements of both arrays.", binary, distinct),
         strict("ARRAY_INTERSECT(a, b)", "The distinct elements of `a` that are in `b`.", binary, |a| {
             let mut remaining = BTreeSet::from_iter(a.list(1));
@@ -63,7 +63,7 @@ pub(super) fn table() -> Vec<Function> {
         compiled("ARRAY_CONCAT(array, …)", "All elements.", |s| s.takes_many(Array)?.returns_common(), concat),
         strict("ARRAY_REVERSE(array)", "Backwards.", unary, |a| collect(a.list(0).iter().rev())),
         strict("ARRAY_MAX(array)", "The greatest element.", to_element, |a| or_null(a.list(0).iter().max())),
-        strict("ARRAY_MIN(array)", "The least element that is not null.", to_element, |a| {
+        strict("ARRAY_MIN(array)", "The smallest element that is not null.", to_element, |a| {
             or_null(a.list(0).iter().filter(|item| !item.is_null()).min())
         }),
         strict(
@@ -280,7 +280,8 @@ fn map_union(call: Call) -> Compiled {
 fn from_arrays(a: &Arguments) -> Evaluated {
     let (keys, values) = (a.list(0), a.list(1));
     if keys.len() != values.len() {
-        let message = format!("`MAP_FROM_ARRAYS` got arrays of the lengths {} and {}", keys.len(), values.len());
+        let message = format!("`MAP_FROM_ARRAYS` needs two arrays of the same length, but got {} keys and {} \
+            values", keys.len(), values.len());
         return Err(EvalError::Argument(message.into()));
     }
     Ok(Value::map(keys.iter().cloned().zip(values.iter().cloned()).collect()))
@@ -309,7 +310,8 @@ fn cardinality(a: &Arguments) -> Evaluated {
 fn only(a: &Arguments) -> Evaluated {
     match a.list(0).len() {
         ..=1 => or_null(a.list(0).first()),
-        count => Err(EvalError::Argument(format!("`ELEMENT` got an array of {count} elements; use `array[1]`").into())),
+        count => Err(EvalError::Argument(format!("`ELEMENT` got an array of {count} elements, but allows at most one; \
+            use `array[1]` to get the first").into())),
     }
 }
 

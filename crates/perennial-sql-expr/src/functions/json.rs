@@ -82,7 +82,8 @@ fn is_scalar(json: &str) -> bool {
 }
 
 fn no_result(path: &str) -> EvalError {
-    EvalError::argument("JSON path", path, "it selects no suitable value, and `ERROR ON …` is set")
+    EvalError::argument("JSON path", path, "it selects no suitable value, and the call specifies `ERROR ON EMPTY` or \
+        `ERROR ON ERROR`")
 }
 
 fn is_json(mut call: Call) -> Compiled {

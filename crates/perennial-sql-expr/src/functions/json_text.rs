@@ -16,7 +16,8 @@ pub(super) fn table() -> Vec<Function> {
     vec![
         strict(
             "JSON(json)",
-            "Embeds the text in an object or array without quoting it. Null if it is empty; invalid JSON fails the job.",
+            "Embeds JSON text in a JSON object or array without quoting it. Null if the text is empty; invalid JSON \
+             fails the job.",
             unary,
             embed,
         )

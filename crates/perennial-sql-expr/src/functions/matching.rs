@@ -53,7 +53,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "REGEXP_INSTR(string, regex)",
-            "Where the first match starts, or 0.",
+            "The position of the first match, or 0 if there is none.",
             |s| s.takes(&[Text, Text])?.compiles_to(DataType::Int),
             |c| c.with_pattern(parse, position),
         ),
@@ -85,7 +85,7 @@ fn like(mut call: Call, parse: fn(&str, Option<char>) -> Result<Like, EvalError>
         _ if call.nodes.len() == 2 => None,
         Some(Value::Null) => return Ok(Node::Literal(Value::Null)),
         Some(Value::String(escape)) if escape.chars().count() == 1 => escape.chars().next(),
-        _ => return Err(EvalError::Argument("`ESCAPE` needs one constant character".into())),
+        _ => return Err(EvalError::Argument("`ESCAPE` needs one constant character, such as '!'".into())),
     };
     let prepared = call.prepare(1, move |pattern| parse(pattern, escape))?;
     let [text, pattern] = call.take();

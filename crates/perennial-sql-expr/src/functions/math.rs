@@ -40,7 +40,8 @@ pub(super) fn table() -> Vec<Function> {
         strict("ASIN(x)", "The arc sine.", unary, |a| double(a.float(0).asin())),
         strict("ACOS(x)", "The arc cosine.", unary, |a| double(a.float(0).acos())),
         strict("ATAN(x)", "The arc tangent.", unary, |a| double(a.float(0).atan())),
-        strict("ATAN2(y, x)", "The arc tangent of `y / x`, in the point's quadrant.", binary, |a| {
+        strict("ATAN2(y, x)", "The arc tangent of `y / x`; the signs of `x` and `y` determine the \
+            quadrant.", binary, |a| {
             double(a.float(0).atan2(a.float(1)))
         }),
         strict("SINH(x)", "The hyperbolic sine.", unary, |a| double(a.float(0).sinh())),
@@ -50,11 +51,12 @@ pub(super) fn table() -> Vec<Function> {
         strict("RADIANS(x)", "Converts degrees to radians.", unary, |a| double(a.float(0).to_radians())),
         strict("PI()", "The number π.", nullary, |_| double(PI)),
         strict("E()", "The number e.", nullary, |_| double(E)),
-        strict("RAND()", "A random number from 0 to below 1. Takes no seed.", nullary, |_| double(fastrand::f64()))
+        strict("RAND()", "A random number from 0 (inclusive) to 1 (exclusive). A seed is not \
+            supported.", nullary, |_| double(fastrand::f64()))
             .volatile(),
         strict(
             "RAND_INTEGER(bound)",
-            "A random integer from 0 to below `bound`. Takes no seed.",
+            "A random integer from 0 (inclusive) to `bound` (exclusive). A seed is not supported.",
             |s| s.takes(&[Integer])?.returns_first(),
             random_integer,
         )

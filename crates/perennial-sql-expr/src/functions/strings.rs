@@ -22,7 +22,8 @@ pub(super) fn table() -> Vec<Function> {
         strict("LOWER(string)", "Converts to lower case.", unary, |a| {
             change_case(a.str(0), str::make_ascii_lowercase, CompactString::from_str_to_lowercase)
         }),
-        strict("INITCAP(string)", "Capitalizes each run of ASCII letters and digits.", unary, capitalize),
+        strict("INITCAP(string)", "Capitalizes each word. A word is a sequence of ASCII letters and \
+            digits.", unary, capitalize),
         strict("REVERSE(string)", "Backwards.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
         strict(
             "TRIM([[BOTH | LEADING | TRAILING] [characters] FROM] string)",
@@ -78,7 +79,8 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("LOCATE(part, string[, start])", "The same as `POSITION`.", |s| s.means("POSITION")),
         strict(
             "INSTR(string, part[, start[, n]])",
-            "Where `part` occurs for the `n`th time, or 0. A negative start searches backwards.",
+            "The position of the `n`th occurrence of `part`, or 0 if there is none. A negative start searches \
+             backwards.",
             |s| s.takes_optional(&[Text, Text], &[Integer, Integer])?.returns(DataType::Int),
             occurrence,
         )
@@ -115,7 +117,8 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "PRINTF(format, x, …)",
-            "As Java's `String.format`, with `%b %c %d %e %f %g %n %o %s %x`. Null if the format does not fit.",
+            "Formats like Java's `String.format`, with `%b %c %d %e %f %g %n %o %s %x`. Null if the format does not \
+             match the arguments.",
             |s| {
                 let arguments = vec![Any; s.arguments.len()];
                 s.takes_optional(&[Text], &arguments)?.returns_first()

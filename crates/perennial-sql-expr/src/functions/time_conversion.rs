@@ -57,7 +57,8 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "UNIX_TIMESTAMP(string[, pattern])",
-            "Converts a time in the session's zone to epoch seconds; the minimum `BIGINT` if invalid.",
+            "Converts a time in the session's zone to epoch seconds; returns the smallest `BIGINT` if the time is \
+             invalid.",
             check_to_unix,
             |c| {
                 c.with_pattern(lenient_parser, |a, parser| {

@@ -118,7 +118,7 @@ fn extract(call: Call) -> Compiled {
     if let Some(field) = date_field(unit).filter(|_| has_date(ty)) {
         return call.strict(move |a| Ok(Value::Int(field(Date::from_millis(a.local(1).millis)))));
     }
-    let missing = || EvalError::argument("unit", unit, &format!("{ty} has no such field"));
+    let missing = || EvalError::argument("unit", unit, &format!("a value of type {ty} has no such field"));
     let field: fn(i64, i64) -> i64 = match (unit, ty) {
         ("YEAR", DataType::IntervalMonths) => |months, _| months / 12,
         ("QUARTER", DataType::IntervalMonths) => |months, _| (months % 12 - 1) / 3 + 1,

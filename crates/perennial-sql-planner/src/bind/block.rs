@@ -159,10 +159,10 @@ impl<'a> Block<'a> {
             if level > 0 {
                 return Err(binder
                     .unsupported("a reference to a column of an outer query two or more levels up")
-                    .hint("rewrite a subquery as a join"));
+                    .hint("rewrite one of the nested subqueries as a join"));
             }
             if self.clause != Clause::Where {
-                let error = binder.unsupported(format!("a column of the outer query in {}", self.clause.name()));
+                let error = binder.unsupported(format!("using a column of the outer query in {}", self.clause.name()));
                 return Err(error.hint("use the column in the subquery's WHERE, or rewrite the subquery as a join"));
             }
             return Ok((binder.copy(column)?.remap(&|index| OUTER + index), fields));

@@ -91,7 +91,8 @@ impl Decorrelated {
             };
             let Some(inner) = sides.iter_mut().find(|side| !is_correlated(side)) else {
                 let error = binder.unsupported(
-                    "in this subquery, comparing with a column of the outer query by an operator other than `=`",
+                    "in this kind of subquery, comparing with a column of the outer query by an operator other than \
+                     `=`",
                 );
                 return Err(error.hint(
                     "use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",

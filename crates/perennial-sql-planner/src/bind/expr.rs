@@ -188,7 +188,7 @@ impl Block<'_> {
         let binder = self.binder.at_expr(pair);
         let Ok([first, mut second]) = <[Expr; 2]>::try_from(self.exprs(binder.row_items(pair)?)?) else {
             return Err(binder
-                .error("OVERLAPS needs a period on each side")
+                .error("OVERLAPS needs a time period on each side")
                 .hint("write (start, end) or (start, interval)"));
         };
         if matches!(second.ty, DataType::IntervalMillis | DataType::IntervalMonths) {

@@ -109,7 +109,8 @@ impl Binder<'_> {
                     (*with_ordinality && args.is_none(), "WITH ORDINALITY"),
                     (sample.is_some(), "TABLESAMPLE"),
                     (!with_hints.is_empty() || !index_directives.is_empty(), "this form of hint"),
-                    (!partitions.is_empty() || json_path.is_some() || inheritance.is_some(), "reading part of a table"),
+                    (!partitions.is_empty() || json_path.is_some() || inheritance.is_some(), "selecting partitions, a \
+                        JSON path or inherited tables in FROM"),
                 ])?;
                 let as_of = match (args, version) {
                     (None, None) => None,
@@ -125,7 +126,7 @@ impl Binder<'_> {
                     _ => {
                         return Err(self
                             .unsupported("time travel")
-                            .hint("join the table FOR SYSTEM_TIME AS OF a column"));
+                            .hint("use a temporal join: JOIN … FOR SYSTEM_TIME AS OF a time column of the left table"));
                     }
                 };
                 (self.table(&syntax::path(name))?, alias, as_of)
@@ -144,7 +145,8 @@ impl Binder<'_> {
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 return self.table_function(&syntax::function_name(name), args, alias.as_ref(), *with_ordinality);
             }
-            _ => return Err(self.unsupported("this kind of table").hint("write a table name or a subquery")),
+            _ => return Err(self.unsupported("this kind of table expression in \
+                FROM").hint("write a table name or a subquery")),
         };
         self.aliased(source, alias.as_ref(), as_of)
     }
@@ -195,7 +197,7 @@ impl Binder<'_> {
         let expand = |view| match options.first() {
             Some(option) => Err(self
                 .at(option.key_span)
-                .error("a view has no options")
+                .error("a view has no options, so an OPTIONS hint cannot be applied to it")
                 .hint("put the hint on a table inside the view")),
             None => binder.copy_relation(view),
         };
@@ -237,7 +239,7 @@ impl Binder<'_> {
         let ast::TableAlias { explicit: _, name, columns, at } = alias;
         self.check_quotes(name)?;
         let has_type = columns.iter().any(|ast::TableAliasColumnDef { name: _, data_type }| data_type.is_some());
-        self.at_name(name).refuse(&[(at.is_some(), "AT"), (has_type, "a type in an alias")])?;
+        self.at_name(name).refuse(&[(at.is_some(), "AT"), (has_type, "specifying a column type in an alias")])?;
         Ok(columns.iter().map(|column| column.name.clone()).collect())
     }
 

@@ -164,9 +164,9 @@ fn unknown(binder: Binder, name: &str) -> SqlError {
 fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
         "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute the value from RANK and COUNT(*) OVER (…)",
-        "LEAD" => "use LAG with the opposite order",
+        "LEAD" => "use LAG with the ORDER BY reversed",
         "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
-        "PERCENTILE" => "count the rows in ranges with COUNT(*) FILTER (WHERE …)",
+        "PERCENTILE" => "to estimate a percentile, count the rows in each value range with COUNT(*) FILTER (WHERE …)",
         _ => return None,
     })
 }

@@ -123,7 +123,7 @@ impl Stage<'_> {
                 }
                 Deferred::Grouping(arguments) => grouping.indicator(binder, arguments)?,
                 Deferred::WindowColumn(window, _) if grouping.window.as_ref().is_none_or(|(own, _)| own != window) => {
-                    let error = binder.error("GROUP BY has no window with these arguments");
+                    let error = binder.error("GROUP BY has no window with the same arguments as this window function");
                     return Err(error.hint("group by TUMBLE, HOP or SESSION with the same arguments"));
                 }
                 Deferred::WindowColumn(_, WindowColumn::ProcessingTime) => binder.call("PROCTIME", Vec::new())?,

@@ -49,7 +49,7 @@ pub(crate) fn insert(
             None if column.not_null && is_writable(column) => {
                 let error = binder
                     .at(syntax::path_position(columns))
-                    .error(format!("the column `{}` is NOT NULL and gets no value", column.name));
+                    .error(format!("the column `{}` is NOT NULL and gets no value from this INSERT", column.name));
                 Err(error.hint("add the column to the INSERT's column list"))
             }
             None => Ok(build::null(column.ty.clone())),
@@ -94,7 +94,7 @@ impl Binder<'_> {
                 functions::assign(value, &target.ty).map_err(|_| {
                     let Column { name, ty, .. } = target;
                     let message = format!(
-                        "the column `{name}` of `{}` is {ty}, but `{}` is {}",
+                        "the column `{name}` of `{}` is {ty}, but the query's column `{}` is {}",
                         table.name, source.name, source.ty
                     );
                     self.error(message)

@@ -70,7 +70,7 @@ impl Binder<'_> {
             (left, Factor::Unnest(call)) => self.unnest(self.or_unit(left)?, call, kind, constraint),
             (None, Factor::Table { source, as_of: None }) => Ok(*source),
             (None, Factor::Table { .. }) => Err(self
-                .unsupported("FOR SYSTEM_TIME AS OF on the first table")
+                .unsupported("FOR SYSTEM_TIME AS OF on the first table in FROM")
                 .hint("put this table on the right side of a join")),
             (Some(Source { mut relation, scope }), Factor::Table { source: right, as_of }) => {
                 let time = as_of.map(|time| self.scalar(time, &scope, "FOR SYSTEM_TIME AS OF")).transpose()?;
@@ -130,7 +130,7 @@ impl Binder<'_> {
             JoinConstraint::Using(names) => {
                 self.refuse(&[(
                     names.iter().any(|name| name.0.len() > 1),
-                    "a column qualified with a table's name in USING",
+                    "a qualified column name (table.column) in USING",
                 )])?;
                 Ok(names.iter().flat_map(syntax::path).collect())
             }

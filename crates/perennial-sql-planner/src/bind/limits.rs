@@ -87,7 +87,7 @@ impl Binder<'_> {
 
     fn too_large(self, limit: usize, what: &str) -> SqlError {
         self.error(format!("the statement exceeds the limit of {limit} {what}"))
-            .hint("simplify the statement, or split it into several jobs; a view counts each time it is used")
+            .hint("simplify the statement, or split it into several jobs; each use of a view counts toward the limit")
     }
 }
 

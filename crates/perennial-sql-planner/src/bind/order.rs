@@ -88,8 +88,8 @@ impl Block<'_> {
             match usize::try_from(position - 1).ok().and_then(|index| self.outputs.get(index)) {
                 Some(output) => binder.order_item(item, binder.copy(&output.expr)?),
                 None => Err(binder
-                    .error(format!("there is no column number {position}"))
-                    .hint(format!("write 1 to {}", self.outputs.len()))),
+                    .error(format!("there is no column number {position} in the select list"))
+                    .hint(format!("use a number from 1 to {}", self.outputs.len()))),
             }
         });
         items.collect()

@@ -73,7 +73,7 @@ impl<'a> Specification<'a> {
                     .hint("define the window in a WINDOW clause")
                     .suggest(&name.value, named.iter().map(|window| &window.0.value)));
             };
-            binder.refuse(&[(matches.next().is_some(), "a second window of the same name")])?;
+            binder.refuse(&[(matches.next().is_some(), "defining two windows with the same name")])?;
             // A definition sees only earlier ones, so there is no cycle.
             named = named.split_at(position).0;
             base = match definition {
@@ -163,7 +163,8 @@ impl Block<'_> {
         if matches!(frame, Frame::Range(Some(1..)))
             && !matches!(order.as_slice(), [item] if item.expr.ty.is_timestamp())
         {
-            return Err(binder.error("RANGE with an interval needs ORDER BY one timestamp").hint("use ROWS"));
+            return Err(binder.error("RANGE with an interval needs an ORDER BY with exactly one timestamp \
+                column").hint("use ROWS"));
         }
         let ty = aggregate.ty.clone();
         let over = Over::Aggregate(OverWindow { partition, order, frame }, Box::new(aggregate));
@@ -175,7 +176,7 @@ impl Binder<'_> {
     fn frame(self, frame: &ast::WindowFrame) -> Result<Frame> {
         let ast::WindowFrame { units, start_bound, end_bound } = frame;
         let future = || {
-            self.unsupported("a frame that does not end at the current row")
+            self.unsupported("an OVER window frame that does not end at the current row")
                 .hint("write BETWEEN … PRECEDING AND CURRENT ROW, or make both ends UNBOUNDED")
         };
         if let (WindowFrameBound::Preceding(None), Some(WindowFrameBound::Following(None))) = (start_bound, end_bound) {

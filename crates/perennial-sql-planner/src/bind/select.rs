@@ -61,12 +61,13 @@ impl Binder<'_> {
     fn check_ttls(self, from: &Scope, is_grouped: bool) -> Result<()> {
         let names: Vec<&String> = from.tables().into_iter().filter_map(<[String]>::last).collect();
         if let Some((name, _)) = self.ttls.iter().find(|(name, _)| !names.contains(&name)) {
-            return Err(self.error(format!("STATE_TTL names `{name}`, which is not in FROM")).suggest(name, names));
+            return Err(self.error(format!("the STATE_TTL hint names `{name}`, which is not in \
+                FROM")).suggest(name, names));
         }
         if !self.ttls.is_empty() && names.len() == 1 && !is_grouped {
             return Err(self
-                .error("STATE_TTL needs a join or GROUP BY in its SELECT")
-                .hint("use SET 'table.exec.state.ttl'"));
+                .error("STATE_TTL needs a join or GROUP BY in the SELECT that has the hint")
+                .hint("to set a TTL for the whole query, use SET 'table.exec.state.ttl'"));
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ impl Binder<'_> {
     pub(super) fn comparisons(self, left: &[Expr], operator: &str, right: &[Expr]) -> Result<Vec<Expr>> {
         if left.len() != right.len() {
             let error =
-                self.error(format!("the sides of the comparison have {} and {} columns", left.len(), right.len()));
+                self.error(format!("the two sides of the comparison have {} and {} columns", left.len(), right.len()));
             return Err(error.hint("give both sides the same number of columns"));
         }
         left.iter()

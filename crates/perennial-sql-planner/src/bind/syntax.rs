@@ -97,7 +97,8 @@ impl Binder<'_> {
             ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment, args, clauses }) => {
                 match clauses.as_slice() {
                     [ast::FunctionArgumentClause::IgnoreOrRespectNulls(treatment)] => null_treatment = Some(*treatment),
-                    _ => self.refuse(&[(!clauses.is_empty(), "a clause such as ORDER BY among the arguments")])?,
+                    _ => self.refuse(&[(!clauses.is_empty(), "a clause such as ORDER BY among the arguments of a \
+                        function")])?,
                 }
                 (args.as_slice(), *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct))
             }
@@ -119,7 +120,7 @@ impl Binder<'_> {
         let exprs = arguments.iter().map(|argument| match argument {
             ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Ok(expr),
             ast::FunctionArg::Unnamed(_) => Err(self.error("only COUNT(*) takes `*`").hint("specify a column")),
-            _ => Err(self.unsupported("a named argument of this function").hint("pass the arguments in order")),
+            _ => Err(self.unsupported("passing a named argument to this function").hint("pass the arguments in order")),
         });
         exprs.collect()
     }

@@ -67,7 +67,8 @@ impl Like {
                 Some(old) if feature(old) == feature(&column) && merge(old) == Merge::Overwriting => *old = column,
                 Some(_) => {
                     return Err(conflict(span(column.name.span), "this column")
-                        .hint("only OVERWRITING GENERATED and OVERWRITING METADATA replace columns"));
+                        .hint("rename the column; only computed and metadata columns can be replaced, with \
+                            OVERWRITING GENERATED or OVERWRITING METADATA"));
                 }
             }
         }

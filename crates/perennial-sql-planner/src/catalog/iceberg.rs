@@ -39,10 +39,11 @@ impl Catalog {
                 (Some(_), Some(_)) => {
                     return Err(SqlError::new(
                     name_span(&target.name),
-                    "a table in an Iceberg catalog cannot have a connector",
+                    "a table in an Iceberg catalog cannot have a connector option",
                 )
                 .hint(
-                    "for another system, use CREATE TEMPORARY TABLE; to copy columns, use LIKE … (EXCLUDING OPTIONS)",
+                    "for a table with another connector, use CREATE TEMPORARY TABLE; to copy only a table's columns, \
+                     use LIKE … (EXCLUDING OPTIONS)",
                 ));
                 }
                 (Some(inherited), None) => inherited,
@@ -76,6 +77,7 @@ impl Catalog {
             return Ok(());
         }
         Err(SqlError::unsupported(name_span(&target.name), "DROP in an Iceberg catalog")
-            .hint("use another tool, such as Spark or PyIceberg; DROP CATALOG removes this session's declarations"))
+            .hint("drop it with another tool, such as Spark or PyIceberg; DROP CATALOG removes only this session's \
+                table definitions, not the data"))
     }
 }

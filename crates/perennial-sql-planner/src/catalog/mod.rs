@@ -121,8 +121,8 @@ impl Catalog {
         let hint = match self.stored_name(&path) {
             Some(_) => "declare the table with CREATE TABLE",
             None => {
-                "declare the table with CREATE TABLE; outside the catalog `cluster`, tables last only as \
-                 long as the session"
+                "declare the table with CREATE TABLE; tables last only as long as the session, unless they are \
+                 created in the persistent catalog `cluster`"
             }
         };
         self.visible(&path).ok_or_else(|| {
@@ -140,7 +140,8 @@ impl Catalog {
         }
         for (number, path) in &definition.dependencies {
             if self.visible(path).is_none_or(|visible| visible.number != *number) {
-                let message = format!("this view reads `{}`, which was dropped or replaced", path.name);
+                let message = format!("this view reads `{}`, which was dropped or replaced after the view was \
+                    created", path.name);
                 return Err(SqlError::new(name_span(name), message).hint("drop the view and create it again"));
             }
         }
@@ -247,7 +248,8 @@ impl Catalog {
         }
         let nodes = if let Entry::View(view) = &entry { bind::relation_size(view) } else { 0 };
         if nodes > 0 && nodes + self.definitions.values().map(|it| it.nodes).sum::<usize>() > VIEW_NODES_MAX {
-            let message = format!("the expanded views of this session exceed the limit of {VIEW_NODES_MAX} nodes");
+            let message = format!("the views of this session are too large: together, their query plans exceed the \
+                limit of {VIEW_NODES_MAX} nodes");
             return Err(
                 SqlError::new(name_span(&target.name), message).hint("drop the views that are no longer needed")
             );
@@ -300,7 +302,8 @@ impl Catalog {
         let at = name_span(&target.name);
         if is_dropped(&self.namespaces.current) {
             return Err(
-                SqlError::new(at, "the current catalog or database cannot be dropped").hint("USE another first")
+                SqlError::new(at, "the current catalog or database cannot be dropped").hint("switch to another one \
+                    with USE first")
             );
         }
         if self.is_stored(&found) {

@@ -82,7 +82,8 @@ pub(crate) fn name_span(name: &ObjectName) -> Span {
 fn qualify<const N: usize>(name: &ObjectName, mut defaults: [&str; N]) -> Result<[String; N], SqlError> {
     if name.0.len() > N {
         return Err(
-            SqlError::new(name_span(name), "this name has too many parts").hint("quote a name with dots in backticks")
+            SqlError::new(name_span(name), "this name has too many parts").hint("if a name contains dots, quote it \
+                with backticks")
         );
     }
     defaults.reverse();

@@ -108,7 +108,7 @@ impl Catalog {
                 self.connections.insert(path.clone(), *declaration);
                 Ok(())
             }
-            _ => Err(SqlError::new(Span::default(), "the stored statement creates no table or view")),
+            _ => Err(SqlError::new(Span::default(), "internal error: the stored statement creates no table or view")),
         }
     }
 }

@@ -154,7 +154,7 @@ impl<'a> Cursor<'a> {
         match &self.parser.peek_token_ref().token {
             word if words::is_reserved(word) => Err(self
                 .expected("a name")
-                .hint(format!("this word is reserved: as a name, write `{word}` in backticks"))),
+                .hint(format!("this word is reserved: to use it as a name, write `{word}` in backticks"))),
             Token::Word(_) => Ok(()),
             Token::SingleQuotedString(_) | Token::DoubleQuotedString(_) => {
                 Err(self.expected("a name").hint("quote names with backticks"))

@@ -124,7 +124,7 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
             return Err(SqlError::new(span(token.span), message).hint("move part of the query into a view"));
         }
         if level.depth() > CHAIN_MAX {
-            let message = format!("this chain exceeds the limit of {CHAIN_MAX} operators");
+            let message = format!("this chain of operators exceeds the limit of {CHAIN_MAX} operators");
             return Err(SqlError::new(span(token.span), message).hint("use IN (…), or join a table of the values"));
         }
     }

@@ -22,7 +22,8 @@ const OBJECTS: [(&str, Object); 8] = [
 ];
 
 const RUST_ONLY: &str =
-    "write the function in Rust, in a crate from `perennial new --sql`; SHOW FUNCTIONS lists the known ones";
+    "write the function in Rust, in a project created with `perennial new --sql`; SHOW FUNCTIONS lists the available \
+     functions";
 
 pub(crate) enum Command {
     CreateTable(Target, Box<Declaration>, Option<Like>),
@@ -258,7 +259,9 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
             if !cursor.accept("LANGUAGE RUST") {
                 return Err(SqlError::unsupported(at, "CREATE FUNCTION without LANGUAGE RUST").hint(RUST_ONLY));
             }
-            cursor.refuse("CREATE FUNCTION …", "USING", "functions are compiled in: remove USING, and run the script with the executable that has the function (see `perennial new --sql`)")?;
+            cursor.refuse("CREATE FUNCTION …", "USING", "user-defined functions are compiled into the job's \
+                executable: remove USING, and run the script with the executable that contains the function (see \
+                `perennial new --sql`)")?;
             Ok(Command::CreateFunction(target, (name, at)))
         }
     }
@@ -277,13 +280,15 @@ fn catalog_options(cursor: &mut Cursor) -> Result<CatalogOptions, SqlError> {
         }
         "generic_in_memory" => match others.next() {
             Some(TableOption { key, key_span, .. }) => {
-                return Err(SqlError::new(*key_span, format!("a catalog has no option `{key}`")).suggest(key, known));
+                return Err(SqlError::new(*key_span, format!("a 'generic_in_memory' catalog has no option \
+                    `{key}`")).suggest(key, known));
             }
             None => None,
         },
         other => {
             return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{other}`"))
-                .hint("use 'generic_in_memory' or 'iceberg'; USE CATALOG cluster stores tables in the cluster"));
+                .hint("use 'generic_in_memory' or 'iceberg'; to store table definitions in the cluster, run USE \
+                    CATALOG cluster"));
         }
     };
     let database = options.iter().find(|option| option.key == "default-database");
@@ -451,7 +456,7 @@ fn insert(cursor: &mut Cursor) -> Result<Insert, SqlError> {
         cursor.refuse(
             "ON CONFLICT",
             "DO NOTHING, DO ERROR, DO UPDATE",
-            "DO DEDUPLICATE keeps the latest row of a key",
+            "use DO DEDUPLICATE, which keeps the latest row of each key",
         )?;
         cursor.expect("DO DEDUPLICATE")?;
     }

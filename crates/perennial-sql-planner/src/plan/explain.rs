@@ -24,8 +24,8 @@ impl Plan {
             }
         }
         if self.first_version.is_some() && self.steps.iter().any(|step| matches!(step.operator, Operator::Sink(_))) {
-            text += "\nA job that resumes from the state of planner version 1 keeps the plan of that version. To get this plan, \
-                     start the job without state.\n";
+            text += "\nA job that is restored from state written by the older SQL planner (version 1) keeps its old \
+                plan. To use the plan shown here, start the job without state.\n";
         }
         text
     }

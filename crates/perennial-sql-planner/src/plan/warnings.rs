@@ -19,19 +19,22 @@ impl Plan {
             let uid = &step.uid;
             if !step.has_ttl() {
                 warnings
-                    .push(format!("`{uid}` keeps both inputs forever: set 'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
+                    .push(format!("the join `{uid}` keeps both inputs forever, so its state grows without limit: set \
+                        'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
             }
             if keys.is_empty() && *strategy == JoinStrategy::Regular {
                 warnings.push(format!(
-                    "`{uid}` has no equality condition to partition by, so one subtask compares all pairs"
+                    "the join `{uid}` has no equality condition to partition by, so one subtask compares all pairs of \
+                     rows"
                 ));
             }
         }
         let assigns_by_clock =
             |step: &Step| matches!(&step.operator, Operator::AssignWindows(assign) if assign.time == Time::Processing);
         if self.steps.iter().any(assigns_by_clock) && self.settings.state_ttl.is_none() {
-            let warning = "only a GROUP BY directly above a processing-time window frees its state when the window ends: \
-                           for other uses, set 'table.exec.state.ttl' or use event time";
+            let warning = "state may grow without limit, because only a GROUP BY directly above a processing-time \
+                window frees its state when the window ends, and this query uses the window in another way: set \
+                'table.exec.state.ttl' or use event time";
             warnings.push(warning.to_owned());
         }
         warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
@@ -66,8 +69,8 @@ impl Plan {
         let uid = &self.consumers(step).into_iter().find(counts)?.uid;
         let key = if table.primary_key.is_empty() { "declare a PRIMARY KEY, and " } else { "" };
         Some(format!(
-            "`{uid}` gives wrong results if `{}` repeats a change or lacks a part of an old row: {key}set '{REPEATED_CHANGES}' to 'true', or to \
-             'false' if that cannot happen",
+            "the operator `{uid}` gives wrong results if `{}` repeats a change event or sends an incomplete before \
+             image of a row: {key}set '{REPEATED_CHANGES}' to 'true', or to 'false' if that cannot happen",
             table.name
         ))
     }
@@ -82,7 +85,8 @@ impl Plan {
             _ => false,
         };
         let uid = &self.steps.iter().filter(|step| step.has_ttl()).find(expires)?.uid;
-        Some(format!("`{uid}` forgets rows after its TTL, so later changes of them leave stale results"))
+        Some(format!("the operator `{uid}` forgets rows after the state TTL, so a later update or delete of an \
+            expired row leaves stale results"))
     }
 
     /// A subtask without a file is not idle by itself: the next file could have earlier rows, which would then be late.
@@ -95,7 +99,8 @@ impl Plan {
         let is_monitored = table.option("source.monitor-interval").is_some();
         (is_monitored && table.watermark.is_some() && !has_timeout && !is_serial).then(|| {
             format!(
-                "at a parallelism above 1, the watermark of `{}` stops while a subtask gets no file: set 'table.exec.source.idle-timeout'",
+                "at a parallelism above 1, the watermark of `{}` stops while any source subtask has no file to read: \
+                 set 'table.exec.source.idle-timeout'",
                 table.name
             )
         })
@@ -106,6 +111,7 @@ fn precision_warnings(step: &Step) -> Vec<String> {
     let Operator::Source(Source { table, usage }) = &step.operator else { return Vec::new() };
     let read = table.columns.iter().zip(usage).filter(|(_, usage)| **usage != Usage::Unused);
     let cut = read.filter(|(column, _)| matches!(column.ty, DataType::Time(4..)));
-    cut.map(|(column, _)| format!("`{}.{}` is a TIME, which keeps only milliseconds", table.name, column.name))
+    cut.map(|(column, _)| format!("the column `{}.{}` is a TIME, which keeps only milliseconds; further fractional \
+        digits are lost", table.name, column.name))
         .collect()
 }

@@ -36,13 +36,15 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         "The time zone of `TIMESTAMP_LTZ` values. The default is the machine's time zone in `perennial sql`, and UTC \
          in a job's script file",
     ),
-    (STATE_TTL, "0", "How long state is kept after its last update; 0 is forever"),
-    (IDLE_TIMEOUT, "0", "A source without rows for this long no longer holds back the watermark; 0 is never"),
+    (STATE_TTL, "0", "How long state is kept after its last update; 0 keeps it forever"),
+    (IDLE_TIMEOUT, "0", "A source that receives no rows for this long is marked idle and no longer holds back the \
+        watermark; 0 disables the timeout"),
     (NOT_NULL_ENFORCER, "error", "A null for a `NOT NULL` column fails the job (`error`) or drops the row (`drop`)"),
     (
         REPEATED_CHANGES,
         "false",
-        "Stores the last row of each primary key of a changelog, so that repeated changes and incomplete old rows do no harm",
+        "Keeps the last row for each primary key of a CDC source in state, so that duplicate change events and \
+         incomplete before images do not cause wrong results",
     ),
     (
         MINI_BATCH,
@@ -131,7 +133,8 @@ impl Options {
             }
             (MATERIALIZE, _) => {
                 let effect =
-                    "if several rows have the same sink key, the latest one not retracted is written, as with 'AUTO'";
+                    "the sink always behaves as with 'AUTO', and writes the latest row of each key that has not been \
+                     retracted";
                 return Ok(Some(format!("{}: {effect}", no_effect(key))));
             }
             // Flink's SQL client reads its own options back from the gateway's session.

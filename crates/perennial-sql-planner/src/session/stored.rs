@@ -114,7 +114,8 @@ impl Session {
         let mut tables = self.catalog.stored.iter().flat_map(|stored| stored.entries.iter().chain(&stored.pending));
         match tables.find_map(|table| Some((&table.name, table.slots.intersection(&wanted).next()?))) {
             Some((table, slot)) => {
-                Err(SqlError::new(at, format!("the materialized table `{table}` reads the replication slot {slot}"))
+                Err(SqlError::new(at, format!("the materialized table `{table}` reads the replication slot {slot}, \
+                    and two jobs cannot share a slot"))
                     .hint("give this job its own slot: FROM source /*+ OPTIONS('slot.name' = 'another') */"))
             }
             None => Ok(()),
@@ -243,7 +244,8 @@ impl Session {
             checked => _ = checked?,
         }
         if subject.kind == Kind::Database && self.catalog.namespaces.current == subject.path.namespace {
-            return Err(subject.error("the current database cannot be dropped").hint("USE another first"));
+            return Err(subject.error("the current database cannot be dropped").hint("switch to another database with \
+                USE first"));
         }
         if let Some(user) = self.catalog.stored.as_ref().and_then(|stored| stored.user_of(&subject.name)) {
             let error = subject.error(format!(
@@ -252,7 +254,7 @@ impl Session {
                 user.name,
                 subject.name
             ));
-            let remark = if cascade { "; CASCADE drops nothing in the catalog `cluster`" } else { "" };
+            let remark = if cascade { "; CASCADE has no effect in the catalog `cluster`" } else { "" };
             return Err(error.hint(format!("drop `{}` first{remark}", user.name)));
         }
         Ok(subject.change(Change::Drop(subject.name.clone())))
@@ -311,7 +313,8 @@ impl Session {
         let (deployment, path) = (subject.name.to_string(), &subject.path);
         if !is_valid_name(&deployment) || path.name.contains('.') {
             return Err(subject
-                .error(format!("`{deployment}` is not a valid name for the table's deployment"))
+                .error(format!("`{deployment}` is not a valid name for the deployment (the managed job) that updates \
+                    the materialized table"))
                 .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
         }
         let complete =
@@ -356,7 +359,8 @@ impl Session {
             let read = catalog.stored_entry(path).ok_or_else(|| {
                 subject
                     .error(format!(
-                        "a stored definition cannot read `{}`, which exists only in this session",
+                        "a definition stored in the catalog `cluster` cannot read `{}`, which exists only in this \
+                         session",
                         path.name
                     ))
                     .hint("create that object in the catalog `cluster`, without TEMPORARY")

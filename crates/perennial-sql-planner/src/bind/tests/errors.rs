@@ -78,7 +78,7 @@ SELECT a FROM t WHERE a IN (SELECT a FROM u WHERE c = b LIMIT ^1) ==> LIMIT afte
 SELECT a FROM t WHERE a IN (SELECT ^b FROM u) ==> outer query in SELECT
 SELECT a FROM t WHERE EXISTS (SELECT 1 FROM u t WHERE t.^b = 1) ==> no column `b`
 INSERT INTO u ^SELECT a FROM t ==> a, c, ts
-INSERT INTO u (a) ^SELECT ts FROM t ==> is INT, but `ts` is TIMESTAMP(3)
+INSERT INTO u (a) ^SELECT ts FROM t ==> is INT, but the query's column `ts` is TIMESTAMP(3)
 INSERT INTO u (^c) VALUES (1) ==> `a` is NOT NULL
 INSERT INTO u PARTITION (c = 1) (a, ^c) VALUES (1, 2) ==> assigned twice
 INSERT INTO t (^pt) SELECT pt FROM t ==> cannot be written

@@ -90,13 +90,13 @@ fn advise(error: SqlError, previous: &Token, found: &Token) -> SqlError {
         _ if words::is_any(found, "MATCH_RECOGNIZE") => SqlError::unsupported(error.span, "MATCH_RECOGNIZE")
             .hint("compare consecutive rows with LAG, or use an interval join"),
         _ if *previous == Token::Comma && (*found == Token::RParen || words::is_any(found, "FROM")) => {
-            error.hint("remove the comma before it")
+            error.hint("remove the comma after the last item")
         }
         _ if words::is_any(found, "SELECT INSERT CREATE") => {
             error.hint("end the previous statement with `;`, or put a subquery in its own parentheses")
         }
         _ if expects_name && words::is_reserved(found) => {
-            error.hint(format!("this word is reserved: as a name, write `{found}` in backticks"))
+            error.hint(format!("this word is reserved: to use it as a name, write `{found}` in backticks"))
         }
         _ => error,
     }

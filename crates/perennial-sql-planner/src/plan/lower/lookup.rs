@@ -33,7 +33,8 @@ pub(super) fn lower(
             span,
             format!("a lookup join needs an equality with a column of `{}`", view.table.name),
         )
-        .hint("compare a column that is not computed with `=` in ON, and cast the other side to its type"));
+        .hint("in ON, use `=` on a non-computed column of the lookup table, and cast the other operand to that \
+            column's type"));
     };
 
     let added = left.tree.width() - width;

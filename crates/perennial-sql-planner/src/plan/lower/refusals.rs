@@ -40,8 +40,8 @@ pub(super) fn no_time_attribute(tree: &Tree, column: usize, user: &str, span: Sp
                 }
             }
         }
-        None => "use a column with a WATERMARK, `window_time` or PROCTIME(); \
-                 expressions, regular joins, GROUP BY and top-N make them ordinary timestamps"
+        None => "use a column with a WATERMARK, `window_time` or PROCTIME(); expressions, regular joins, GROUP BY and \
+            top-N turn a time attribute into an ordinary timestamp"
             .to_owned(),
     };
     SqlError::new(span, format!("{user} needs a time attribute, and `{name}` is not one")).hint(hint)
