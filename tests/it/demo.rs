@@ -53,7 +53,7 @@ fn the_demonstration_ends_well_by_itself() -> Result<()> {
         "killing the leader jm-",
         "first write accepted",
         "What the job noticed: nothing",
-        "0 task restarts, 0 attempts changed, 0 executors restarted, 0 records lost, 0 duplicated",
+        "0 task restarts, 0 attempts changed, 0 job processes restarted, 0 records lost, 0 duplicated",
         "every count is right; 0 lost, 0 duplicated",
     ] {
         assert!(output.contains(line), "`{line}` is missing in\n{output}");
@@ -87,7 +87,7 @@ fn words_of_a_text_are_counted() -> Result<()> {
     let status = process.wait(DEMO_LIMIT)?;
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
-    assert!(output.contains("4 different, every count is right"), "{output}");
+    assert!(output.contains("4 distinct, every count is right"), "{output}");
     Ok(())
 }
 

@@ -114,9 +114,9 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
         stranger.wait_said(&[expect], LIMIT)?;
     }
     let jobmanager = cluster.jobmanager(0)?;
-    jobmanager.wait_said(&["a connection was refused", "it does not speak TLS"], LIMIT)?;
+    jobmanager.wait_said(&["a connection was refused", "the client does not speak TLS"], LIMIT)?;
     let log = jobmanager.log();
-    ensure!(log.contains("it refused our certificate") || log.contains("is signed by a different CA"), "{log}");
+    ensure!(log.contains("the peer refused our certificate") || log.contains("is signed by a different CA"), "{log}");
 
     let endpoint = cluster.endpoint(0)?;
     let client = |address: &str, dir: &Path| -> Result<String> {
@@ -184,7 +184,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
     })?;
     for (token, args, expect) in [
         ("", &list[..], "this cluster requires a token"),
-        ("prn_0", &list, "this token is not known here"),
+        ("prn_0", &list, "this token is not known to the cluster"),
         (&viewer, &list, ""),
         (&viewer, &run, "viewer has the role viewer"),
         (&submitter, &run, ""),
@@ -280,7 +280,7 @@ fn https_to_a_port_without_it_is_explained() -> Result<()> {
     let address = format!("https://{}", cluster.endpoint(0)?);
     let output = cluster.cli(&["--endpoints", &address, "list"]).output()?;
     let said = all(&output);
-    ensure!(said.contains("it does not speak TLS; name a REST port as http://"), "{said}");
+    ensure!(said.contains("the peer does not speak TLS; for a REST port without TLS use http://"), "{said}");
     ensure!(output.status.code() == Some(4), "{said}");
     Ok(())
 }

@@ -121,7 +121,8 @@ fn claim(dir: &Path, wanted: &str) -> io::Result<(String, File)> {
             Err(fs::TryLockError::Error(error)) => return Err(error),
         }
     }
-    Err(io::Error::other(format!("{SAME_NAME_MAX} processes already write log files named {wanted}")))
+    Err(io::Error::other(format!("cannot create a log file: {SAME_NAME_MAX} processes, the maximum, already use the \
+        name {wanted}")))
 }
 
 /// A file that makes room for another when it is large.

@@ -60,7 +60,7 @@ pub enum InitError {
         format: String,
     },
     /// It was set up before.
-    #[error("logging is already initialized")]
+    #[error("internal error: logging is already initialized")]
     Repeated,
     /// Nothing can be written to standard error.
     #[error("cannot log to standard error")]

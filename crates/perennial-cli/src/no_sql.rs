@@ -11,7 +11,7 @@ fn refusal<'a, T>() -> BoxFuture<'a, Result<T, RequestError>> {
     boxed(async {
         Err(RequestError::refused(
             ErrorCode::Other,
-            "the leading JobManager's binary was built without the feature `sql`",
+            "SQL is not available: the leading JobManager's binary was built without the feature `sql`",
         ))
     })
 }

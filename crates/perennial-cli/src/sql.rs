@@ -71,7 +71,7 @@ fn session(global: &mut Global) -> Result<Session, Failure> {
     if let Some(zone) = system_zone()
         && session.configure(TIME_ZONE, &zone).is_err()
     {
-        eprintln!("warning: this machine's time zone `{zone}` is unknown; the default of {TIME_ZONE} is UTC");
+        eprintln!("warning: this machine's time zone `{zone}` is unknown, so {TIME_ZONE} defaults to UTC");
     }
     for flag in std::mem::take(&mut global.options) {
         match flag.split_once('=').filter(|(key, _)| Options::is_sql_key(key.trim())) {

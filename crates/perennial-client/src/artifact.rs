@@ -56,7 +56,7 @@ pub enum ArtifactFileError {
         path: PathBuf,
     },
     /// It was built for another machine.
-    #[error("artifact {} was built for {machine}, this machine is {}", path.display(), std::env::consts::ARCH)]
+    #[error("artifact {} was built for {machine}, but this machine is {}", path.display(), std::env::consts::ARCH)]
     WrongMachine {
         /// The file.
         path: PathBuf,

@@ -42,7 +42,7 @@ pub struct Plan {
 #[derive(Debug, thiserror::Error)]
 pub enum RoleError {
     /// It could not be started.
-    #[error("cannot {}: the artifact does not start", purpose(role))]
+    #[error("cannot {}: the artifact (the job's executable) does not start", purpose(role))]
     Start {
         /// What it was asked.
         role: &'static str,

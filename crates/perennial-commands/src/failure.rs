@@ -72,6 +72,17 @@ impl Failure {
         Self::new(if is_missing { Exit::NotFound } else { exit }, error)
     }
 
+    /// An error about the token file, which has nothing to do with certificates.
+    pub fn of_token_file(error: SecurityError) -> Self {
+        let hint = match &error {
+            SecurityError::Read { .. } => {
+                "check the token file's path and permissions; perennial token create creates the file"
+            }
+            _ => "correct or delete the invalid line of the token file; perennial token create adds a new token",
+        };
+        Self::new(Exit::Denied, error).hint(hint)
+    }
+
     /// The same with another exit code.
     pub fn with_exit(self, exit: Exit) -> Self {
         Self { exit, ..self }
@@ -128,14 +139,15 @@ impl From<Unavailable> for Failure {
                  (PERENNIAL_ENDPOINTS)"
             }
             Unavailable::NoLeader { .. } => {
-                "a majority of the JobManagers must be running; perennial status shows which are"
+                "a majority of the JobManagers must be running; perennial status shows which are running"
             }
             // What is wrong is said with the next step.
             Unavailable::Denied { .. } => return Self::new(Exit::Denied, error),
             Unavailable::Store { .. } => "check the leader's log, then try again",
             Unavailable::NoRoom { .. } => {
                 let hint =
-                    "free disk space on that JobManager, or lower its min-free-space; running jobs are not affected";
+                    "free disk space on that JobManager, or lower its jobmanager.data-dir.min-free-space or \
+                     jobmanager.blobs.min-free-space; running jobs are not affected";
                 return Self::new(Exit::Refused, error).hint(hint);
             }
         };
@@ -224,7 +236,7 @@ impl From<PrepareError> for Failure {
                 return Self::new(Exit::NotFound, error).hint("build the artifact first, or correct the path");
             }
             PrepareError::File(ArtifactFileError::NotExecutable { path }) => {
-                format!("if the file is a job artifact: chmod +x {}", path.display())
+                format!("if the file is the job's executable, run chmod +x {}", path.display())
             }
             PrepareError::File(ArtifactFileError::WrongMachine { .. }) => format!(
                 "build the artifact for the cluster's machines: cargo build --release --target {}-unknown-linux-gnu",
@@ -241,7 +253,8 @@ impl From<PrepareError> for Failure {
                 "check the job's arguments, which follow the artifact; run the artifact directly for more details".to_owned()
             }
             PrepareError::Protocol { .. } => {
-                format!("rebuild the artifact with version {} of the library perennial", env!("CARGO_PKG_VERSION"))
+                format!("rebuild the artifact with version {} of the Rust library \
+                    `perennial`", env!("CARGO_PKG_VERSION"))
             }
             PrepareError::UnknownJob { path, .. } | PrepareError::AmbiguousJob { path, .. } => {
                 format!("perennial info {path} shows its jobs; choose one with --job-classname NAME")
@@ -264,18 +277,20 @@ impl From<SubmitError> for Failure {
             }
             SubmitError::Upload { .. } => (
                 Exit::Refused,
-                "if the artifact is still being written, wait until it is complete, then run the command again",
+                "if the artifact (the job's executable) is still being written, wait until it is complete, then run \
+                 the command again",
             ),
             SubmitError::Submit(SubmitJobError::InvalidGraph { .. }) => {
                 (Exit::Refused, "the artifact's perennial library is faulty or incompatible; rebuild the artifact")
             }
             SubmitError::Submit(SubmitJobError::CannotRestore { .. }) => (
                 Exit::Refused,
-                "nothing was changed; perennial savepoint inspect PATH shows its contents, and perennial savepoint \
-                 check PATH ARTIFACT shows whether the job can restore it",
+                "nothing was changed; perennial savepoint inspect PATH shows the savepoint's contents, and perennial \
+                 savepoint check PATH ARTIFACT shows whether the job can restore it",
             ),
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
-                (Exit::Refused, "nothing was changed; perennial status shows the id of this cluster")
+                (Exit::Refused, "nothing was changed; check the job's checkpoint storage options (perennial status \
+                    shows the id of this cluster)")
             }
             SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };
@@ -350,6 +365,14 @@ mod tests {
              hint: build the artifact with --release and strip = true, or raise rest.server.max-content-length"
         );
         assert_eq!(failure.exit, Exit::Refused);
+    }
+
+    #[test]
+    fn an_invalid_token_file_gets_no_hint_about_certificates() {
+        let failure = Failure::of_token_file(SecurityError::unusable(std::path::Path::new("tokens"), "line 1"));
+        assert!(failure.to_string().contains("hint: correct or delete the invalid line"), "{failure}");
+        assert!(!failure.to_string().contains("tls"), "{failure}");
+        assert_eq!(failure.exit, Exit::Denied);
     }
 
     #[test]

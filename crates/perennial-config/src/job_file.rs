@@ -182,7 +182,7 @@ fn decode(bytes: &[u8]) -> Result<String, u32> {
 
 fn suggestion(key: &str) -> String {
     if key.contains('.') {
-        return "indent the line below `options:`".to_owned();
+        return "if this is a configuration option, indent the line below `options:`".to_owned();
     }
     let names = FIELDS.iter().flat_map(|(_, names)| *names);
     let scored = names.map(|name| (strsim::jaro_winkler(&name.to_lowercase(), &key.to_lowercase()), name));

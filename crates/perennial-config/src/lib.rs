@@ -203,7 +203,7 @@ impl Loader {
                     let majority = hosts.len() / 2 + 1;
                     format!(
                         "{place} asks for several JobManagers: the {} listed in {path} form one Raft group, without \
-                         ZooKeeper. The group has a leader while {majority} of them run",
+                         ZooKeeper. The group has a leader while at least {majority} of them run",
                         hosts.len()
                     )
                 }

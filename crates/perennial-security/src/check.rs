@@ -43,7 +43,7 @@ pub(crate) fn internal(certificate: &Store, authority: &Store, usage: Usage) -> 
         // `BadSignature` if another CA has the same name, as all CAs of `perennial tls init` do.
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => format!(
             "the certificate is not signed by a CA in {}; add its CA to that file, or append the missing intermediate \
-             certificates to this one",
+             certificates to the certificate file",
             authority.path.display()
         ),
         Err(error) => describe(&error),
@@ -122,7 +122,8 @@ fn describe(error: &Error) -> String {
             format!("a certificate in the file expired {} ago by this machine's clock; {RENEW}", between(*not_after, *time))
         }
         CertificateError::NotValidYetContext { time, not_before } => format!(
-            "a certificate in the file is not valid for another {}; correct this machine's clock, or {RENEW}",
+            "a certificate in the file is not valid yet: it becomes valid in {}; correct this machine's clock, or \
+             {RENEW}",
             between(*time, *not_before)
         ),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }

@@ -37,23 +37,25 @@ fn meaning(error: &Error) -> Option<String> {
             format!("the peer's certificate has expired; {renew}")
         }
         Error::InvalidCertificate(error @ CertificateError::NotValidForNameContext { .. }) => format!(
-            "{error}; connect to one of these names, or create a certificate for this one: perennial tls renew \
-             --hosts NAME,…"
+            "{error}; connect to one of these names, or create a certificate for the name you used: perennial tls \
+             renew --hosts NAME,…"
         ),
         Error::NoCertificatesPresented => {
             "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled".to_owned()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            "it refused our certificate, which is signed by a different CA than its own; all processes need the same \
-             ca.crt".to_owned()
+            "the peer refused our certificate, which is signed by a different CA than the peer's; all processes need \
+             the same ca.crt".to_owned()
         }
-        Error::AlertReceived(Alert::CertificateExpired) => format!("it refused our certificate, which has expired; {renew}"),
+        Error::AlertReceived(Alert::CertificateExpired) => format!("the peer refused our certificate, which has \
+            expired; {renew}"),
         Error::AlertReceived(Alert::CertificateRequired) => {
             "the peer accepts only processes of the cluster, which present a certificate signed by its \
              CA (security.ssl.dir)".to_owned()
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "it does not speak TLS; name a REST port as http://HOST:PORT, and give all processes of a cluster the same security.ssl options"
+            "the peer does not speak TLS; for a REST port without TLS use http://HOST:PORT, and give all processes of \
+             a cluster the same security.ssl options"
                 .to_owned()
         }
         _ => return None,

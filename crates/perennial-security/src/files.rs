@@ -89,8 +89,8 @@ impl Store {
         match bytes.as_slice() {
             [0x30, ..] => pkcs12(self, &bytes).map(Content::Pkcs12),
             [0xfe, 0xed, 0xfe, 0xed, ..] => {
-                let reason = "it is a keystore of Java 8; make it PKCS#12: keytool -importkeystore -srckeystore OLD -destkeystore NEW \
-                              -deststoretype pkcs12";
+                let reason = "it is a keystore of Java 8 (JKS), which is not supported; convert it to PKCS#12: \
+                    keytool -importkeystore -srckeystore OLD -destkeystore NEW -deststoretype pkcs12";
                 Err(SecurityError::unusable(&self.path, reason))
             }
             _ => Ok(Content::Pem(bytes)),
@@ -173,6 +173,6 @@ fn pkcs12(store: &Store, bytes: &[u8]) -> Result<Entries, SecurityError> {
 
 #[cfg(not(feature = "pkcs12"))]
 fn pkcs12(store: &Store, _: &[u8]) -> Result<Entries, SecurityError> {
-    let reason = "it is PKCS#12, and jobs read PEM only: openssl pkcs12 -in OLD -out NEW -nodes";
+    let reason = "it is PKCS#12, and jobs read PEM only; convert it: openssl pkcs12 -in OLD -out NEW -nodes";
     Err(SecurityError::unusable(&store.path, reason))
 }

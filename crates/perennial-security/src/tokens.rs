@@ -99,7 +99,7 @@ impl FromStr for TokenEntry {
     fn from_str(line: &str) -> Result<Self, String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [name, role, hex] = words[..] else {
-            return Err("expected name, role and SHA-256, as perennial token create writes them".to_owned());
+            return Err("expected name, role and SHA-256 of a token, separated by spaces".to_owned());
         };
         let digits = hex.as_bytes().as_chunks::<2>();
         let byte = |digits: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok();

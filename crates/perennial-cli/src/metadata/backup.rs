@@ -158,9 +158,9 @@ fn describe(manifest: &Manifest) -> String {
     let job = |JobSummary { id, name, checkpoint, .. }: &JobSummary| match checkpoint {
         Some(location) if Home::of(location) == Home::Cluster => format!("\njob {id} ({name}): includes {location}"),
         Some(location) => format!("\njob {id} ({name}): its checkpoints are external and not included: {location}"),
-        None => format!("\njob {id} ({name}): has no checkpoint"),
+        None => format!("\njob {id} ({name}) has no checkpoint"),
     };
-    let missing = manifest.missing.iter().map(|what| format!("\nincomplete: lacks files of {what}"));
+    let missing = manifest.missing.iter().map(|what| format!("\nincomplete: the backup lacks files of {what}"));
     let jobs: String = manifest.jobs.iter().map(job).chain(missing).collect();
     format!(
         "cluster {} as of {} UTC, {}{jobs}",

@@ -23,8 +23,8 @@ pub(crate) async fn run(command: RecoverCommand) -> Result<Exit, Failure> {
     let others = found.members.iter().filter(|other| other.id != found.this.id);
     let others: Vec<&str> = others.map(|other| other.name.as_str()).collect();
     let mut plan = format!(
-        "{} {} the only member, in term {}; the cluster keeps its id, so running jobs are adopted\n\
-         lost: any changes that the other members committed after entry {}",
+        "{} {} the only member, in term {}; the cluster keeps its id, so running jobs are adopted without a \
+         restart\nlost: any changes that the other members committed after Raft log entry {}",
         found.this.name,
         if i_accept_data_loss { "is now" } else { "would become" },
         found.new_term,

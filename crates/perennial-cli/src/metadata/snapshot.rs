@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio_stream::StreamExt;
 
 /// What is said wherever somebody might count on more.
-const NOT_INSIDE: &str = "the metadata snapshot has no checkpoint files, savepoints or artifacts; to include them, use perennial backup \
-     create";
+const NOT_INSIDE: &str = "the metadata snapshot has no checkpoint files, savepoints or artifacts (job executables); \
+    to include them, use perennial backup create";
 
 pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     match command {
@@ -100,7 +100,8 @@ fn jobs_without_state(file: &Path) -> Result<String, Failure> {
     let jobs = running_jobs(&inventory.with_context(|| format!("could not read {}", file.display()))?);
     let line = |JobSummary { id, name, checkpoint, .. }| {
         let location = checkpoint.filter(|location| Home::of(location) == Home::Cluster)?;
-        Some(format!("\njob {id} ({name}) needs the files of {location}, or a savepoint from perennial savepoint get"))
+        Some(format!("\njob {id} ({name}) needs the files of {location}, which the snapshot does not include, or a \
+            savepoint downloaded with perennial savepoint get"))
     };
     Ok(jobs.into_iter().filter_map(line).collect())
 }
@@ -160,9 +161,9 @@ async fn restore(
         start += &format!(" -D jobmanager.raft.peers={peers}");
     }
     output::line(format_args!(
-        "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nartifact files are not restored: copy the \
-         directory artifacts of an old data directory to {}\ncheckpoint files and savepoints are not restored either: \
-         perennial backup restore does that, from a backup{}\nstart it: {start}",
+        "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nartifact files are not restored: copy \
+         the directory `artifacts` (the jobs' executables) of an old data directory to {}\ncheckpoint files and \
+         savepoints are not restored either: perennial backup restore does that, from a backup{}\nstart it: {start}",
         restored.snapshot.index,
         restored.snapshot.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string()),
         data_dir.display(),

@@ -44,7 +44,8 @@ pub(crate) async fn keep(routes: Router, dispatcher: impl DispatcherGateway, arc
                     }
                 }
                 Err(error) => {
-                    warn!(%job, error = format!("{error:#}"), "the job is not archived yet (jobmanager.archive.fs.dir)");
+                    warn!(%job, error = format!("{error:#}"), "cannot write the job's archive to \
+                        jobmanager.archive.fs.dir, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }

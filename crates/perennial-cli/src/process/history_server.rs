@@ -38,8 +38,8 @@ impl Archives {
         if directories.is_empty() {
             let nothing =
                 anyhow::anyhow!("no archive directory is configured: historyserver.archive.fs.dir is not set");
-            let hint = "specify the JobManagers' jobmanager.archive.fs.dir: perennial history-server \
-                        -D historyserver.archive.fs.dir=/archives";
+            let hint = "set it to the JobManagers' jobmanager.archive.fs.dir, for example: perennial history-server \
+                -D historyserver.archive.fs.dir=/archives";
             return Err(Failure::new(Exit::Usage, nothing).hint(hint));
         }
         Ok(Self { directories, places: Mutex::default() })

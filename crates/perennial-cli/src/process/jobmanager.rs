@@ -45,7 +45,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let archives = archives.transpose().context("jobmanager.archive.fs.dir");
     let archives = archives.map_err(|error| Failure::new(Exit::Usage, error))?;
     for problem in settings::unserved_places(config) {
-        warn!(problem, "jobs that need this storage location are rejected");
+        warn!(problem, "a configured storage location cannot be used, so jobs that need it are rejected");
     }
     tokio::select! {
         restored = backup::restore_at_startup(config) => restored.map_err(anyhow::Error::from)?,
@@ -68,10 +68,12 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let jobmanager = started.map_err(|error| {
         let hint = match &error {
             StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 picks a free port",
-            StartError::Config(_) => "jobmanager.raft.peers lists all JobManagers as name=host:port, jobmanager.resource-id selects this JobManager's entry",
+            StartError::Config(_) => "jobmanager.raft.peers must list all JobManagers as name=host:port, and \
+                jobmanager.resource-id must be one of these names",
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \
-                 jobmanager.blobs.dir of its own; if the files are not needed, empty that directory",
+                jobmanager.blobs.dir of its own; if the files in jobmanager.blobs.dir are not needed, empty that \
+                directory",
             StartError::Meta(_) | StartError::Files { .. } => {
                 "the data directory is set by jobmanager.data-dir (or process.working-dir); nothing in it was changed"
             }
@@ -117,7 +119,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     if checkpoints::are_kept(config) {
         routes = routes.merge(checkpoints::routes());
     }
-    let routes = match Tokens::new(config)? {
+    let routes = match Tokens::new(config).map_err(Failure::of_token_file)? {
         Some(tokens) => {
             if transport::members().is_none() {
                 warn!(

@@ -19,7 +19,7 @@ pub(crate) async fn start(config: &Configuration, tasks: &TaskGroup, status: wat
     let listener = match listener::first_free(&config.get(&options::TASKMANAGER_BIND_HOST), &ports).await {
         Ok(listener) => listener,
         Err(error) => {
-            warn!(%error, "no port of taskmanager.rpc.port is free: health probes of this TaskManager fail");
+            warn!(%error, "no port of taskmanager.rpc.port is free, so this TaskManager cannot answer health probes");
             return;
         }
     };

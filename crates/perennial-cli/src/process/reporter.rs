@@ -32,7 +32,8 @@ where
     let listener = match listener::first_free(&host, &ports).await {
         Ok(listener) => listener,
         Err(error) => {
-            warn!(%error, "no port of metrics.reporter.prom.port is free: this process exports no Prometheus metrics");
+            warn!(%error, "no port of metrics.reporter.prom.port is free, so this process exports no Prometheus \
+                metrics");
             return;
         }
     };

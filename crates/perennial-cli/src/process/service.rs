@@ -43,7 +43,7 @@ impl Service {
             None => SocketAddr::from_pathname(name),
         };
         let manager = manager.with_context(|| format!("NOTIFY_SOCKET={} is not a socket", name.display()))?;
-        let own = UnixDatagram::unbound().context("cannot notify the service manager")?;
+        let own = UnixDatagram::unbound().context("cannot notify the service manager (systemd)")?;
         own.set_nonblocking(true)?;
         let socket = Arc::new(Socket { own, manager });
         let watchdog =
@@ -72,7 +72,7 @@ impl Socket {
     /// A manager that does not listen is no reason to stop.
     fn tell(&self, state: &str) {
         if let Err(error) = self.own.send_to_addr(state.as_bytes(), &self.manager) {
-            warn!(%error, state, "cannot notify the service manager");
+            warn!(%error, state, "cannot notify the service manager (systemd)");
         }
     }
 }

@@ -27,7 +27,8 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let service = Service::of_this_process()?;
     let taskmanager = TaskManager::start(config).await.map_err(|error| {
         Failure::new(Exit::Failed, error)
-            .hint("the working directory is process.working-dir, with a subdirectory for taskmanager.resource-id")
+            .hint("a TaskManager's working directory is a subdirectory of process.working-dir, named after its \
+                taskmanager.resource-id")
     })?;
     let (tasks, metrics) = (TaskGroup::new(), taskmanager.metrics());
     reporter::start(config, &tasks, move || {

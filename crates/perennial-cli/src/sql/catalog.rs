@@ -42,7 +42,7 @@ pub(super) async fn report(
                 "keeps the connection's old options; submit the job again, or upgrade the job with CREATE OR ALTER";
             return Ok(Some(jobs.iter().map(|(job, name)| format!("warning: job {job} ({name}) {remedy}")).collect()));
         }
-        _ => return Err(refused("the change was not accepted; try again")),
+        _ => return Err(refused("the catalog change was not accepted; try again")),
     };
     let status = dispatcher.deployments().await?.into_iter().find(|it| it.name == *name && !it.is_deleting);
     let is_first = status.as_ref().is_some_and(|status| status.revision.is_none());
@@ -65,6 +65,7 @@ pub(super) async fn report(
     };
     let warnings = plan.differences.iter().map(|difference| format!("warning: {difference}"));
     let dropped = plan.operators.iter().filter(|operator| operator.state == StateFit::Dropped);
-    let warnings = warnings.chain(dropped.map(|operator| format!("warning: the state of {} is dropped", operator.uid)));
+    let warnings = warnings.chain(dropped.map(|operator| format!("warning: the state of the operator `{}` is \
+        dropped", operator.uid)));
     Ok(Some([format!("{subject} is {state}")].into_iter().chain(warnings).collect()))
 }

@@ -221,8 +221,8 @@ fn with_restore_hint(failure: Failure) -> Failure {
         return failure;
     }
     failure.hint(
-        "SQL sets uids itself, and this query no longer fits the savepoint: undo the change, or start without the \
-         savepoint and with empty sinks",
+        "SQL sets uids itself, and this query no longer fits the operator uids in the savepoint: undo the change to \
+         the query, or start without the savepoint and with empty sinks",
     )
 }
 
@@ -241,7 +241,8 @@ async fn interruptible(
         // Some requests listen for signals too. One that is not consumed here would interrupt the next statement.
         biased;
         flow = next_signal(signals) => {
-            eprintln!("interrupted; statements that the cluster has accepted keep running, and SHOW JOBS lists its jobs");
+            eprintln!("interrupted; statements that the cluster has accepted keep running, and SHOW JOBS lists the \
+                cluster's jobs");
             Ok(flow)
         }
         exit = request => exit.map(|exit| if exit == Exit::Done { Flow::Continue } else { Flow::Exit(exit) }),

@@ -33,8 +33,8 @@ const UNUSED: [Unused; 10] = [
     Unused {
         commands: &["taskmanager"],
         flags: ENDPOINTS,
-        reason: "a TaskManager registers at the RPC ports of the JobManagers\n\
-                 hint: name them with -D taskmanager.jobmanagers=HOST:6123,…",
+        reason: "a TaskManager registers at the RPC ports of the JobManagers\nhint: list their addresses with -D \
+            taskmanager.jobmanagers=HOST:6123,…",
         is_ignored_in_front: false,
     },
     Unused {

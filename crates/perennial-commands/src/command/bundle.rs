@@ -65,7 +65,7 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
         reached.push((status.from, endpoint.clone()));
     }
     for member in view.members.iter().filter(|member| !reached.iter().any(|(id, _)| *id == member.id)) {
-        bundle.miss(&member.name, "unreachable; add this JobManager's REST address to --endpoints".to_owned());
+        bundle.miss(&member.name, "this JobManager is unreachable; add its REST address to --endpoints".to_owned());
     }
     let endpoints: Vec<String> = reached.into_iter().map(|(_, endpoint)| endpoint).collect();
     let client = Client::new(&endpoints, PATIENCE)?;

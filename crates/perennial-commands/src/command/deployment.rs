@@ -59,12 +59,13 @@ async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Fai
         let revision = find(client, name).await?.history.into_iter().find(|revision| revision.number == number);
         match revision.map(|revision| revision.outcome) {
             Some(RevisionOutcome::InProgress) if start.elapsed() > timeout => {
-                let error = anyhow!("revision {number} of {name} is still being rolled back");
+                let error = anyhow!("revision {number} of the deployment {name} is still being rolled back");
                 return Err(Failure::new(Exit::TimedOut, error).hint("the rollback continues in the background"));
             }
             Some(RevisionOutcome::InProgress) => tokio::time::sleep(POLL).await,
             Some(RevisionOutcome::Deployed) => {
-                let error = anyhow!("revision {number} of {name} was deployed before it could be aborted");
+                let error = anyhow!("revision {number} of the deployment {name} was deployed before it could be \
+                    aborted");
                 return Err(Failure::new(Exit::Failed, error).hint(roll_back));
             }
             _ => return output::line(format_args!("Aborted revision {number} of {name}.")),

@@ -50,7 +50,7 @@ fn without_credentials(url: &str) -> String {
 }
 
 fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
-    let (directory, name) = address.rsplit_once('/').with_context(|| format!("{address} has no file name"))?;
+    let (directory, name) = address.rsplit_once('/').with_context(|| format!("the URL {address} has no file name"))?;
     let storage = places.open(directory)?;
     // Files come as a whole: the first byte too many is asked for before memory is taken.
     ensure!(storage.get(name, Some(bytes_max..bytes_max + 1)).is_err(), "{address} {}", too_large(bytes_max));
@@ -105,7 +105,7 @@ fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()>
 }
 
 fn too_large(bytes_max: u64) -> String {
-    format!("has more than {bytes_max} bytes ({})", options::REST_MAX_CONTENT_LENGTH.key)
+    format!("has more than {bytes_max} bytes (the limit set by {})", options::REST_MAX_CONTENT_LENGTH.key)
 }
 
 #[cfg(test)]

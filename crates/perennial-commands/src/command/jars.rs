@@ -130,7 +130,7 @@ fn join(program: &Path, files: Vec<(String, PathBuf)>, artifact: PathBuf, bytes_
     let program = open(program)?;
     let files = files.into_iter().map(|(name, path)| Ok((name, open(&path)?))).collect::<Result<Vec<_>>>()?;
     let limit = options::REST_MAX_CONTENT_LENGTH.key;
-    ensure!(bytes <= bytes_max.0, "the job's files total {bytes} bytes, more than {bytes_max} ({limit})");
+    ensure!(bytes <= bytes_max.0, "the job's files total {bytes} bytes, more than the limit of {bytes_max} ({limit})");
     let written = File::options().write(true).create(true).truncate(true).mode(0o700).open(&artifact);
     let written = written.and_then(|mut written| attach_files(program, files, &mut written));
     written.with_context(|| format!("cannot write {}", artifact.display()))?;
@@ -141,8 +141,9 @@ fn join(program: &Path, files: Vec<(String, PathBuf)>, artifact: PathBuf, bytes_
 fn found(directories: &[&Path]) -> Result<Vec<String>, Failure> {
     let Some(mut files) = directories.iter().map(|directory| files_in(directory)).find(|files| !files.is_empty())
     else {
-        let problem = "no artifact: --jars is not given, and /opt/perennial/usrlib has no file";
-        return Err(usage(problem, "name the job's executable with --jars FILE, or mount it there"));
+        let problem = "no artifact (job executable) was found: --jars is not given, and /opt/perennial/usrlib has \
+            no file";
+        return Err(usage(problem, "name the job's executable with --jars FILE, or mount it in /opt/perennial/usrlib"));
     };
     files.sort();
     if let [_, _, ..] = files.as_slice() {

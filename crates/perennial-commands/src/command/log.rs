@@ -35,7 +35,7 @@ pub(crate) async fn level(
     for (name, node) in nodes {
         match client.instruct(node, Instruction::LogLevel(level.clone())).await {
             Ok(()) => output::line(format_args!(
-                "{name} logs at level `{}` for {}",
+                "{name} logs at level `{}` for the next {}",
                 level.filter,
                 format_duration(level.lasts)
             ))?,

@@ -21,7 +21,8 @@ pub(crate) async fn run(command: MaintenanceCommand, global: &Global, config: &C
         MaintenanceCommand::Enable { member } => {
             client.instruct(Node::JobManager(member.clone()), Instruction::Maintenance(true)).await?;
             output::line(format_args!(
-                "{member} is in maintenance: it votes but does not become leader, until it restarts or you run perennial maintenance disable {member}"
+                "{member} is in maintenance: it votes in leader elections but does not become leader, until it \
+                 restarts or you run perennial maintenance disable {member}"
             ))?;
         }
         MaintenanceCommand::Disable { member } => {
@@ -82,7 +83,8 @@ pub(crate) async fn drain(client: &Client, id: String, undo: bool, config: &Conf
     match tokio::time::timeout(limit, emptied).await {
         Ok(emptied) => emptied?,
         Err(_) => {
-            let error = anyhow::anyhow!("jobs still hold slots of {id} after {}", format_duration(limit));
+            let error = anyhow::anyhow!("jobs still hold slots of the TaskManager {id} \
+                after {}", format_duration(limit));
             return Err(Failure::new(Exit::TimedOut, error)
                 .hint("the drain continues; perennial tm list -o wide shows these jobs"));
         }

@@ -73,7 +73,7 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
 pub(crate) async fn transfer(to: Option<String>, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let done = settings::client(global, config)?.transfer_leader(to).await?;
     output::line(format_args!(
-        "{} -> {}, epoch {} -> {}, {} ms without a leader",
+        "{} -> {}, leader epoch {} -> {}, {} ms without a leader",
         who(&done.from),
         who(&done.to),
         done.old_epoch,

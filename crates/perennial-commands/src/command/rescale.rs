@@ -37,7 +37,8 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
     let (request, begun) = (RequestId::random(), Instant::now());
     client.rescale_job(job, request, Parallelism::Job(parallelism)).await?;
     let goes_on =
-        format!("the rescale continues; perennial list shows what the job waits for, perennial cancel {job} ends it");
+        format!("the rescale continues; perennial list shows what the job waits for, and perennial cancel {job} \
+            cancels the job");
     let end = async {
         match detached {
             true => details(&client, job).await,
@@ -89,7 +90,7 @@ async fn wait(client: &Client, job: JobId, request: RequestId) -> Result<JobDeta
         if status.is_globally_terminal() {
             return Err(Failure::new(
                 Exit::Failed,
-                anyhow::anyhow!("job {job} has ended {status} before it was rescaled"),
+                anyhow::anyhow!("job {job} ended with status {status} before it was rescaled"),
             ));
         }
         let waits_for = details.summary.waiting_for;

@@ -152,7 +152,8 @@ pub(super) async fn bring(
     let path = restore.path.clone();
     let brought = perennial_base::spawn_blocking(move || kept::bring(&places, &path)).await;
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
-    let path = brought.map_err(|error| not_accepted(format!("{refused}; uploading it failed too: {error}")))?;
+    let path = brought.map_err(|error| not_accepted(format!("{refused}; uploading the savepoint from this machine \
+        failed too: {error}")))?;
     Ok(RestoreSettings { path, ..restore })
 }
 
@@ -363,7 +364,7 @@ impl Told {
             lines.push(format!("job {} waits: {}", summary.job, summary.waiting_for));
         }
         if self.restarts < summary.restarts {
-            lines.push(format!("job {} was restarted ({} so far)", summary.job, summary.restarts));
+            lines.push(format!("job {} was restarted (restarts so far: {})", summary.job, summary.restarts));
         }
         *self =
             Self { status: Some(summary.status), waiting_for: summary.waiting_for.clone(), restarts: summary.restarts };

@@ -189,11 +189,12 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster:
     match age_ms {
         Some(age_ms) => {
             format!(
-                "stale: read from {from} at Raft log index {applied}; it last heard from a leader {} ago",
+                "stale: read from {from} at Raft log index {applied}; that JobManager last heard from a leader {} ago",
                 age_of(*age_ms)
             )
         }
-        None => format!("stale: read from {from} at Raft log index {applied}; it has not heard from a leader yet"),
+        None => format!("stale: read from {from} at Raft log index {applied}; that JobManager has not heard from a \
+            leader yet"),
     }
 }
 

@@ -84,7 +84,7 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
                 || "never heard from a leader".to_owned(),
                 |age| format!("last heard from a leader {} ago", age_of(age)),
             );
-            let state = format!("up, epoch {}, applied {}, {heard}", status.epoch, status.applied);
+            let state = format!("up, leader epoch {}, applied log index {}, {heard}", status.epoch, status.applied);
             [status.name_of(status.from), endpoint.clone(), state]
         }
     });
@@ -105,7 +105,8 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
         [one] => format!("start {one}, or name its endpoint with --endpoints"),
         many => format!("start one of {}, or name its endpoint with --endpoints", many.join(", ")),
     };
-    let hint = format!("{start}; read-only data: perennial list --stale, perennial status --stale");
+    let hint = format!("{start}; to read possibly outdated data without a leader: perennial list --stale, perennial \
+        status --stale");
     Some(Failure::new(Exit::Unavailable, anyhow::anyhow!(text)).hint(hint))
 }
 
@@ -149,10 +150,10 @@ mod tests {
             explanation(&answers).unwrap().to_string(),
             "error: no leader: 1 of 3 JobManagers reached, quorum is 2\n  \
              JOBMANAGER  ENDPOINT  STATE\n  \
-             jm-1        h1:8081   up, epoch 41, applied 33, last heard from a leader 4.2 s ago\n  \
+             jm-1        h1:8081   up, leader epoch 41, applied log index 33, last heard from a leader 4.2 s ago\n  \
              -           h2:8081   connection refused\n\
              hint: start one of jm-2, jm-3, or name its endpoint with --endpoints; \
-             read-only data: perennial list --stale, perennial status --stale"
+             to read possibly outdated data without a leader: perennial list --stale, perennial status --stale"
         );
         let led = [("h1:8081".to_owned(), Ok(status(1, None))), ("h3:8081".to_owned(), Ok(status(3, Some(3))))];
         assert!(explanation(&led).is_none());

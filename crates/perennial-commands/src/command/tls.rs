@@ -63,7 +63,7 @@ impl Files {
 fn init(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
     let all = [&files.ca, &files.ca_key, &files.certificate, &files.key];
     if let Some(there) = all.into_iter().find(|path| path.exists()) {
-        let error = anyhow::anyhow!("{} exists; nothing was changed", there.display());
+        let error = anyhow::anyhow!("{} already exists; nothing was changed", there.display());
         let hint = "perennial tls renew issues a new certificate from the same CA; for another CA choose another --dir";
         return Err(Failure::new(Exit::Refused, error).hint(hint));
     }

@@ -26,7 +26,9 @@ pub(crate) fn run(command: TokenCommand, config: &Configuration) -> Result<Exit,
     let Some(path) = file.or_else(|| config.get(&options::TOKENS_FILE).map(PathBuf::from)) else {
         return usage("no token file is configured".to_owned(), "pass --file FILE, or set security.tokens.file");
     };
-    if path.exists() && TokenEntry::read_all(&path)?.iter().any(|entry| entry.name == name) {
+    if path.exists()
+        && TokenEntry::read_all(&path).map_err(Failure::of_token_file)?.iter().any(|entry| entry.name == name)
+    {
         let error = anyhow::anyhow!("{} already has a token named {name}", path.display());
         return Err(Failure::new(Exit::Refused, error)
             .hint("delete that token's line from the file first, which revokes the old token"));
@@ -38,8 +40,8 @@ pub(crate) fn run(command: TokenCommand, config: &Configuration) -> Result<Exit,
     });
     written.with_context(|| format!("cannot write {}", path.display()))?;
     eprintln!(
-        "The token of {name} ({role}). It is shown only once; {} stores only its hash.\n\
-         Every JobManager needs that file (security.tokens.file) and reloads it automatically. Clients set PERENNIAL_TOKEN=…",
+        "Created the token of {name} ({role}). It is shown only once; {} stores only its hash.\nEvery JobManager \
+         needs that file (security.tokens.file) and reloads it automatically. Clients set PERENNIAL_TOKEN=…",
         path.display()
     );
     output::line(token)?;

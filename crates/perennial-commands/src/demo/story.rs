@@ -43,7 +43,7 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
     let mut clean = true;
     if stage.jobmanagers < GROUP_MIN {
         output::line(format_args!(
-            "the leader is not killed: a Raft group of {} would lose its quorum",
+            "the leader is not killed: with only {} JobManager(s), the cluster would lose its quorum",
             stage.jobmanagers
         ))?;
     } else {
@@ -62,7 +62,8 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
 /// Runs the job, kills the leader so often, and shows what each time cost.
 pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Failure> {
     if stage.jobmanagers < GROUP_MIN {
-        let error = anyhow::anyhow!("a Raft group of {} loses its quorum when the leader is killed", stage.jobmanagers);
+        let error = anyhow::anyhow!("with only {} JobManager(s), the cluster loses its quorum when the leader \
+            is killed", stage.jobmanagers);
         return Err(Failure::new(Exit::Usage, error).hint("start more JobManagers with --jobmanagers 3"));
     }
     let (job, mut live) = begin(stage, true).await?;
@@ -164,8 +165,8 @@ fn sentence(verdict: &Verdict) -> String {
     let Verdict { restarts, attempts_changed, executors_restarted, lost, doubled, miscounted, .. } = verdict;
     let wrong = if *miscounted > 0 { format!(", {miscounted} counts wrong") } else { String::new() };
     format!(
-        "{restarts} task restarts, {attempts_changed} attempts changed, {executors_restarted} executors restarted, \
-         {lost} records lost, {doubled} duplicated{wrong}"
+        "{restarts} task restarts, {attempts_changed} attempts changed, {executors_restarted} job processes \
+         restarted, {lost} records lost, {doubled} duplicated{wrong}"
     )
 }
 

@@ -124,7 +124,7 @@ fn verify(summary: &JobSummary, input: &Input, rounds: u64, counts_dir: &Path) -
     let (expect, counted) = (counts::count(&input.text, rounds), counts::read(counts_dir)?);
     counts::verify(&expect, &counted)?;
     output::line(format_args!(
-        "verified: {} words, {} different, every count is right",
+        "verified: {} words, {} distinct, every count is right",
         output::thousands(expect.values().sum()),
         output::thousands(expect.len() as u64)
     ))?;

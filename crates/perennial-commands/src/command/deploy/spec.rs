@@ -72,11 +72,12 @@ pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configurati
     let artifact = jars
         .artifact(scratch, config)
         .await
-        .map_err(|error| Failure::new(Exit::Usage, error).hint("nothing was changed; check `artifact` and `files`"))?;
+        .map_err(|error| Failure::new(Exit::Usage, error).hint("nothing was changed; check `artifact` and `files` in \
+            the job file"))?;
     let timeout = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Prepared::new(&artifact, request(file), timeout).await.map_err(|error| match error {
         PrepareError::UnknownJob { jobs, .. } | PrepareError::AmbiguousJob { jobs, .. } => {
-            Failure::new(Exit::Usage, anyhow!("`entry` must name a job of the artifact"))
+            Failure::new(Exit::Usage, anyhow!("`entry` must name a job of the artifact (the job's executable)"))
                 .at(file.origin(Field::Entry))
                 .hint(format!("the artifact's jobs are: {}", jobs.join(", ")))
         }
@@ -85,7 +86,7 @@ pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configurati
             .hint("nothing was changed; fix the script and run the command again"),
         PrepareError::Role(RoleError::Failed { .. }) => Failure::new(Exit::Usage, error)
             .at(file.origin(Field::Args))
-            .hint("nothing was changed; check `arguments` and `options`"),
+            .hint("nothing was changed; check `arguments` and `options` in the job file"),
         _ => Failure::from(error).at(file.origin(Field::Artifact)),
     })
 }
