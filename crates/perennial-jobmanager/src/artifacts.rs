@@ -170,7 +170,8 @@ impl ArtifactHandle {
         for record in records.into_iter().filter(|record| !record.holders.contains(&member.id)) {
             let (digest, name, size) = (record.digest, record.name, record.size);
             let failed =
-                |error: String| format!("artifact {digest} could not be copied to {}: {error}; try again", member.name);
+                |error: String| format!("the job executable (artifact {digest}) could not be copied to {}: {error}; \
+                    try again", member.name);
             let artifact = PutArtifact { digest, name: name.clone(), size, scope: PutScope::LocalOnly };
             if self.store.size(digest).is_none() {
                 let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
@@ -217,8 +218,10 @@ async fn record_late_copies(meta: MetaStore, mut copies: JoinSet<Result<JobManag
     while let Some(copied) = copies.join_next().await {
         match copied {
             Ok(Ok(holder)) => more.push(holder),
-            Ok(Err(failure)) => warn!(failure, "cannot copy an artifact to a JobManager; a majority already stores it"),
-            Err(error) => warn!(%error, "cannot copy an artifact to a JobManager; a majority already stores it"),
+            Ok(Err(failure)) => warn!(failure, "cannot copy a job's executable to one JobManager; a majority of the \
+                JobManagers already has a copy"),
+            Err(error) => warn!(%error, "cannot copy a job's executable to one JobManager; a majority of the \
+                JobManagers already has a copy"),
         }
     }
     if let Command::AddArtifact { digest, name, size, .. } = late
@@ -336,7 +339,7 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, store: Arc<Artifac
                         let recorded = records.into_iter().map(|record| record.digest).collect();
                         store.sweep(&recorded, SWEEP_AGE);
                     }
-                    Err(error) => warn!(%error, "cannot read the list of job artifacts"),
+                    Err(error) => warn!(%error, "cannot read the list of job artifacts (executables)"),
                 }
             }
         };

@@ -199,7 +199,7 @@ impl BlobHandle {
                     Ok(list) => list.map_err(|error| error.to_string()),
                     Err(_) => {
                         handle.peers.mark_silent(&member.address);
-                        Err("it does not answer".to_owned())
+                        Err("the JobManager does not answer".to_owned())
                     }
                 };
                 (member.id, list)
@@ -288,7 +288,7 @@ impl BlobGateway for BlobHandle {
                 let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
                 let claimed = claimed.unwrap_or_else(|_| {
                     handle.peers.mark_silent(&member.address);
-                    Err(Unavailable::Unreachable { reason: "it does not answer".to_owned() })
+                    Err(Unavailable::Unreachable { reason: "the JobManager does not answer".to_owned() })
                 });
                 claimed.inspect_err(|error| debug!(jobmanager = member.name, %error, "it does not say what it has"))
             }));
@@ -350,7 +350,8 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: Bl
                         unknown => {
                             let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
                             if !std::mem::replace(&mut is_unknown, true) {
-                                warn!(error, "cleanup of checkpoint files is paused until it is known which files are still needed");
+                                warn!(error, "cleanup of checkpoint files is paused until the JobManager can \
+                                    determine which files are still needed");
                             }
                             continue;
                         }

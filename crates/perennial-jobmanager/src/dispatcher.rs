@@ -104,7 +104,8 @@ impl DispatcherHandle {
                         response = client.dispatch(request) => response,
                         // A leader that is paused or cut off would never answer.
                         () = route.over(&self.role) => {
-                            Err(Unavailable::NoLeader { reason: "the leader has changed in the meantime".to_owned() }.into())
+                            Err(Unavailable::NoLeader { reason: "the leader has changed while the request was in \
+                                progress".to_owned() }.into())
                         }
                     }
                 }

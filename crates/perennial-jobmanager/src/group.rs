@@ -128,7 +128,8 @@ impl GroupHandle {
                 // A script replaces the next member as soon as this call returns. The replacement stands if copying fails, because
                 // the empty member may be the only one with free space; the leader then keeps repairing.
                 if let Err(error) = self.bring_files(&replaced.member.name, false).await {
-                    tracing::warn!(jobmanager = who, %error, "files of a replaced JobManager are still under-replicated");
+                    tracing::warn!(jobmanager = who, %error, "the files that the replaced JobManager stored still \
+                        have too few replicas");
                 }
                 Ok(replaced)
             }

@@ -107,8 +107,8 @@ impl JobManager {
                 let address = &meta_config.address;
                 warn!(
                     address,
-                    "jobmanager.raft.peers has a different port than {told}, on which this JobManager listens: set \
-                     jobmanager.rpc.port to the port in that list, unless that port is forwarded to this one"
+                    "this JobManager listens on port {told}, but its entry in jobmanager.raft.peers has a different \
+                     port; set jobmanager.rpc.port to the port in that list, unless that port is forwarded to this one"
                 );
             }
             let started = Instant::now();

@@ -194,15 +194,15 @@ fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
         format!("no new TaskManager has registered for {timeout}")
     } else if !not_stopped.is_empty() {
         format!(
-            "the TaskManager provider has not stopped the released TaskManagers {}; stop TaskManagers \
-             that it did not start",
+            "the resource provider (resourcemanager.provider.*) has not stopped the released TaskManagers {}; if it \
+             did not start them, stop them manually",
             not_stopped.join(", ")
         )
     } else if target.is_churning {
         let busy: Vec<&str> = target.busy.iter().map(|name| name.0.as_str()).collect();
         format!(
-            "the resource provider keeps starting TaskManagers that are not needed; it probably does not manage one \
-             of the busy TaskManagers [{}]",
+            "the resource provider (resourcemanager.provider.*) keeps starting TaskManagers that are not needed; it \
+             probably does not manage one of the busy TaskManagers [{}]",
             busy.join(", ")
         )
     } else if postponed >= REGISTRATION_TIMEOUT {

@@ -366,7 +366,8 @@ impl ResourceManager {
         let id = session.taskmanager.clone();
         info!(taskmanager = %id, host = session.host, slots = session.slots, pid = session.pid, "TaskManager registered");
         if let Some(problem) = &session.unfit {
-            warn!(taskmanager = %id, problem, "TaskManager cannot start executor processes, and offers no slots");
+            warn!(taskmanager = %id, problem, "TaskManager cannot start executor processes, which run the jobs' \
+                tasks, and so offers no slots");
         }
         if let Some(old) = self.sessions.insert(Arc::clone(&session)) {
             if old.incarnation != session.incarnation {
@@ -393,7 +394,8 @@ impl ResourceManager {
         });
         match moves.len() {
             0 => {
-                warn!(job_id = %job, ?faults, "too few free slots to move the job away from a suspect TaskManager; it restarts in its current slots")
+                warn!(job_id = %job, ?faults, "too few free slots to move the job away from a TaskManager that may be \
+                    faulty; the job restarts in its current slots")
             }
             slots => info!(job_id = %job, ?faults, slots, "slots of a job move to other TaskManagers to avoid a fault"),
         }

@@ -75,7 +75,7 @@ pub(crate) async fn route(role: &RoleWatch) -> Result<Route, Unavailable> {
         },
         Ok(Err(_)) => "this JobManager is shutting down".to_owned(),
         Err(_) => format!(
-            "no JobManager was elected within {} s; is a majority of them running and connected?",
+            "no JobManager was elected within {} s; is a majority of the JobManagers running and connected?",
             ELECTION_WAIT.as_secs()
         ),
     };
@@ -134,7 +134,7 @@ pub(crate) async fn at_leader<T, E: MaybeUnavailable, F: Future<Output = Result<
         let reason = match error.unavailable() {
             Some(Unavailable::NoLeader { reason }) => reason.clone(),
             // The client has reached this member, so for the client it is the leader that is missing.
-            Some(Unavailable::Unreachable { reason }) => format!("the previous leader is unreachable, {reason}"),
+            Some(Unavailable::Unreachable { reason }) => format!("the previous leader is unreachable: {reason}"),
             _ => return Err(error),
         };
         if attempts == ATTEMPTS {

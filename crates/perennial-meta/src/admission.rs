@@ -152,8 +152,8 @@ pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<K
 fn forgotten(seen: Seen, now: Floor) -> Option<String> {
     let lost = |floor: Floor| {
         format!(
-            "its data directory is at Raft term {} and index {}, but was already at term {} and index {}: an older copy \
-             was restored or files were lost",
+            "the JobManager's data directory is at Raft term {} and index {}, but was already at term {} and index \
+             {}: an older copy was restored or files were lost",
             now.term, now.index, floor.term, floor.index
         )
     };

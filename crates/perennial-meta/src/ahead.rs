@@ -30,8 +30,8 @@ impl MetaStore {
             tracing::warn!(
                 term,
                 seen = epoch.0,
-                "TaskManagers have seen a later Raft term than this JobManager: the data directory of this JobManager \
-                 is outdated"
+                "the data directory of this JobManager is outdated: TaskManagers have seen a later Raft term (leader \
+                 election) than it contains; starting a new election"
             );
             let last_log_id = Some(log_id(epoch.0, 0));
             let request =

@@ -80,7 +80,8 @@ fn find<'a>(members: &'a [Seen], who: &str) -> Result<&'a Seen, GroupError> {
     let position = position(members.iter().map(|member| (member.name.as_str(), member.id)), who);
     position.and_then(|position| members.get(position)).ok_or_else(|| {
         let known: Vec<String> = members.iter().map(|member| format!("{} ({})", member.name, member.id.0)).collect();
-        GroupError::UnknownMember(format!("no member {who}; there are {}", known.join(", ")))
+        GroupError::UnknownMember(format!("the JobManager Raft group has no member {who}; its members are \
+            {}", known.join(", ")))
     })
 }
 
@@ -129,8 +130,8 @@ fn may_promote(member: &Seen) -> Result<(), GroupError> {
                 |lag| format!("is {lag} Raft log entries behind"),
             );
             Err(GroupError::Refused(format!(
-                "{name} {lag}, at most {PROMOTION_LAG_MAX} are allowed; promote it when perennial member list shows \
-                 less lag"
+                "{name} {lag}, but promotion allows a lag of at most {PROMOTION_LAG_MAX} entries; promote it when \
+                 perennial member list shows less lag"
             )))
         }
     }
@@ -157,8 +158,8 @@ fn may_remove(members: &[Seen], member: &Seen) -> Result<(), GroupError> {
     let reached = left.len() - away.len();
     if reached < quorum {
         return Err(GroupError::Refused(format!(
-            "without {} the Raft group would have no quorum: {reached} of its {} members would be reachable, and {quorum} \
-             are needed; {}; start it, or remove it first",
+            "without {} the Raft group would have no quorum: {reached} of its {} members would be reachable, and \
+             {quorum} are needed; {}; start the unreachable members, or remove them first",
             member.name,
             left.len(),
             away.join("; ")
@@ -219,7 +220,8 @@ impl MetaStore {
             let seen = self.seen().await?;
             let to = may_lead(&seen, to)?;
             let from = seen.iter().find(|member| member.this).map(Seen::member);
-            let from = from.ok_or_else(|| GroupError::Refused("the leader was removed from the group".to_owned()))?;
+            let from = from.ok_or_else(|| GroupError::Refused("the leader was removed from the JobManager Raft \
+                group".to_owned()))?;
             let old_epoch = self.leadership().borrow().epoch;
             let begun = Instant::now();
             let (leader, epoch) = self.hand_over_to(to.id).await?;
@@ -227,7 +229,7 @@ impl MetaStore {
             if leader != to.id {
                 let leads = seen.iter().find(|member| member.id == leader).map_or("another member", |it| &it.name);
                 return Err(GroupError::Refused(format!(
-                    "{} did not take over in time; {leads} is the leader now",
+                    "the leadership transfer failed: {} did not take over in time; {leads} is the leader now",
                     to.name
                 )));
             }

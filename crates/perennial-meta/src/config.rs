@@ -59,8 +59,8 @@ pub enum ConfigError {
     },
     /// It is to join, and does not know whom to ask.
     #[error(
-        "`jobmanager.raft.join` is set, but `jobmanager.raft.peers` names no JobManager of the Raft group to join; set it to some of \
-         their addresses"
+        "`jobmanager.raft.join` is set, but `jobmanager.raft.peers` names no JobManager of the Raft group to join; \
+         set `jobmanager.raft.peers` to the addresses of one or more running JobManagers"
     )]
     NobodyToJoin,
     /// An entry of the peer list has not the form of one.

@@ -8,13 +8,15 @@ use perennial_types::JobManagerId;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the directory.
-    #[error("{} is in use by another process; stop it, or give this JobManager another `jobmanager.data-dir`", path.display())]
+    #[error("{} is in use by another process; stop that process, or give this JobManager another \
+        `jobmanager.data-dir`", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
     },
     /// The directory belongs to another member, another peer list or another cluster.
-    #[error("{} belongs to {found}, this JobManager is {this}; correct `jobmanager.raft.peers`, or give it another `jobmanager.data-dir`", path.display())]
+    #[error("the data directory {} belongs to {found}, but the JobManager that is starting is {this}; correct \
+        `jobmanager.raft.peers`, or set another `jobmanager.data-dir`", path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
@@ -25,7 +27,7 @@ pub enum OpenError {
     },
     /// The directory lacks what this member has acknowledged before.
     #[error(
-        "{} has lost data this JobManager has acknowledged: {what}; remove the directory and replace this \
+        "{} has lost data that this JobManager had confirmed as stored: {what}; remove the directory and replace this \
          JobManager: perennial member replace NAME", path.display()
     )]
     Behind {
@@ -36,8 +38,9 @@ pub enum OpenError {
     },
     /// A file cannot be read.
     #[error(
-        "{} is damaged: {what}; move the directory aside and replace this JobManager: perennial member replace NAME. Without a majority \
-         of other JobManagers, restore a backup: perennial backup restore", path.display()
+        "{} is damaged: {what}; move the directory aside and replace this JobManager: perennial member replace NAME. \
+         If the other JobManagers do not form a majority, restore a backup instead: perennial backup \
+         restore", path.display()
     )]
     Damaged {
         /// The file or directory.
@@ -77,7 +80,8 @@ pub enum WriteError {
     #[error("the metadata store is not available: {0}")]
     Unavailable(String),
     /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX). Nothing was written.
-    #[error("the Raft log entry has {bytes} bytes, at most {} can be written", crate::COMMAND_BYTES_MAX)]
+    #[error("the Raft log entry has {bytes} bytes, more than the limit of {} bytes for one write to the metadata \
+        store", crate::COMMAND_BYTES_MAX)]
     TooLarge {
         /// Its size.
         bytes: usize,

@@ -85,7 +85,7 @@ impl Identity {
     fn caller(&self, from: &RaftIdentity) -> String {
         match from.group == self.group {
             true => self.name(from.from),
-            false => format!("JobManager {} of a different Raft peer list", from.from.0),
+            false => format!("JobManager number {} of a different `jobmanager.raft.peers` list", from.from.0),
         }
     }
 
@@ -207,9 +207,10 @@ impl Identity {
         let known = match (self.marker.cluster(), from.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Some(format!(
-                    "{this} belongs to cluster {ours}, {} to cluster {theirs}; correct `jobmanager.raft.peers`, or give one of \
-                     them another `jobmanager.data-dir`. After a restore, they have restored different backups: restore the same \
-                     backup-N.manifest into empty data directories on all JobManagers",
+                    "{this} belongs to cluster {ours}, {} to cluster {theirs}; correct `jobmanager.raft.peers`, or \
+                     give one of them another `jobmanager.data-dir`. If this follows a restore, they have restored \
+                     different backups: restore the same backup-N.manifest into empty data directories on all \
+                     JobManagers",
                     self.caller(from)
                 ));
             }
@@ -219,15 +220,15 @@ impl Identity {
             (Some(_), None) if from.group != self.group => {
                 let members: Vec<String> = self.members().nodes.values().map(|node| node.name.clone()).collect();
                 return Some(format!(
-                    "{this} and the caller have different lists of members: {this} has already bootstrapped a Raft group \
-                     of {}, and a changed list does not change that group. Add the caller to the group, and start it \
-                     again: perennial member add NAME=HOST:PORT",
+                    "{this} and the JobManager that contacts it have different lists of members: {this} has already \
+                     bootstrapped a Raft group of {}, and a changed list does not change that group. Add the other \
+                     JobManager to the group, and start it again: perennial member add NAME=HOST:PORT",
                     members.join(", ")
                 ));
             }
             _ if from.group != self.group => {
                 return Some(format!(
-                    "{this} and the caller have different lists of members; make \
+                    "{this} and the JobManager that contacts it have different lists of members; make \
                      `jobmanager.raft.peers` the same on both"
                 ));
             }
@@ -238,8 +239,8 @@ impl Identity {
         if from.to != self.this {
             // With numbers: a replaced member has the name of its predecessor.
             return Some(format!(
-                "this is {this} (number {}), but the request was for {} (number {}); check the addresses in \
-                 `jobmanager.raft.peers`",
+                "the request reached {this} (Raft member number {}), but was meant for {} (Raft member number {}); \
+                 check the addresses in `jobmanager.raft.peers`",
                 self.this.0,
                 self.name(from.to),
                 from.to.0
@@ -320,8 +321,9 @@ pub(crate) fn next_start(before: u64, unix_ms: u64) -> u64 {
 /// What a removed member is told.
 pub(crate) fn removed_text(name: &str, id: JobManagerId) -> String {
     format!(
-        "{name} (number {}) was removed from the group; to bring this JobManager back, remove its data directory, and if perennial member list \
-         does not show {name}, add it again: perennial member add {name}=HOST:PORT",
+        "{name} (Raft member number {}) was removed from the group; to bring this JobManager back, remove its data \
+         directory, and if perennial member list does not show {name}, add it again: perennial member add \
+         {name}=HOST:PORT",
         id.0
     )
 }

@@ -43,7 +43,7 @@ pub(crate) async fn find_place(config: &MetaConfig) -> Place {
                 )
             }
             Round::NoGroup(reasons) => format!(
-                "no JobManager of {} belongs to a Raft group yet: {reasons}; retrying every second",
+                "none of the JobManagers {} belongs to a Raft group yet: {reasons}; retrying every second",
                 peer_list(&config.peers)
             ),
         };

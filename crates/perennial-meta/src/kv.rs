@@ -105,7 +105,7 @@ pub(crate) trait Kind {
             [version, body @ ..] if *version == Self::VERSION => postcard::from_bytes(body)
                 .map_err(|error| StateError(format!("a stored {} is not readable: {error}", Self::NAME))),
             [version, ..] => Err(StateError(format!(
-                "a stored {} has version {version}, this build reads {}",
+                "a stored {} has format version {version}, but this Perennial version reads only version {}",
                 Self::NAME,
                 Self::VERSION
             ))),

@@ -130,7 +130,7 @@ impl Marker {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (body, checksum) = bytes.split_last_chunk::<4>().ok_or("the marker file is too short")?;
+        let (body, checksum) = bytes.split_last_chunk::<4>().ok_or("the data directory's marker file is too short")?;
         if crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
             return Err("its checksum is wrong".to_owned());
         }
@@ -139,8 +139,9 @@ impl Marker {
             [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|error| error.to_string()),
             [2, body @ ..] => postcard::from_bytes::<MarkerV2>(body).map(Self::from).map_err(|error| error.to_string()),
             [1, body @ ..] => postcard::from_bytes::<MarkerV1>(body).map(Self::from).map_err(|error| error.to_string()),
-            [version, ..] => Err(format!("the marker file has version {version}, this build reads 1 to {VERSION}")),
-            [] => Err("the marker file is too short".to_owned()),
+            [version, ..] => Err(format!("the data directory's marker file has version {version}, but this Perennial \
+                version reads only versions 1 to {VERSION}")),
+            [] => Err("the data directory's marker file is too short".to_owned()),
         }
     }
 }

@@ -171,7 +171,8 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
         }
         let Some(this) = config.founder() else {
             let peers = peer_list(&config.peers);
-            return Err(OpenError::Refused(format!("{} is not one of the JobManagers {peers}", config.name)));
+            return Err(OpenError::Refused(format!("{} is not one of the JobManagers in `jobmanager.raft.peers` \
+                ({peers})", config.name)));
         };
         let source = SnapshotFile::open(path.to_owned()).map_err(damaged(path))?;
         let snapshot = summary(path, &source)?;
@@ -318,7 +319,7 @@ pub fn recover_quorum(data_dir: &Path, mode: RecoverMode) -> BoxFuture<'_, Resul
         let members = filed(Members::read(&members, &[]));
         let this = members.iter().find(|member| member.id.0 == held.member).cloned().ok_or_else(|| {
             OpenError::Refused(format!(
-                "{} belongs to JobManager {}, which is not among the Raft members that this directory lists",
+                "{} belongs to JobManager number {}, which is not among the Raft members that this directory lists",
                 dir.display(),
                 held.member
             ))

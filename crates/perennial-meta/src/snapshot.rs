@@ -92,7 +92,8 @@ impl SnapshotDir {
         if state.applied()?.is_none_or(|applied| applied.index < last_index) {
             return Err(error);
         }
-        tracing::warn!(dir = %self.dir.display(), %error, "the metadata snapshot is unreadable and is written again from the applied state");
+        tracing::warn!(dir = %self.dir.display(), %error, "the metadata snapshot is unreadable and is recreated from \
+            the JobManager's current metadata");
         self.finish(&self.write(state)?).map(Some)
     }
 

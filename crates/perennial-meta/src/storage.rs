@@ -99,7 +99,8 @@ impl Storage {
         if let Some(damage) = damage
             && let Err(error) = snapshots.current_or_rewritten(&state)
         {
-            tracing::warn!(%error, "the metadata snapshot cannot be written again from the state");
+            tracing::warn!(%error, "the damaged metadata snapshot cannot be recreated from the JobManager's current \
+                metadata");
             return Err(damage);
         }
         Ok(Self { marker, log, snapshots, state, directory, lock })
@@ -162,7 +163,8 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
             (None, Some(founder)) => (None, founder.id, group_hash(&config.peers)),
             (None, None) => {
                 let (name, peers) = (&config.name, peer_list(&config.peers));
-                return Err(OpenError::Refused(format!("{name} is not one of the JobManagers {peers}")));
+                return Err(OpenError::Refused(format!("{name} is not one of the JobManagers in \
+                    `jobmanager.raft.peers` ({peers})")));
             }
         };
         let marker = Marker {

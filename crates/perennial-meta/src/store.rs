@@ -786,11 +786,12 @@ impl Joining {
                 let reason = match self.marker.get().is_blank() {
                     true => format!(
                         "{reason}. The data directory {dir} is new; if the previous one is lost, replace this \
-                         JobManager: perennial member replace {name}. It joins at its next start"
+                         JobManager: perennial member replace {name}. After that command, the JobManager joins the \
+                         Raft group at its next start"
                     ),
                     false => format!(
-                        "{reason}; this JobManager must not join the Raft group with the data directory {dir}: remove it \
-                         and replace this JobManager: perennial member replace {name}"
+                        "{reason}; this JobManager must not join the Raft group with the data directory {dir}: remove \
+                         that directory and replace this JobManager: perennial member replace {name}"
                     ),
                 };
                 self.fatal.send_replace(Some(reason));

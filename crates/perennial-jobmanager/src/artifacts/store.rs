@@ -76,7 +76,7 @@ impl ArtifactStore {
         let mut damage = self.damage();
         if damage.unrepaired.insert(digest) {
             damage.count += 1;
-            warn!(%digest, "this JobManager's copy of an artifact is damaged or missing");
+            warn!(%digest, "the local copy of a job's executable is damaged or missing");
         }
     }
 

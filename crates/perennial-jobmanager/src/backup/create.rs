@@ -149,7 +149,8 @@ impl Existing {
                     existing.retained = Some(manifest.retained);
                 }
                 Err(BackupError::Damaged { path, .. }) => {
-                    warn!(path, "a backup manifest is damaged; no file is deleted until that backup is pruned");
+                    warn!(path, "a backup manifest is damaged; unused files stay in the backup directory until the \
+                        damaged backup is pruned");
                     existing.has_damaged_manifest = true;
                 }
                 Err(error) => return Err(error),
@@ -200,7 +201,7 @@ impl Writer<'_> {
 
     fn upload(&self, planned: &PlannedFile, chunks: Chunks<'_>) -> Result<StoredFile, BackupError> {
         let file = stored(planned, RequestId::random());
-        let mismatch = io::Error::other(format!("file {} has the wrong checksum", file.digest));
+        let mismatch = io::Error::other(format!("the file with digest {} has the wrong checksum", file.digest));
         let counted =
             chunks.map(|chunk| chunk.and_then(|chunk| self.transfer.advance(chunk.len() as u64).map(|()| chunk)));
         self.repository

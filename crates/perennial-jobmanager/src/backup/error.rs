@@ -29,8 +29,8 @@ pub enum BackupError {
     Storage(#[from] io::Error),
     /// The backup directory belongs to another cluster.
     #[error(
-        "the backup directory belongs to cluster {owner}, and this is cluster {this}; use another directory, or delete \
-         {marker} to let this cluster take over and prune the backups there"
+        "the backup directory belongs to cluster {owner}, but the cluster being backed up is {this}; use another \
+         directory, or delete {marker} to let this cluster take over and prune the backups there"
     )]
     Foreign {
         /// The file that names the owner.
@@ -59,8 +59,9 @@ pub enum BackupError {
     },
     /// The backup exists, but the cluster could not deliver all of its files.
     #[error(
-        "the backup is incomplete: it lacks files of {}; dispose of the snapshots that `perennial status` reports as lost and back up \
-         again, restore an older `backup-N.manifest`, or restore the rest with `perennial backup restore --skip-damaged`", .0.join(", ")
+        "the backup is incomplete: it lacks files of {}; dispose of the savepoints or checkpoints that `perennial \
+         status` reports as lost and back up again, restore an older `backup-N.manifest`, or restore the rest with \
+         `perennial backup restore --skip-damaged`", .0.join(", ")
     )]
     Incomplete(Vec<String>),
     /// The manifest at this path has an unknown version.
@@ -87,7 +88,7 @@ pub enum BackupError {
     #[error(transparent)]
     Meta(#[from] OpenError),
     /// The transfer was cancelled.
-    #[error("interrupted; existing backups are unchanged")]
+    #[error("the operation was interrupted; existing backups are unchanged")]
     Cancelled,
 }
 
@@ -110,7 +111,8 @@ impl OnDamage {
     ) -> Result<Option<T>, BackupError> {
         match result {
             Err(BackupError::Download { what, source }) if self == Self::Skip => {
-                warn!(what, error = error_chain(&source), "a file is left out of the backup");
+                warn!(what, error = error_chain(&source), "a file is left out of the backup, because it cannot be \
+                    read from the cluster");
                 missing.insert(what);
                 Ok(None)
             }

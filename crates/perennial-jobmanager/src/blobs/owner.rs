@@ -37,8 +37,8 @@ pub enum OwnerError {
         dir: PathBuf,
     },
     /// It has the files of another cluster or member.
-    #[error("{} (jobmanager.blobs.dir) has checkpoint files of {owner}; this is {this}, which would delete them, so give \
-         it another directory", dir.display())]
+    #[error("{} (jobmanager.blobs.dir) has checkpoint files of {owner}; the JobManager that is starting is {this} and \
+        would delete them, so set jobmanager.blobs.dir to another directory", dir.display())]
     Foreign {
         /// The directory.
         dir: PathBuf,
@@ -102,7 +102,8 @@ pub(crate) fn acquire(dir: &Path, this: &Owner) -> Result<File, OwnerError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(OwnerError::Locked { dir: dir.to_owned() }),
         Err(TryLockError::Error(error)) => {
-            warn!(dir = %dir.display(), %error, "cannot lock the directory, so concurrent use may go undetected");
+            warn!(dir = %dir.display(), %error, "cannot lock jobmanager.blobs.dir, so its use by a second JobManager \
+                may go undetected");
         }
     }
     check(dir, &describe(&this.name, this.cluster), |marker| this.inherits(marker))?;
@@ -127,7 +128,8 @@ fn read(dir: &Path) -> io::Result<Option<Owner>> {
         bytes => serde_json::from_slice(&bytes?)?,
     };
     if marker.version != VERSION {
-        return Err(io::Error::other(format!("the file has version {}, this build reads {VERSION}", marker.version)));
+        return Err(io::Error::other(format!("the directory's owner file has format version {}, but this Perennial \
+            version reads only version {VERSION}", marker.version)));
     }
     Ok(Some(marker))
 }

@@ -153,19 +153,20 @@ impl Repaired {
         }
         if let count @ 1.. = self.unverified {
             return Err(format!(
-                "checkpoint files could not be verified on the remaining JobManagers (files: {count}); try again"
+                "checkpoint files could not be verified on the remaining JobManagers (affected files: {count}); try \
+                 again"
             ));
         }
         let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();
         if let left @ 1.. = self.short.len() - unseen {
             let reasons = self.reasons.join("; ");
-            return Err(format!("checkpoint files have too few copies (files: {left}): {reasons}; try again"));
+            return Err(format!("checkpoint files have too few copies (affected files: {left}): {reasons}; try again"));
         }
         // A file is lost, and no reason to refuse, only if every remaining voter says that it lacks the file.
         match roster.voters().find(|voter| unseen > 0 && self.silent.contains(&voter.id)) {
             Some(Member { name, .. }) => Err(format!(
-                "checkpoint files are not on any reachable JobManager (files: {unseen}), and {name} may have them; \
-                 start or replace {name}, and try again"
+                "checkpoint files are not on any reachable JobManager (affected files: {unseen}), and {name} may have \
+                 them; start or replace {name}, and try again"
             )),
             None => Ok(()),
         }

@@ -213,7 +213,8 @@ impl BlobStore {
         }
         let failed = |error: io::Error| {
             let dir = self.files.dir.display();
-            Unavailable::Store { reason: format!("{}: a file cannot be written to {dir}: {error}", self.name) }
+            Unavailable::Store { reason: format!("{}: a checkpoint file cannot be written to {dir}: \
+                {error}", self.name) }
         };
         self.check_room(file.bytes)?;
         let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);
@@ -281,7 +282,8 @@ impl BlobStore {
         let has_room = free >= keeps.0.saturating_add(bytes);
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             let (dir, free) = (self.files.dir.display(), ByteSize(free));
-            warn!(%dir, %free, %keeps, "low disk space: checkpoint files are stored on other JobManagers");
+            warn!(%dir, %free, %keeps, "low disk space on this JobManager, so new checkpoint files are stored on \
+                other JobManagers instead");
         }
         match has_room {
             true => Ok(()),

@@ -50,7 +50,7 @@ pub(crate) fn sweep_elsewhere(state: &StateReader, at: &JobDirectory) -> Vec<Che
 /// Discarded checkpoints, either those in the directory of the job or the others.
 fn discarded(state: &StateReader, at: &JobDirectory, are_here: bool) -> Vec<DiscardedCheckpoint> {
     let mut discarded = state.discarded(at.job).unwrap_or_else(|error| {
-        warn!(%error, "the discarded checkpoints cannot be read");
+        warn!(%error, "cannot read the list of discarded checkpoints, whose files are to be deleted");
         Vec::new()
     });
     discarded.retain(|discarded| at.contains(&discarded.location) == are_here);

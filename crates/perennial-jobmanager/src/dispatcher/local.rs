@@ -111,7 +111,8 @@ impl Local {
             Query::Inspect(query::Inspect(Node::JobManager(who), inquiry)) => {
                 Answer::Inspect(self.inspect(&who, inquiry).await?)
             }
-            query => return Err(Unavailable::NoLeader { reason: format!("only the leader answers {query:?}") }),
+            query => return Err(Unavailable::NoLeader { reason: format!("only the leader answers the query \
+                `{query:?}`") }),
         })
     }
 

@@ -52,8 +52,8 @@ impl Claiming {
         while let Some(jobmanager) = checkpoints::outdated_member(&self.meta, CORRECTIONS).await {
             warn!(
                 jobmanager,
-                "this JobManager runs an older version; upgrade it so that the job can resume from the newer \
-                 checkpoints in its storage"
+                "a JobManager runs an older version of Perennial; upgrade that JobManager so that the job can resume \
+                 from the newer checkpoints found in its checkpoint directory"
             );
             tokio::time::sleep(UPGRADE_PAUSE).await;
         }

@@ -207,7 +207,7 @@ impl JobMaster {
         self.claim.due = None;
         let events = match self.claim.is_taken {
             true => Vec::new(),
-            false => self.do_without_directory("it does not answer"),
+            false => self.do_without_directory("the storage does not answer"),
         };
         if self.claim.is_taken || self.claim.is_sought {
             self.begin_claim();
@@ -411,6 +411,7 @@ pub(super) async fn note_committed(places: Places, savepoint: String) {
     warn!(
         savepoint,
         problem,
-        "cannot record in the savepoint that its output is committed; a restore from it needs that output at its original location"
+        "cannot record in the savepoint that the sinks have committed their output; restoring this savepoint will \
+         work only while that output is at its original location"
     );
 }

@@ -46,8 +46,8 @@ impl Leader {
     ) -> Result<Arc<Session>, NotRegistered> {
         if let Some(theirs) = registration.cluster.filter(|theirs| *theirs != self.cluster) {
             return Err(NotRegistered::Refused(format!(
-                "TaskManager {} belongs to cluster {theirs}, this is cluster {}; correct taskmanager.jobmanagers, or \
-                 give it an empty process.working-dir to join this cluster",
+                "TaskManager {} belongs to cluster {theirs}, but tried to register with cluster {}; correct \
+                 taskmanager.jobmanagers, or give the TaskManager an empty process.working-dir to join this cluster",
                 registration.id, self.cluster
             )));
         }
@@ -108,8 +108,8 @@ impl Leader {
         let remedy = "give each TaskManager a unique taskmanager.resource-id";
         if self.sessions.is_replaced(id, *incarnation) {
             return Some(format!(
-                "process {pid} at {host} was unresponsive, and another process has taken its name {id}; stop it, or \
-                 {remedy}"
+                "the TaskManager process {pid} at {host} was unresponsive, and another process has taken its name \
+                 {id}; stop process {pid}, or {remedy}"
             ));
         }
         let deadline = Instant::now() + END_NOTICED;
@@ -233,7 +233,8 @@ impl Leader {
         }
         if held.len() > free {
             let remedy = match self.settings.provisioning {
-                Some(_) => "raise slotmanager.number-of-slots.min, so that the TaskManager provider keeps spare slots",
+                Some(_) => "raise slotmanager.number-of-slots.min, so that TaskManagers with spare slots are started \
+                    automatically",
                 None => "start another TaskManager first",
             };
             return Err(GroupError::Refused(format!(

@@ -107,7 +107,8 @@ impl Leader {
             let wanted =
                 roll_back.revision.map_or_else(|| "an earlier version".to_owned(), |it| format!("revision {it}"));
             return Err(refused(format!(
-                "deployment {name} does not store {wanted}; its stored revisions are [{}]. Deploy the file of that version instead",
+                "deployment {name} does not store {wanted}; its stored revisions are [{}]. Deploy that version's job \
+                 executable or SQL file again instead",
                 stored.join(", ")
             )));
         };
@@ -143,7 +144,8 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently") }.into())
+            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently by another \
+                request; try again") }.into())
         }))
         .await
     }
@@ -162,7 +164,8 @@ impl Leader {
                     return Ok(true);
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently") }.into())
+            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently by another \
+                request; try again") }.into())
         }))
         .await
     }
@@ -358,7 +361,7 @@ impl Leader {
             return Err(refused(format!("the job needs {slots} slots, which exceeds slotmanager.number-of-slots.max")));
         }
         if version.spec.timeout.is_zero() {
-            return Err(refused("the timeout must be greater than 0"));
+            return Err(refused("the deployment's timeout must be greater than 0"));
         }
         let interval = self.checkpoint_interval(&version.spec);
         if interval.is_none() && mode != UpgradeMode::Stateless {

@@ -65,7 +65,7 @@ impl Leader {
         };
         info!(epoch = %self.epoch, %cause, ?take_over, "took over");
         if let Err(error) = self.meta.write(Command::RecordTakeOver { epoch: self.epoch, take_over }).await {
-            warn!(epoch = %self.epoch, %error, "cannot record the failover timings of this leader");
+            warn!(epoch = %self.epoch, %error, "cannot record how long the JobManager failover took");
         }
     }
 

@@ -140,9 +140,10 @@ impl Leader {
         let job_id = record.job;
         let mut config = self.effective_config(&record.plan, &record.graph);
         let problem = match (validate(&record.graph), &artifact, &checkpoints) {
-            (Err(error), ..) => Some(format!("it cannot be recovered: {error}")),
-            (_, None, _) => Some(format!("it cannot be recovered: artifact {} is not recorded", record.artifact)),
-            (.., Err(error)) => Some(format!("it cannot be recovered: {error}")),
+            (Err(error), ..) => Some(format!("the job cannot be recovered: {error}")),
+            (_, None, _) => Some(format!("the job cannot be recovered: its executable (artifact {}) is not recorded \
+                in the metadata store", record.artifact)),
+            (.., Err(error)) => Some(format!("the job cannot be recovered: {error}")),
             (.., Ok((checkpoints, recorded))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config, recorded.as_deref()) => Some(
                 "the job had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
                  output; check the output, then submit the job again".to_owned()),

@@ -64,7 +64,7 @@ impl Leader {
     ) -> Result<String, RequestSnapshotError> {
         if self.takeover.is_drill() {
             return Err(RequestSnapshotError::InvalidDirectory {
-                reason: "a test restore (jobmanager.backup.drill) writes no savepoints".to_owned(),
+                reason: "a cluster that runs a test restore (jobmanager.backup.drill) writes no savepoints".to_owned(),
             });
         }
         self.catch_up(job).await.map_err(unreadable)?;
@@ -118,7 +118,7 @@ impl Leader {
         self.meta.read_barrier().await.map_err(unwritten)?;
         if self.takeover.is_drill() {
             return Err(DisposeSavepointError::Refused {
-                reason: "a test restore (jobmanager.backup.drill) deletes nothing".to_owned(),
+                reason: "a cluster that runs a test restore (jobmanager.backup.drill) deletes nothing".to_owned(),
             });
         }
         let location = savepoint_at(&path);
@@ -164,7 +164,7 @@ impl Leader {
     /// Says why no job may claim the snapshot at a location, and so delete it later.
     pub(super) async fn claim_refusal(&self, location: &str) -> Result<Option<String>, Unavailable> {
         let reason = match self.takeover.is_drill() {
-            true => Some("a test restore (jobmanager.backup.drill) deletes nothing".to_owned()),
+            true => Some("a cluster that runs a test restore (jobmanager.backup.drill) deletes nothing".to_owned()),
             false => self.deployment_need(location).await?,
         };
         Ok(reason.map(|reason| format!("{reason}; use the claim mode NO_CLAIM")))
@@ -185,7 +185,8 @@ impl Leader {
                 }
                 delete_checkpoint(places, location)
             }
-            Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, which its job deletes itself"))),
+            Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, not a savepoint; a checkpoint \
+                is deleted by the job that wrote it"))),
             Err(error @ MetadataError::Missing { .. }) => {
                 return Err(DisposeSavepointError::Missing { reason: error.to_string() });
             }
@@ -245,7 +246,8 @@ impl Leader {
         let found = known.find(|known| known.location == location).ok_or_else(missing)?;
         let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
         if !has_ended && !found.kind.is_savepoint() {
-            let reason = format!("there is a checkpoint at {location}, which its job deletes itself");
+            let reason = format!("there is a checkpoint at {location}, not a savepoint; a checkpoint is deleted by \
+                the job that wrote it");
             return Err(DisposeSavepointError::Refused { reason });
         }
         let (this, dispose) = (Arc::clone(self), Command::DisposeCheckpoint { job, checkpoint: found.id });

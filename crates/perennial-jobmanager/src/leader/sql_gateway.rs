@@ -253,7 +253,8 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: "the session is being changed concurrently".to_owned() }.into())
+            Err(Unavailable::Store { reason: "the session is being changed concurrently by another request; try \
+                again".to_owned() }.into())
         })
     }
 

@@ -75,7 +75,8 @@ impl Leader {
             this.meta.read_barrier().await.map_err(unwritten)?;
             if this.takeover.is_drill() {
                 return refused(
-                    "this is a test restore; restart the JobManagers without jobmanager.backup.drill first".to_owned(),
+                    "this is a test restore of a backup, in which no job may run; restart the JobManagers without \
+                     jobmanager.backup.drill first".to_owned(),
                 );
             }
             if this.meta.state().predecessors().map_err(unreadable)?.is_empty() {
@@ -85,7 +86,8 @@ impl Leader {
                 if checkpoints::predecessor_answers(&known).await {
                     let Predecessor { cluster, members, .. } = known;
                     return refused(format!(
-                        "cluster {cluster} still answers at one of {}; stop its JobManagers and TaskManagers first",
+                        "cluster {cluster}, which the backup is from, still answers at one of the addresses {}; stop \
+                         its JobManagers and TaskManagers first",
                         members.join(", ")
                     ));
                 }
@@ -138,7 +140,7 @@ impl Leader {
                     }
                     obstacle = Some(format!(
                         "`perennial backup take-over`: cluster {cluster}, which the backup is from, was seen alive; \
-                         stop that cluster, then run this command"
+                         stop that cluster, then run this command to start its jobs in the restored cluster"
                     ));
                 }
             }

@@ -39,7 +39,7 @@ enum ApiError {
     Request(#[from] request::Error),
     #[error("cannot reach the API server: {0}")]
     Unreachable(String),
-    #[error("the API server did not answer within {} s", REQUEST_TIMEOUT.as_secs())]
+    #[error("the Kubernetes API server did not answer within {} s", REQUEST_TIMEOUT.as_secs())]
     TimedOut,
     #[error("{message} (HTTP {code})")]
     Refused { code: u16, message: String },
@@ -130,8 +130,8 @@ impl Kubernetes {
         }
         if let Some((replicas, _)) = self.conflict.filter(|(_, at)| at.elapsed() < CONFLICT_REPORTED) {
             return Status::Failing(format!(
-                "Deployment {name}: another writer set its replicas to {replicas}; remove `replicas` from its manifest, and \
-                 any HorizontalPodAutoscaler"
+                "Deployment {name}: another writer set its replicas to {replicas}; remove `replicas` from its \
+                 manifest, and delete any HorizontalPodAutoscaler that scales it"
             ));
         }
         let ready = number(deployment, "/status/readyReplicas");

@@ -158,7 +158,8 @@ async fn a_job_that_cannot_be_taken_over_leaves_no_orphans_and_holds_nobody_up()
     let jobmanager = single(&dir, &options).await;
     let dispatcher = jobmanager.dispatcher();
     let failed = reach(&dispatcher, broken, JobStatus::Failed).await;
-    assert!(failed.failure.starts_with("it cannot be recovered: edge 0 leads from vertex 0"), "{}", failed.failure);
+    let expected = "the job cannot be recovered: internal error: edge 0 leads from vertex 0";
+    assert!(failed.failure.starts_with(expected), "{}", failed.failure);
     until("its executor is stopped", async || taskmanager.executors() == [well]).await;
     reach(&dispatcher, well, JobStatus::Running).await;
     let told: Vec<JobId> = taskmanager.commands().iter().map(|command| command.job).collect();

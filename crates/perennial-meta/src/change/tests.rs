@@ -27,7 +27,8 @@ fn members_are_meant_by_name_or_number() {
     assert_eq!(find(&members, "2").unwrap().id.0, 2);
     assert_eq!(find(&members, "jm-2").unwrap().id.0, 2);
     let unknown = find(&members, "jm-9").unwrap_err();
-    assert_eq!(unknown, GroupError::UnknownMember("no member jm-9; there are jm-a (1), jm-b (2)".to_owned()));
+    let expected = "the JobManager Raft group has no member jm-9; its members are jm-a (1), jm-b (2)";
+    assert_eq!(unknown, GroupError::UnknownMember(expected.to_owned()));
 }
 
 #[test]

@@ -74,9 +74,9 @@ pub(crate) fn open(dir: &Path) -> Result<Box<dyn LogDisk>, OpenError> {
 /// Raft asks for no such record while every member remembers what it promised. Whoever reads this decides which of two directories is kept.
 fn forgotten(found: io::Error) -> io::Error {
     let message = format!(
-        "another JobManager has lost Raft log entries that it had acknowledged: an older copy of its data directory was \
-         restored, or files of it were lost. This JobManager holds newer data: keep its directory, start it again, and \
-         replace the other one (perennial member remove, member add). Found: {found}"
+        "another JobManager has lost Raft log entries that it had acknowledged: an older copy of its data directory \
+         was restored, or files in it were lost. This JobManager holds newer data: keep its directory, start it \
+         again, and replace the other one (perennial member remove, then perennial member add). Details: {found}"
     );
     io::Error::new(found.kind(), message)
 }

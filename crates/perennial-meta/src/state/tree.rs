@@ -62,7 +62,7 @@ impl Sled {
     /// Changes the tree, or makes it durable.
     fn change(&self, change: impl FnOnce(&sled::Db) -> sled::Result<()>) -> Result<(), StateError> {
         if self.has_gap.load(Ordering::Relaxed) {
-            return Err(StateError("sled: an earlier write has failed".to_owned()));
+            return Err(StateError("an earlier write to the metadata database (sled) has failed".to_owned()));
         }
         guarded(|| change(&self.db)).inspect_err(|_| {
             self.has_gap.store(true, Ordering::Relaxed);

@@ -240,7 +240,8 @@ impl Stream for Checked {
                 let found = self.hash.take().map(Sha256::finalize);
                 if found.is_some_and(|found| found.as_slice() != self.replica.digest.as_bytes()) {
                     self.store.quarantine(self.replica, Condition::Corrupt, "the file's digest is wrong");
-                    let text = "the replica on this JobManager is damaged; try again to read another one";
+                    let text = "this JobManager's replica of the checkpoint file is damaged; try again, so that \
+                        another replica is read";
                     return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
                 }
             }

@@ -23,7 +23,7 @@ use crate::settings::{checkpointing, default_to_incremental};
 const START_ATTEMPTS: u32 = 3;
 
 #[derive(Debug, thiserror::Error)]
-#[error("TaskManager {taskmanager} cannot start the new version: {reason}")]
+#[error("TaskManager {taskmanager} cannot start the new version of the job: {reason}")]
 pub(super) struct StartFailed {
     taskmanager: TaskManagerId,
     reason: String,

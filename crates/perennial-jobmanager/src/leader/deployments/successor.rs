@@ -150,7 +150,8 @@ impl Leader {
                         directory,
                         name,
                         error = error_chain(&error),
-                        "older backups cannot restore the deployment after this change; create a backup"
+                        "cannot update the deployment's record in the checkpoint directory, so existing backups \
+                         cannot restore the deployment any more; create a new backup"
                     );
                 }
             }
@@ -158,7 +159,8 @@ impl Leader {
         if timeout(STORAGE_DEADLINE, updating).await.is_err() {
             warn!(
                 deployment = deployment.name,
-                "older backups may not restore the deployment after this change: the checkpoint directory is slow"
+                "updating the deployment's record in the checkpoint directory timed out, so existing backups may be \
+                 unable to restore the deployment; create a new backup"
             );
         }
     }
