@@ -88,7 +88,7 @@ fn a_full_or_read_only_store_fails_checkpoints_and_not_the_job() -> Result<()> {
     let ballast = disk.fill(64 << 10)?;
     // A checkpoint that was on its way leaves the room of the one before it.
     let fill_up = || disk.fill_up(&ballast, 64 << 10);
-    let words = ["has no snapshot", "on TaskManager tm-1", "No space left on device"];
+    let words = ["could not take its snapshot", "on TaskManager tm-1", "No space left on device"];
     wait_failed_while(&mut cluster, &words, fill_up)?;
     never_restarted(&cluster, &job)?;
     fs::remove_file(ballast)?;
@@ -96,7 +96,7 @@ fn a_full_or_read_only_store_fails_checkpoints_and_not_the_job() -> Result<()> {
     wait_tidy(&directory, &job)?;
 
     remount(disk.path(), "ro")?;
-    wait_failed(&mut cluster, &["has no snapshot", "on TaskManager tm-1", "Read-only file system"])?;
+    wait_failed(&mut cluster, &["could not take its snapshot", "on TaskManager tm-1", "Read-only file system"])?;
     never_restarted(&cluster, &job)?;
     remount(disk.path(), "rw")?;
     more(&mut cluster, 2)?;
@@ -172,7 +172,7 @@ fn a_store_that_is_not_there_is_named_and_ends_the_job_after_what_it_tolerates()
     let out = cluster.dir().join("out");
     let nowhere = Path::new("/proc/nowhere");
     let job = submit(&cluster, &out, nowhere, &[])?;
-    wait_failed(&mut cluster, &["it cannot be written", "/proc/nowhere"])?;
+    wait_failed(&mut cluster, &["the checkpoint cannot be written", "/proc/nowhere"])?;
     never_restarted(&cluster, &job)?;
     cluster.run_cli(&["cancel", &job.job])?;
     cluster.wait_state(&job, "CANCELED", LIMIT)?;

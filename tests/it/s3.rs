@@ -190,8 +190,12 @@ fn a_server_that_is_away_fails_checkpoints_and_not_the_job() -> Result<()> {
     more(&mut cluster, 2)?;
 
     server.kill();
-    let gone =
-        ["has no snapshot", "on TaskManager tm-1", "cannot write s3://bucket/checkpoints/", "Connection refused"];
+    let gone = [
+        "could not take its snapshot",
+        "on TaskManager tm-1",
+        "cannot write s3://bucket/checkpoints/",
+        "Connection refused",
+    ];
     wait_failed(&mut cluster, &gone)?;
     server.restart();
     more(&mut cluster, 2)?;

@@ -320,7 +320,7 @@ fn a_nearly_full_disk_refuses_new_work_and_takes_it_again() -> Result<()> {
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     })?;
     assert!(
-        said.contains("not enough disk space for new jobs and artifacts: the disk of ") && said.contains(&data),
+        said.contains("not enough disk space for new jobs and their executables: the disk of ") && said.contains(&data),
         "{said}"
     );
     assert!(said.contains(" free, less than 64 mb (jobmanager.data-dir.min-free-space)"), "{said}");

@@ -42,8 +42,8 @@ pub struct Policy {
 /// No positive number of TaskManagers satisfies both limits.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "slotmanager.number-of-slots.max is {max}, but must be at least {required} for this slotmanager.number-of-slots.min and \
-     taskmanager.numberOfTaskSlots"
+    "slotmanager.number-of-slots.max is {max}, but must be at least {required} to allow enough whole TaskManagers \
+     (taskmanager.numberOfTaskSlots each) for slotmanager.number-of-slots.min"
 )]
 pub struct LimitsError {
     max: u32,

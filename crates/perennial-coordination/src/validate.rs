@@ -23,7 +23,7 @@ pub enum GraphError {
         uid: String,
     },
     /// A parallelism that cannot be.
-    #[error("`{vertex}` has parallelism {parallelism}, but it must be from 1 to its max parallelism {max}")]
+    #[error("the vertex `{vertex}` has parallelism {parallelism}, but it must be from 1 to its max parallelism {max}")]
     Parallelism {
         /// Name of the vertex.
         vertex: String,
@@ -34,8 +34,8 @@ pub enum GraphError {
     },
     /// An edge from or to nowhere, or backwards.
     #[error(
-        "edge {edge} leads from vertex {from} to vertex {to}, but an edge must lead from an earlier to a later one of \
-         the job's {vertices} vertices"
+        "internal error: edge {edge} leads from vertex {from} to vertex {to}, but an edge must lead from an earlier \
+         to a later one of the job's {vertices} vertices"
     )]
     Edge {
         /// Its position.
@@ -48,7 +48,10 @@ pub enum GraphError {
         vertices: usize,
     },
     /// A forward edge connects each subtask with the one of the same index.
-    #[error("`{from}` forwards to `{to}`, but their parallelism differs: {producers} and {consumers}")]
+    #[error(
+        "`{from}` forwards to `{to}`, which requires equal parallelism, but their parallelism differs: \
+         {producers} and {consumers}"
+    )]
     Forward {
         /// The producing vertex.
         from: String,
@@ -128,7 +131,7 @@ mod tests {
         assert_eq!(refused(|graph| graph.vertices.clear()), "it has no operators");
         assert_eq!(
             refused(|graph| graph.vertices[0].parallelism = 0),
-            "`map` has parallelism 0, but it must be from 1 to its max parallelism 128"
+            "the vertex `map` has parallelism 0, but it must be from 1 to its max parallelism 128"
         );
         assert_eq!(
             refused(|graph| graph.vertices[1].id = graph.vertices[0].id),
@@ -136,17 +139,17 @@ mod tests {
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 1, target: 0, ship: ShipStrategy::Hash })),
-            "edge 0 leads from vertex 1 to vertex 0, but an edge must lead from an earlier to a later one of the \
-             job's 2 vertices"
+            "internal error: edge 0 leads from vertex 1 to vertex 0, but an edge must lead from an earlier to a \
+             later one of the job's 2 vertices"
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 0, target: 7, ship: ShipStrategy::Hash })),
-            "edge 0 leads from vertex 0 to vertex 7, but an edge must lead from an earlier to a later one of the \
-             job's 2 vertices"
+            "internal error: edge 0 leads from vertex 0 to vertex 7, but an edge must lead from an earlier to a \
+             later one of the job's 2 vertices"
         );
         assert_eq!(
             refused(|graph| graph.edges.push(JobEdge { source: 0, target: 1, ship: ShipStrategy::Forward })),
-            "`map` forwards to `sink`, but their parallelism differs: 2 and 1"
+            "`map` forwards to `sink`, which requires equal parallelism, but their parallelism differs: 2 and 1"
         );
         assert_eq!(
             refused(|graph| {

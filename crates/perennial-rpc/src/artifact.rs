@@ -60,7 +60,8 @@ pub trait ArtifactGateway: Send + Sync + 'static {
     ///
     /// By default every piece is refused, for implementations that only have `put`.
     async fn put_piece(&self, _artifact: PutArtifact, _at: u64, _piece: Bytes) -> Result<u64, PutArtifactError> {
-        Err(Unavailable::Denied { reason: "this endpoint does not accept artifacts in chunks".to_owned() }.into())
+        Err(Unavailable::Denied { reason:
+            "this server does not support uploading a job's executable in chunks".to_owned() }.into())
     }
 
     /// Reads an artifact. The reader checks the digest.
@@ -110,7 +111,8 @@ impl std::fmt::Debug for ArtifactContent {
 pub enum PutArtifactError {
     /// The bytes are not those that were announced.
     #[error(
-        "the bytes that arrived have digest {actual}; the file changed during the upload, or was damaged in transit"
+        "the bytes that arrived have the unexpected digest {actual}; the file changed during the upload, or was \
+         damaged in transit"
     )]
     DigestMismatch {
         /// The digest they have.
@@ -131,7 +133,7 @@ pub enum PutArtifactError {
         reason: String,
     },
     /// It was built for another architecture or operating system.
-    #[error("built for {artifact}, but the cluster runs on {cluster}")]
+    #[error("the executable is built for {artifact}, but the cluster runs on {cluster}")]
     WrongTarget {
         /// What it was built for, such as `aarch64-linux`.
         artifact: String,
@@ -147,7 +149,7 @@ pub enum PutArtifactError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GetArtifactError {
     /// It is not stored here.
-    #[error("artifact {digest} is not in the artifact store")]
+    #[error("artifact {digest} is not in the artifact store (the cluster's store of job executables)")]
     NotFound {
         /// The digest asked for.
         digest: ArtifactDigest,

@@ -86,13 +86,14 @@ pub async fn persist<T, E, F: Future<Output = Result<T, E>>>(
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PutBlobError {
     /// The bytes are not those that were announced.
-    #[error("the bytes that arrived have digest {actual}; the file changed, or was damaged in transit")]
+    #[error("the bytes that arrived have the unexpected digest {actual}; the file changed, or was damaged in transit")]
     DigestMismatch {
         /// The digest they have.
         actual: FileDigest,
     },
     /// The asked member has too little room on its disk.
-    #[error("{member} has {} free and reserves {keeps}", ByteSize(free.0 >> 20 << 20))]
+    #[error(
+        "{member} has {} free and reserves {keeps} (jobmanager.blobs.min-free-space)", ByteSize(free.0 >> 20 << 20))]
     NoRoom {
         /// Its name.
         member: String,
@@ -120,7 +121,7 @@ pub enum PutBlobError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GetBlobError {
     /// No member that answers has it.
-    #[error("file {digest} is not in the cluster's store")]
+    #[error("file {digest} is not in the cluster's store of checkpoint files")]
     NotFound {
         /// The digest asked for.
         digest: FileDigest,

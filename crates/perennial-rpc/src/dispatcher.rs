@@ -178,7 +178,7 @@ pub struct SubmitJob {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitJobError {
     /// The artifact has to be uploaded first.
-    #[error("artifact {digest} is not in the artifact store")]
+    #[error("artifact {digest} is not in the artifact store (the cluster's store of job executables)")]
     UnknownArtifact {
         /// Its digest.
         digest: ArtifactDigest,
@@ -290,7 +290,7 @@ pub enum Unavailable {
         reason: String,
     },
     /// A disk is nearly full: new work is refused, everything else goes on.
-    #[error("not enough disk space for new jobs and artifacts: {reason}")]
+    #[error("not enough disk space for new jobs and their executables: {reason}")]
     NoRoom {
         /// Which directory, how much is free, and the option.
         reason: String,

@@ -386,7 +386,10 @@ pub enum CommandDone {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// A leader of a higher epoch has spoken. The sender is deposed and must stop commanding.
-    #[error("stale leader: this TaskManager already follows {seen}")]
+    #[error(
+        "stale leader: the command came from a former JobManager leader; this TaskManager already follows a newer \
+         one (Raft term/log index {seen})"
+    )]
     Stale {
         /// The highest token seen.
         seen: Fence,

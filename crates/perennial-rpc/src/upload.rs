@@ -22,7 +22,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddUploadError {
     /// Store the artifact, and ask again.
-    #[error("artifact {artifact} is not stored")]
+    #[error("the job's executable (artifact {artifact}) is not stored in the cluster")]
     UnknownArtifact {
         /// Its digest.
         artifact: ArtifactDigest,

@@ -32,7 +32,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// More bytes than the values take.
-    #[error("{0} bytes are left over after decoding")]
+    #[error("{0} bytes are left over after decoding a record")]
     LeftOver(usize),
     /// A field holds what its type cannot.
     #[error("not a {0}")]

@@ -28,7 +28,10 @@ pub enum ParallelismError {
     #[error("the job has no vertex {0}")]
     UnknownVertex(VertexId),
     /// The key groups are fewer.
-    #[error("parallelism {parallelism} is above the max parallelism {max} of `{vertex}`, which cannot be changed")]
+    #[error(
+        "parallelism {parallelism} is above the max parallelism {max} of `{vertex}`, and the max parallelism \
+         cannot be changed"
+    )]
     AboveMax {
         /// Name of the vertex.
         vertex: String,
@@ -253,7 +256,7 @@ mod tests {
         );
         assert_eq!(
             counts(job.at_parallelism(&Parallelism::Job(65))).unwrap_err(),
-            "parallelism 65 is above the max parallelism 64 of `v4`, which cannot be changed"
+            "parallelism 65 is above the max parallelism 64 of `v4`, and the max parallelism cannot be changed"
         );
     }
 

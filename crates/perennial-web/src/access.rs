@@ -50,14 +50,17 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
         }
         Some(Some(entry)) => (
             StatusCode::FORBIDDEN,
-            format!("{} has the role {}; {method} {path}{remark} needs the role {needed}", entry.name, entry.role),
+            format!(
+                "the token {} has the role {}; {method} {path}{remark} needs the role {needed}",
+                entry.name, entry.role),
         ),
         Some(None) => (
             StatusCode::UNAUTHORIZED,
-            "this token is not known here; create one with perennial token create".to_owned(),
+            "this token is not known to the cluster; create one with `perennial token create`".to_owned(),
         ),
         None => {
-            let how = "send the header `Authorization: Bearer TOKEN`; perennial takes the token from PERENNIAL_TOKEN";
+            let how = "send the header `Authorization: Bearer TOKEN`; the `perennial` command takes the token from \
+                PERENNIAL_TOKEN";
             (StatusCode::UNAUTHORIZED, format!("this cluster requires a token: {how}"))
         }
     };
@@ -175,7 +178,7 @@ mod tests {
             ("GET /livez", None, 200, "done"),
             ("GET /jobs", None, 401, "Authorization: Bearer TOKEN"),
             ("GET /jobs", Some("Basic v"), 401, "Authorization: Bearer TOKEN"),
-            ("GET /jobs", Some("Bearer x"), 401, "not known here"),
+            ("GET /jobs", Some("Bearer x"), 401, "not known to the cluster"),
             ("GET /jobs", Some("bearer v"), 200, "done"),
             (job, Some("Bearer v"), 403, "v has the role viewer; PATCH /v1/jobs/1 needs the role submitter"),
             (job, Some("Bearer s"), 200, "done"),

@@ -52,8 +52,8 @@ impl IntoResponse for Refusal {
 }
 
 /// What can be done while there is no leader.
-const WITHOUT_LEADER: &str = "to see the jobs and Raft members as this JobManager last knew them, add ?stale=true, or use perennial list \
-     --stale, perennial status --stale";
+const WITHOUT_LEADER: &str = "to see the jobs and Raft members as this JobManager last knew them, add ?stale=true to \
+    the URL, or use `perennial list --stale` or `perennial status --stale`";
 
 /// Of a read.
 impl From<Unavailable> for Refusal {

@@ -102,7 +102,8 @@ impl Operation {
     }
 }
 
-const JVM: &str = "there is no Java virtual machine whose stacks could be sampled; use perf on the executor's process";
+const JVM: &str = "stack sampling is not supported: there is no Java virtual machine; use perf on the job's process \
+    on the TaskManager";
 const DISABLED_UPSTREAM: &str =
     "this endpoint has been disabled in Flink since 1.9; rescale a job with its resource-requirements endpoint";
 const DATA_SETS: &str = "Perennial jobs create no cluster data sets, so there is none to delete";
@@ -164,7 +165,7 @@ pub static OPERATIONS: &[Operation] = &[
     read("/jobmanager/metrics", || get(metrics::jobmanager)),
     read("/jobmanager/thread-dump", || get(logs::threads)),
     of_jobs("/jobs", || get(job::ids)),
-    refused("POST", "/jobs", "a JobGraph serialized by Java does not run here; upload the job's executable"),
+    refused("POST", "/jobs", "a JobGraph serialized by Java is not supported; upload the job's executable"),
     of_jobs("/jobs/metrics", || get(metrics::jobs)),
     of_jobs("/jobs/overview", || get(job::overview)),
     of_jobs("/jobs/{jobid}", || get(job::details)),
@@ -235,7 +236,9 @@ pub static OPERATIONS: &[Operation] = &[
     read("/taskmanagers/{taskmanagerid}/logs/{file}", || get(logs::named)).of(Of::Flink),
     refused("GET", "/taskmanagers/{taskmanagerid}/profiler", JVM).of(Of::Flink),
     refused("POST", "/taskmanagers/{taskmanagerid}/profiler", JVM).of(Of::Flink),
-    refused("POST", "/jobs/{jobid}/coordinators/{operatorid}", "there are no operator coordinators written in Java")
+    refused("POST", "/jobs/{jobid}/coordinators/{operatorid}",
+        "requests to operator coordinators are not supported: there are no operator coordinators written in Java"
+    )
         .of(Of::Flink),
     // What Flink has no operation for.
     read("/openapi.json", || get(openapi::serve))
@@ -256,8 +259,8 @@ pub static OPERATIONS: &[Operation] = &[
         "like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting",
     )),
     of_jobs("/cluster/jobs/{jobid}", || get(ours::job)).of(Of::Ours(
-        "like `/jobs/{jobid}`, but also shows the job's slots, restarts, failure, reason for waiting, artifact, \
-             checkpoint location and subtasks",
+        "like `/jobs/{jobid}`, but also shows the job's slots, restarts, failure, reason for waiting, executable, \
+         checkpoint location and subtasks",
     )),
     read("/cluster/jobs/{jobid}/autoscaling", || get(ours::autoscaling))
         .of(Of::Ours("the autoscaler's latest evaluation and its decisions with their reasons, newest first")),
@@ -290,7 +293,9 @@ pub static OPERATIONS: &[Operation] = &[
         "statement auto-completion is available only in the `perennial sql` shell",
     )
     .of(Of::Gateway),
-    refused("POST", "/sessions/{session}/scripts", "to run a SQL script as a job, use `perennial deploy`")
+    refused("POST", "/sessions/{session}/scripts",
+        "this endpoint is not supported; to run a SQL script as a job, use `perennial deploy`"
+    )
         .of(Of::Gateway),
 ];
 

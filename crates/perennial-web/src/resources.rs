@@ -84,7 +84,8 @@ fn upper_bounds(graph: &JobGraph, wanted: Requirements) -> Result<BTreeMap<Verte
     let bound = |(id, Vertex { parallelism: Bounds { lower_bound, upper_bound } }): (VertexId, Vertex)| {
         if lower_bound == 0 || lower_bound > upper_bound {
             let text = format!(
-                "vertex {id}: the lower bound {lower_bound} and the upper bound {upper_bound} are not a valid range"
+                "vertex {id}: the lower bound {lower_bound} and the upper bound {upper_bound} are not a valid range \
+                 of parallelism"
             );
             return Err(text);
         }

@@ -88,7 +88,7 @@ pub(crate) async fn savepoint(State(web): Shared, Path(id): Path<String>, body: 
         return take(&*web.gateway, &id, &body, SnapshotKind::Savepoint).await;
     }
     if body.text("triggerId")?.is_some() {
-        return Err(Refusal::bad_request("a triggerId cannot be chosen together with cancel-job"));
+        return Err(Refusal::bad_request("a triggerId cannot be chosen together with cancel-job; omit the triggerId"));
     }
     let (job, request) = (job_id(&id)?, cancel_with_savepoint::request());
     let accepted = order(&*web.gateway, job, request, &body, SnapshotKind::Savepoint).await?;

@@ -440,18 +440,20 @@ mod tests {
         assert_eq!(adapted(&before, with(3, 64, true), false), Ok(64));
         assert_eq!(
             adapted(&before, with(3, 128, true), false).unwrap_err(),
-            "`count` is set to max parallelism 128, but its state was taken with 64, which cannot be changed; set 64, or leave it unset"
+            "the vertex `count` is set to max parallelism 128, but its state was taken with 64, which cannot be \
+             changed; set 64, or leave it unset"
         );
         assert_eq!(
             adapted(&before, with(65, 128, false), false).unwrap_err(),
-            "`count` has parallelism 65, but its state was taken with max parallelism 64; lower the parallelism to that value"
+            "the vertex `count` has parallelism 65, but its state was taken with max parallelism 64; lower the \
+             parallelism to that value or less"
         );
         let mut mixed = job(&[(2, &["source"]), (2, &["count"]), (2, &["sink"])]);
         mixed.vertices[2].max_parallelism = MaxParallelism::new(7).unwrap();
         assert_eq!(
             adapted(&mixed, job(&[(2, &["source"]), (2, &["count", "sink"])]), false).unwrap_err(),
-            "operators of `count` have state with different max parallelism, 128 and 7; do not chain them: \
-             call `start_new_chain` to separate them"
+            "the operators chained in `count` have state with different max parallelism, 128 and 7; do not chain \
+             them: call `start_new_chain` to separate them"
         );
     }
 

@@ -97,7 +97,7 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
     let mut found = Vec::new();
     for (operator, now) in defined(graph).filter_map(|operator| Some((operator, operator.definition()?))) {
         let mut add = |text: String, is_acceptable| {
-            found.push(Difference { text: format!("`{}` {text}", operator.uid), is_acceptable });
+            found.push(Difference { text: format!("the operator `{}` {text}", operator.uid), is_acceptable });
         };
         let before = moves.origin(operator.id).and_then(|id| stored.get(&id));
         if before.is_some_and(|before| compute_the_same(before, operator)) || is_swapped_sink(operator, &stored, graph)

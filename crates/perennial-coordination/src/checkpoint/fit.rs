@@ -19,7 +19,10 @@ use super::changes::{Moves, compute_the_same, differences, needs_first_planner};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CannotRestore {
     /// The job has no such subtask.
-    #[error("checkpoint {checkpoint} cannot be restored into {attempt}, which the job does not have")]
+    #[error(
+        "internal error: checkpoint {checkpoint} cannot be restored into the task attempt {attempt}, which the \
+         job does not have"
+    )]
     UnknownTask {
         /// The checkpoint.
         checkpoint: CheckpointId,
@@ -38,9 +41,9 @@ pub enum CannotRestore {
     },
     /// There is state of operators without uid, and the graph is another one.
     #[error(
-        "the job graph has changed, and operators without uid are identified by their upstream operators: it holds \
-         state of {}, the job has {}. Give each existing operator the uid of its state, such as `.uid(\"{}\")`, and \
-         each new one a unique uid",
+        "the job graph has changed, and operators without uid are identified by their upstream operators: the \
+         snapshot holds state of {}, the job has {}. Give each existing operator the uid of its state, such as \
+         `.uid(\"{}\")`, and each new one a unique uid",
         named(taken), named(now), taken.first().map_or("", String::as_str)
     )]
     OtherGraph {
@@ -54,8 +57,8 @@ pub enum CannotRestore {
     Unreadable(#[from] Unreadable),
     /// The key groups are fewer than the subtasks.
     #[error(
-        "`{vertex}` has parallelism {parallelism}, but its state was taken with max parallelism {max_parallelism}; lower the \
-         parallelism to that value"
+        "the vertex `{vertex}` has parallelism {parallelism}, but its state was taken with max parallelism \
+         {max_parallelism}; lower the parallelism to that value or less"
     )]
     TooParallel {
         /// Name of the vertex.
@@ -67,8 +70,8 @@ pub enum CannotRestore {
     },
     /// The user chose another number of key groups.
     #[error(
-        "`{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which cannot be \
-         changed; set {taken}, or leave it unset"
+        "the vertex `{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which cannot \
+         be changed; set {taken}, or leave it unset"
     )]
     OtherMaxParallelism {
         /// Name of the vertex.
@@ -80,8 +83,8 @@ pub enum CannotRestore {
     },
     /// Operators of one vertex were taken with different numbers of key groups.
     #[error(
-        "operators of `{vertex}` have state with different max parallelism, {first} and {second}; do not chain them: \
-         call `start_new_chain` to separate them"
+        "the operators chained in `{vertex}` have state with different max parallelism, {first} and {second}; do not \
+         chain them: call `start_new_chain` to separate them"
     )]
     MixedMaxParallelism {
         /// Name of the vertex.
@@ -113,8 +116,8 @@ pub enum CannotRestore {
     },
     /// A changed query has no place for records that wait for a lookup.
     #[error(
-        "{count} records wait for their lookups in `{uid}`, and the changed query would drop them; `perennial stop` \
-         finishes them, so stop the old job with it and start from that savepoint"
+        "{count} records wait for their lookups in the operator `{uid}`, and the changed query would drop them; \
+         `perennial stop` finishes them, so stop the old job with it and start from that savepoint"
     )]
     PendingRecords {
         /// The operator of the checkpoint.
@@ -124,8 +127,8 @@ pub enum CannotRestore {
     },
     /// No operator of a changed query would commit the transactions of a sink.
     #[error(
-        "`{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits them, so \
-         stop the old job with it and start from that savepoint"
+        "the sink `{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits \
+         them, so stop the old job with it and start from that savepoint"
     )]
     PendingTransactions {
         /// The sink.

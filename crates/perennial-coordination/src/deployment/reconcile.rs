@@ -287,7 +287,9 @@ impl Decision<'_> {
     fn switch(&self) -> Step {
         let needs_state = self.deployment.has_run && self.continues_state();
         if needs_state && latest_state(self.deployment, self.observed.job.as_ref()).is_none() {
-            return store(self.failed("the job has no checkpoint; the upgrade mode stateless starts without one"));
+            return store(self.failed(
+                "the job has no checkpoint to continue from; to start without state, use the upgrade mode stateless"
+            ));
         }
         Step::StoreIfFits(Box::new(self.enter(RolloutPhase::Switching)))
     }

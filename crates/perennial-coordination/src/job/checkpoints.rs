@@ -54,7 +54,7 @@ impl Job {
                 checkpoint::Effect::Rewind { checkpoint, reason } => {
                     let reason = self.describe_abort(&reason);
                     self.exhausted = Some(format!(
-                        "the job was drained to stop with savepoint {checkpoint}, and the savepoint failed: {reason}"
+                        "the job was being stopped with --drain, but its savepoint {checkpoint} failed: {reason}"
                     ));
                 }
                 checkpoint::Effect::Notify { to, completed, aborted } => {
@@ -116,7 +116,8 @@ impl Job {
             format!("{}{at}", self.executions.describe(*attempt))
         };
         match reason {
-            Reason::Declined { attempt, reason } => format!("{} has no snapshot: {reason}", place(attempt)),
+            Reason::Declined { attempt, reason } => format!(
+                "{} could not take its snapshot: {reason}", place(attempt)),
             Reason::TimedOut { checkpoint, missing, after } => {
                 let waited = perennial_types::format_duration(*after);
                 let writes = |attempt: &&ExecutionAttemptId| {
@@ -141,12 +142,12 @@ impl Job {
                 };
                 format!("{who} within {waited} (execution.checkpointing.timeout)")
             }
-            Reason::NotWritten(reason) => format!("it cannot be written: {reason}"),
+            Reason::NotWritten(reason) => format!("the checkpoint cannot be written: {reason}"),
             Reason::Refused => "the checkpoint could not be recorded in the Raft log".to_owned(),
             Reason::NotTriggered(reason) => reason.clone(),
             Reason::TasksLost => "a task was lost".to_owned(),
             Reason::TaskManagerAway(taskmanager) => format!("TaskManager {taskmanager} lost its connection"),
-            Reason::LeaderChanged => "the leader has changed".to_owned(),
+            Reason::LeaderChanged => "the JobManager leader has changed".to_owned(),
         }
     }
 

@@ -24,7 +24,7 @@ impl Job {
         match (&self.phase, stage) {
             (Phase::Stopping { .. }, _) | (_, Stage::Stopping) => self.on_executor_stopped(taskmanager, now_ms, out),
             (Phase::Active | Phase::Ending { .. }, Stage::Ready { .. }) => {
-                let cause = format!("the executor on TaskManager {taskmanager} ended: {cause}");
+                let cause = format!("the job's executor process on TaskManager {taskmanager} ended: {cause}");
                 let what = if own_doing { ExceptionKind::ExecutorFailed } else { ExceptionKind::ExecutorLost };
                 self.lose_executor(taskmanager, what, cause, now_ms, out);
             }
@@ -134,8 +134,8 @@ impl Job {
         };
         if liveness == Liveness::Gone && same {
             let cause = format!(
-                "TaskManager {taskmanager} is not connected and its executor process is gone: \
-                 nothing listens at {asked}"
+                "TaskManager {taskmanager} is not connected and the job's executor process is gone: nothing listens \
+                 at {asked}"
             );
             self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerLost, &cause, now_ms, out);
         }
@@ -156,7 +156,10 @@ impl Job {
         }
         self.set_stage(taskmanager, Stage::Empty);
         self.end_cancelled(taskmanager, now_ms);
-        let cause = format!("the executor on TaskManager {taskmanager} was stopped: a task could not be cancelled");
+        let cause = format!(
+            "the job's executor process on TaskManager {taskmanager} was stopped because a task could \
+             not be cancelled"
+        );
         self.lose_executor(taskmanager, ExceptionKind::ExecutorLost, cause, now_ms, out);
     }
 

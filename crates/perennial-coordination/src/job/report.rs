@@ -81,7 +81,7 @@ impl Job {
             }
             (_, Step::Restarting { .. }) => {}
             (ExecutionState::Canceling | ExecutionState::Canceled, Step::Reconciling) => {
-                let cause = format!("{} was cancelled by an earlier leader", whom());
+                let cause = format!("{} was cancelled by an earlier JobManager leader", whom());
                 let failure = self.describe_failure(ExceptionKind::ExecutorLost, cause, &[attempt]);
                 self.fail_regions(&BTreeSet::from([region]), failure, now_ms, out);
             }

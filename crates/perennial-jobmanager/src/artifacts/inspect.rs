@@ -129,7 +129,7 @@ mod tests {
         let mut elsewhere = artifact_bytes(200);
         elsewhere[18..20].copy_from_slice(&243u16.to_le_bytes());
         assert!(
-            text(&elsewhere).starts_with("built for riscv64-linux, but the cluster runs on "),
+            text(&elsewhere).starts_with("the executable is built for riscv64-linux, but the cluster runs on "),
             "{}",
             text(&elsewhere)
         );

@@ -197,14 +197,16 @@ impl ArtifactClient {
                 if now <= there {
                     return Err(self
                         .peer
-                        .unreachable("the JobManager that received the first chunks is no longer the leader")
+                        .unreachable(
+                            "the JobManager that received the first chunks of the upload is no longer the leader"
+                        )
                         .into());
                 }
                 there = now;
             }
         }
         if read < artifact.size {
-            return Err(self.peer.unreachable("the file has become shorter during the upload").into());
+            return Err(self.peer.unreachable("the job's executable has become shorter during the upload").into());
         }
         Ok(())
     }

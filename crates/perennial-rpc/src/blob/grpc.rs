@@ -385,7 +385,10 @@ mod tests {
         let no_room =
             PutBlobError::NoRoom { member: "jm-2".to_owned(), free: ByteSize(838_861_000), keeps: ByteSize(1 << 30) };
         let too_few = PutBlobError::TooFewCopies { copies: 1, needed: 2, reason: no_room.to_string() };
-        assert_eq!(too_few.to_string(), "1 of 2 copies: jm-2 has 800 mb free and reserves 1 gb");
+        assert_eq!(
+            too_few.to_string(),
+            "1 of 2 copies: jm-2 has 800 mb free and reserves 1 gb (jobmanager.blobs.min-free-space)"
+        );
         let changed = PutBlobError::DigestMismatch { actual: FileDigest::from_bytes([7; 32]) };
         for error in [no_room, too_few, changed, Unavailable::Store { reason: "r".to_owned() }.into()] {
             assert_eq!(read_put_answer(put_answer(Err(error.clone()))), Ok(Err(error)));

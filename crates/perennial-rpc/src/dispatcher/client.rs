@@ -175,7 +175,9 @@ impl DispatcherClient {
             }
         };
         let Some(response) = self.answer(call).await? else {
-            let message = format!("{} or its leader runs an older version", self.endpoint);
+            let message = format!(
+                "the JobManager at {} or its leader runs an older version that does not support this request",
+                self.endpoint);
             return Err(RequestError::refused(ErrorCode::Unsupported, message));
         };
         match response.result {
@@ -253,7 +255,7 @@ impl DispatcherClient {
         };
         let first = match tokio::time::timeout(CALL_DEADLINE, responses.next()).await {
             Ok(Some(message)) => read(message)?,
-            Ok(None) => return Err(self.unreachable("the response ended before its first message")),
+            Ok(None) => return Err(self.unreachable("the JobManager ended the response before its first message")),
             Err(_) => return Err(self.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs()))),
         };
         let Some(first) = first else { return Ok(None) };

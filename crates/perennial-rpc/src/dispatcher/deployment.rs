@@ -70,7 +70,7 @@ impl RollBackDeployment {
 #[non_exhaustive]
 pub enum DeploymentError {
     /// The artifact has to be uploaded first.
-    #[error("artifact {digest} is not in the artifact store")]
+    #[error("artifact {digest} is not in the artifact store (the cluster's store of job executables)")]
     UnknownArtifact {
         /// Its digest.
         digest: ArtifactDigest,

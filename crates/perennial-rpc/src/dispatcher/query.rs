@@ -112,7 +112,9 @@ macro_rules! questions {
 
             pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
                 match self {
-                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query is encoded as protobuf, not as JSON")),)*
+                    $(Self::$name(_) => Err(serde::ser::Error::custom(
+                        "internal error: this query is encoded as protobuf, not as JSON"
+                    )),)*
                     $(Self::$json_name(asked) => serde_json::to_vec(asked),)*
                 }
             }
@@ -129,7 +131,9 @@ macro_rules! questions {
         impl Answer {
             pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
                 match self {
-                    $(Self::$name(_) => Err(serde::ser::Error::custom("this query is encoded as protobuf, not as JSON")),)*
+                    $(Self::$name(_) => Err(serde::ser::Error::custom(
+                        "internal error: this query is encoded as protobuf, not as JSON"
+                    )),)*
                     $(Self::$json_name(answer) => serde_json::to_vec(answer),)*
                 }
             }
@@ -216,7 +220,8 @@ pub trait Ask: DispatcherGateway {
     fn ask<Q: Question>(&self, question: Q) -> impl Future<Output = Result<Q::Answer, Unavailable>> + Send {
         let answer = self.answer(question.into());
         async move {
-            let other = || Unavailable::Unreachable { reason: "the response belongs to a different query".to_owned() };
+            let other = || Unavailable::Unreachable { reason:
+                "internal error: the response belongs to a different query".to_owned() };
             Q::read(answer.await?).ok_or_else(other)
         }
     }

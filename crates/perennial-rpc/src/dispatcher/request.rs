@@ -49,7 +49,8 @@ pub trait SendRequest: DispatcherGateway {
 impl<G: DispatcherGateway + ?Sized> SendRequest for G {}
 
 pub(super) fn typed<R: Request>(response: AnyResponse) -> Result<R::Response, RequestError> {
-    let mismatch = || Unavailable::Unreachable { reason: "the response belongs to a different request".to_owned() };
+    let mismatch = || Unavailable::Unreachable { reason:
+        "internal error: the response belongs to a different request".to_owned() };
     Ok(R::response(response).ok_or_else(mismatch)?)
 }
 
@@ -137,7 +138,9 @@ macro_rules! requests {
                 match self {
                     $(Self::$type(request) => serde_json::to_vec(request),)*
                     Self::Query(query) => query.to_json(),
-                    _ => Err(serde::ser::Error::custom("this request is encoded as protobuf, not as JSON")),
+                    _ => Err(serde::ser::Error::custom(
+                        "internal error: this request is encoded as protobuf, not as JSON"
+                    )),
                 }
             }
 
@@ -156,7 +159,9 @@ macro_rules! requests {
                 match self {
                     $(Self::$type(response) => serde_json::to_vec(response),)*
                     Self::Query(answer) => answer.to_json(),
-                    _ => Err(serde::ser::Error::custom("this response is encoded as protobuf, not as JSON")),
+                    _ => Err(serde::ser::Error::custom(
+                        "internal error: this response is encoded as protobuf, not as JSON"
+                    )),
                 }
             }
 

@@ -193,8 +193,8 @@ fn ours(answer: Response<Body>, kind: &str) -> Result<Response<Body>, BoxError> 
     let status = answer.status();
     let problem = match status.as_u16() {
         _ if answered.starts_with(GRPC) => {
-            ", and this JobManager's version is too old to work through it: configure the proxy to forward HTTP/2 (nginx: \
-             grpc_pass)"
+            ", and the JobManager's version is too old to work through an HTTP/1.1 proxy: configure the proxy to \
+             forward HTTP/2 (nginx: grpc_pass)"
                 .to_owned()
         }
         300..400 => format!(" and redirects to {}", header(LOCATION).unwrap_or("nowhere")),

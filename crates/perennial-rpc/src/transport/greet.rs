@@ -38,7 +38,7 @@ pub(super) async fn greet(socket: TcpStream, peer: SocketAddr, config: Arc<Serve
             None
         }
         Err(_) => {
-            warn!(%peer, "a connection was closed: no handshake within {} s", timeout.as_secs());
+            warn!(%peer, "a connection was closed: no TLS handshake within {} s", timeout.as_secs());
             None
         }
     }
@@ -52,7 +52,9 @@ async fn handshake(mut socket: TcpStream, config: Arc<ServerConfig>) -> io::Resu
         Ok(_) if is_tls(first[0]) => {}
         Ok(_) => {
             turn_away(&mut socket).await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it does not speak TLS, which this port requires"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData,
+                "the client does not speak TLS, which this port requires"
+            ));
         }
     }
     let stream = TlsAcceptor::from(config).accept(socket).await.map_err(explain)?;

@@ -104,7 +104,7 @@ impl Server {
                 },
                 // A request that panics costs its connection, and must not let a client stop the server.
                 Some(ended) = connections.join_next() => if let Err(error) = ended {
-                    tracing::error!(%error, "a connection ended with a panic");
+                    tracing::error!(%error, "internal error: a connection ended with a panic");
                 },
                 () = tokio::time::sleep(ACCEPT_PAUSE), if !has_room => {}
                 () = self.stop.cancelled() => break,

@@ -41,11 +41,11 @@ options! {
         "If true, this JobManager never bootstraps a group. It waits until `perennial member add` adds it to the \
          group of `jobmanager.raft.peers`. A JobManager that is not in that list always waits to be added.";
     JOBMANAGER_DATA_DIR: Option<String> = "jobmanager.data-dir", "",
-        "Directory of the metadata log, its state machine and the job artifacts. By default, a directory below \
-         `process.working-dir`.";
+        "Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By \
+         default, a directory below `process.working-dir`.";
     JOBMANAGER_DATA_DIR_MIN_FREE_SPACE: ByteSize = "jobmanager.data-dir.min-free-space", "64 mb",
         "Free space that a JobManager needs on the disk of its data directory. With less, it accepts no new jobs and \
-         artifacts and transfers its leadership. 0 allows it to fill the disk.";
+         job executables, and transfers its leadership. 0 allows it to fill the disk.";
     JOBMANAGER_BLOBS_DIR: Option<String> = "jobmanager.blobs.dir", "",
         "Directory where a JobManager keeps the files of checkpoints that the cluster stores itself. By default `blobs` below \
          `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata log.";
@@ -77,7 +77,7 @@ options! {
         "Number of Raft log entries to keep after a snapshot, so that a lagging JobManager can catch up from the log. \
          Fewer are kept when they take many megabytes.";
     JOBMANAGER_PLAN_TIMEOUT: Duration = "jobmanager.plan-timeout", "10 s",
-        "Time that a job's program has to build its JobGraph.";
+        "Timeout for a job's program to build its JobGraph.";
     JOBSTORE_MAX_CAPACITY: u32 = "jobstore.max-capacity", "100",
         "Number of ended jobs that stay listed.";
     JOBSTORE_EXPIRATION_TIME: Duration = "jobstore.expiration-time", "3600 s",
@@ -139,22 +139,22 @@ options! {
          tasks from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns \
          this off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
-        "Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there \
-         with it. 0 disables the timeout. A job can override this value.";
+        "Timeout for a cancelled task to end. After it, the job's process on that TaskManager is killed, with all its \
+         tasks. 0 disables the timeout. A job can override this value.";
 
     // --- TaskManager
     TASKMANAGER_SLOTS: NonZeroU32 = "taskmanager.numberOfTaskSlots", "1",
         "Number of slots that this TaskManager offers.";
     TASKMANAGER_HOST: Option<String> = "taskmanager.host", "",
-        "Host name or address at which other TaskManagers reach the executors of this one. By default, the address of \
-         this machine that faces the JobManagers.";
+        "Host name or address at which other TaskManagers reach the job processes of this one. By default, the \
+         address of this machine that faces the JobManagers.";
     TASKMANAGER_BIND_HOST: String = "taskmanager.bind-host", "0.0.0.0",
         "Address to which a TaskManager binds its health probe port and the data ports of its job processes.";
     TASKMANAGER_DATA_PORT: u16 = "taskmanager.data.port", "0",
         "Data exchange port of a TaskManager's first job process; each further process takes the next free port. With \
          0, each process picks any free port.";
     TASKMANAGER_DATA_BIND_PORT: Option<u16> = "taskmanager.data.bind-port", "",
-        "First data port that executors listen on, if NAT maps it to another port. By default, \
+        "First data port that a TaskManager's job processes listen on, if NAT maps it to another port. By default, \
          `taskmanager.data.port`.";
     TASKMANAGER_RPC_PORT: Option<PortRanges> = "taskmanager.rpc.port", "",
         "Port for health probes of a TaskManager. Given a range or list, the first free port is used. `/readyz` \
@@ -173,18 +173,19 @@ options! {
     TASKMANAGER_STDOUT_MAX_SIZE: ByteSize = "taskmanager.stdout.max-size", "16 mb",
         "Size at which the file with the output of a job's tasks is rolled. One older file is kept.";
     TASKMANAGER_ARTIFACT_CACHE_SIZE: ByteSize = "taskmanager.artifact-cache.max-size", "1 gb",
-        "Total size of unused job artifacts that a TaskManager keeps. Above it, the oldest are removed.";
+        "Total size of unused job executables that a TaskManager keeps. Above it, the oldest are removed.";
     EXECUTOR_ORPHAN_TIMEOUT: Duration = "executor.orphan-timeout", "10 min",
-        "Time after which an executor stops itself if it reaches neither a TaskManager nor a JobManager.";
+        "Time after which an executor (a job's process on a TaskManager) stops itself if it reaches neither a \
+         TaskManager nor a JobManager.";
     EXECUTOR_START_TIMEOUT: Duration = "executor.start-timeout", "30 s",
-        "Timeout for a new executor to start accepting commands.";
+        "Timeout for a new executor (a job's process on a TaskManager) to start accepting commands.";
 
     // --- data plane
     BUFFER_TIMEOUT: Duration = "execution.buffer-timeout.interval", "5 ms",
         "Maximum time that a record waits in a batch that is not full. 0 sends every batch at once.";
     PROCESS_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.process.size", "",
-        "Total memory of a TaskManager and its executors, if less than that of the container or machine. It sizes the \
-         memory for state and is not a hard limit. 0 means unset.";
+        "Total memory of a TaskManager and its job processes, if less than that of the container or machine. It sizes \
+         the memory for state and is not a hard limit. 0 means unset.";
     MANAGED_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.managed.size", "",
         "Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset \
          or 0, `taskmanager.memory.managed.fraction` applies.";
@@ -203,13 +204,13 @@ options! {
         "Number of key groups of operators that do not set their own, which is also their highest parallelism. -1 \
          derives it from the parallelism.";
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
-        "An `s3://…` address that the job accesses, such as its input. The job sets it itself. TaskManagers then pass \
-         their `AWS_…` variables to its executors.";
+        "An `s3://…` address that the job accesses, such as its input. The job sets this option itself. TaskManagers \
+         then pass their `AWS_…` environment variables to the job's processes.";
     PIPELINE_SQL_CONNECTIONS: Option<String> = "pipeline.sql.connections", "",
         "JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` \
          can list the job.";
     PIPELINE_SQL_SCRIPT: Option<String> = "pipeline.sql.script", "",
-        "Statements of a SQL job without their passwords, for the web UI. The job sets it itself.";
+        "Statements of a SQL job without their passwords, for the web UI. The job sets this option itself.";
     PIPELINE_SQL_SECRETS: Option<String> = "pipeline.sql.secrets", "",
         "JSON array of the values for `${secret:1}`, `${secret:2}` and so on in the script of a SQL job. `perennial sql` \
          sets it, so that passwords are not among the job's arguments.";
@@ -277,9 +278,9 @@ options! {
         "If true, state of operators that the job does not have is skipped, as with `--allowNonRestoredState`. If \
          false, a job does not start from such state.";
     STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT: bool = "execution.state-recovery.accept-inexact-output", "false",
-        "Applies when a job is restored from a savepoint or checkpoint and its output has changed since. If true, the \
-         job continues although its output will have missing records or duplicates, and logs which. If false, it \
-         fails before it writes anything.";
+        "Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has \
+         changed since. If true, the job continues although its output will have missing records or duplicates, and \
+         logs which. If false, the job fails before it writes anything.";
     STATE_RECOVERY_CLAIM_MODE: ClaimMode = "execution.state-recovery.claim-mode", "NO_CLAIM",
         "Owner of the files that a job starts from, as with `--claimMode`. `NO_CLAIM`: the user. `CLAIM`: the job, \
          which deletes the files when it no longer needs them.";
@@ -316,15 +317,15 @@ options! {
     AUTOSCALER_MAX_PARALLELISM: NonZeroU32 = "job.autoscaler.vertex.max-parallelism", "200",
         "Parallelism above which the autoscaler does not scale a vertex up.";
     AUTOSCALER_EFFECTIVENESS_DETECTION: bool = "job.autoscaler.scaling.effectiveness.detection.enabled", "true",
-        "If true, an ineffective scale-up prevents the next one for an hour.";
+        "If true, a scale-up that gains too little capacity blocks the next scale-up for an hour.";
     AUTOSCALER_EFFECTIVENESS_THRESHOLD: f64 = "job.autoscaler.scaling.effectiveness.threshold", "0.1",
-        "Fraction of the expected gain in capacity below which a scale-up is ineffective.";
+        "A scale-up counts as ineffective if it achieves less than this fraction of the expected gain in capacity.";
 
     // --- restarts
     RESTART_STRATEGY: Option<RestartStrategyType> = "restart-strategy.type", "",
-        "Decides if and when a job restarts after a failure. Without it, a job with checkpoints restarts as with \
-         `exponential-delay`, but usually at once if a process or machine was lost. A job without checkpoints then \
-         restarts only after such a loss, and a failed task fails the job.";
+        "Decides if and when a job restarts after a failure. If unset, a job with checkpoints restarts as with \
+         `exponential-delay`, but usually at once if a process or machine was lost; a job without checkpoints \
+         restarts only after such a loss, and fails if a task fails.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
         "Restarts allowed with `fixed-delay`; the next failure fails the job.";
     RESTART_FIXED_DELAY_DELAY: Duration = "restart-strategy.fixed-delay.delay", "1 s",
@@ -373,8 +374,8 @@ options! {
         "Maximum number of SQL gateway `SELECT` statements that run in the cluster at a time. Further ones are \
          refused.";
     WEB_SUBMIT_ENABLE: bool = "web.submit.enable", "true",
-        "If false, REST refuses to upload and run artifacts, and the SQL gateway accepts only statements such as \
-         `SHOW` and `DESCRIBE`. `perennial run` may always submit jobs.";
+        "If false, REST refuses to upload and run job executables, and the SQL gateway accepts only statements such \
+         as `SHOW` and `DESCRIBE`. `perennial run` may always submit jobs.";
     WEB_CANCEL_ENABLE: bool = "web.cancel.enable", "true",
         "If false, jobs cannot be cancelled from the web UIs. Other clients can still cancel them.";
     WEB_CHECKPOINTS_HISTORY: u32 = "web.checkpoints.history", "10",
@@ -382,7 +383,7 @@ options! {
     WEB_EXCEPTION_HISTORY_SIZE: NonZeroU32 = "web.exception-history-size", "16",
         "Number of recent failures in a job's exception history. The history is also limited to 2 MB.";
     REST_MAX_CONTENT_LENGTH: ByteSize = "rest.server.max-content-length", "256 mb",
-        "Largest artifact that can be uploaded, the job's attached files included.";
+        "Maximum size of a job executable that can be uploaded, the job's attached files included.";
     CLIENT_TIMEOUT: Duration = "client.timeout", "60 s",
         "Time that a client waits for a response. During an upload, any progress resets it.";
     CLIENT_TOKEN_FILE: Option<String> = "client.token-file", "",
@@ -408,7 +409,7 @@ options! {
         "Directory with `ca.crt`, `tls.crt` and `tls.key`, as `perennial tls init` makes it. If it is set, all \
          processes use TLS with each other, and REST uses TLS with clients.";
     SSL_INTERNAL_ENABLED: Option<bool> = "security.ssl.internal.enabled", "",
-        "If true, JobManagers, TaskManagers and executors use mutual TLS (mTLS). By default, true if \
+        "If true, JobManagers, TaskManagers and job processes use mutual TLS (mTLS). By default, true if \
          `security.ssl.dir` is set.";
     SSL_INTERNAL_KEYSTORE: Option<String> = "security.ssl.internal.keystore", "",
         "PEM file with the certificate and the key of the cluster's processes. By default, `tls.crt` and `tls.key` \
@@ -432,10 +433,10 @@ options! {
         "If true, clients of REST need a certificate from an authority in `security.ssl.rest.truststore`. They \
          present the certificate in their own `security.ssl.rest.keystore`.";
     TOKENS_FILE: Option<String> = "security.tokens.file", "",
-        "File with the tokens that the REST port accepts, as `perennial token create` writes it. Without it, every \
+        "File with the tokens that the REST port accepts, as `perennial token create` writes it. If unset, every \
          client may do everything.";
     TASKMANAGER_DATA_SSL_ENABLED: bool = "taskmanager.data.ssl.enabled", "true",
-        "If true, records between executors are encrypted too when the processes use TLS.";
+        "If true, records sent between TaskManagers are encrypted too when the cluster uses TLS.";
 
     // --- logs
     LOG_LEVEL: String = "log.level", "info",
@@ -447,7 +448,7 @@ options! {
     ENV_LOG_MAX: u32 = "env.log.max", "10",
         "Number of older log files that are kept besides the current one. Each has up to 10 mb.";
     ENV_PID_DIR: String = "env.pid.dir", "/tmp",
-        "Directory in which `jobmanager.sh start` and similar scripts keep the ids of their processes.";
+        "Directory in which `jobmanager.sh start` and similar scripts keep their PID files.";
     LOG_STDERR: bool = "log.stderr", "true",
         "If true, log lines go to standard error as well as to the log files.";
 }

@@ -64,7 +64,7 @@ pub struct WrittenState<'a> {
 
 /// Why an operator cannot read a state. No restart helps.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("state `{name}` of `{uid}` cannot be read: {why}")]
+#[error("state `{name}` of the operator `{uid}` cannot be read: {why}")]
 pub struct Unreadable {
     uid: String,
     name: String,
@@ -102,8 +102,8 @@ impl fmt::Display for Why {
             ),
             Self::NotKept { written } => write!(
                 f,
-                "it was written as `{written}`, and the operator no longer has state of this name; give it another \
-                 uid to start without the state"
+                "it was written as `{written}`, and the operator no longer has state of this name; give the operator \
+                 another uid to start without the state"
             ),
         }
     }

@@ -33,7 +33,7 @@ fn a_loss_told_after_its_symptom_is_part_of_the_failure() {
     let mut f = Fixture::running(Joined, losses_only());
     f.report("b", 1, ExecutionState::Failed);
     assert_eq!(f.lose_executor("a"), ["record FAILED"]);
-    assert!(f.job.failure().ends_with("; the executor on TaskManager a ended: killed by signal 9"));
+    assert!(f.job.failure().ends_with("; the job's executor process on TaskManager a ended: killed by signal 9"));
     assert!(f.job.failure().starts_with("`sink` (1/1) attempt 0 on TaskManager b failed: out of luck; "));
 }
 

@@ -216,7 +216,10 @@ async fn a_disk_without_room_takes_nothing_and_says_so() {
     assert!(
         matches!(&refused, PutBlobError::NoRoom { member, keeps: ByteSize(1_152_921_504_606_846_976), .. } if member == "jm-1")
     );
-    assert!(refused.to_string().ends_with(" free and reserves 1073741824 gb"), "{refused}");
+    assert!(
+        refused.to_string().ends_with(" free and reserves 1073741824 gb (jobmanager.blobs.min-free-space)"),
+        "{refused}"
+    );
     store.write(here, Duration::ZERO, stream(b"here")).await.unwrap();
     assert_eq!(store.list(), [here]);
 }
