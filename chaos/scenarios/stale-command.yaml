@@ -14,6 +14,6 @@ steps:
   - wait leader except $old
   - until perennial -m "${others_rest// /,}" list -a | grep "$(cat idle).*CANCELED"
   - release $old to taskmanagers
-  - until grep -q 'command of a deposed leader refused' tm-*.log
+  - until grep -q 'refused a command from a JobManager that is no longer the leader' tm-*.log
   - until curl -s "${others_rest%% *}/v1/cluster/taskmanagers" | grep -E 'staleCommandsRejected":[1-9]'
 expect: {restarts: 0, elections: 1, processing-pause: 200ms, late: 1s}

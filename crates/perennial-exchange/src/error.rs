@@ -39,7 +39,7 @@ pub enum WriteError {
     #[error(transparent)]
     Exchange(#[from] ExchangeError),
     /// The user's partitioner named a subtask that does not exist.
-    #[error("the partitioner chose subtask {chosen} of {subtasks}")]
+    #[error("the custom partitioner chose subtask {chosen}, but there are only {subtasks} subtasks, numbered from 0")]
     NoSuchSubtask {
         /// What it returned.
         chosen: u32,

@@ -69,7 +69,7 @@ impl Control {
     pub(crate) fn decode_watermark(payload: &[u8]) -> Result<Self, String> {
         match <[u8; 8]>::try_from(payload) {
             Ok(bytes) => Ok(Self::Time(EventTime::Watermark(i64::from_le_bytes(bytes)))),
-            Err(_) => Err(format!("an encoded watermark must have 8 bytes, not {}", payload.len())),
+            Err(_) => Err(format!("internal error: an encoded watermark must have 8 bytes, not {}", payload.len())),
         }
     }
 }

@@ -170,7 +170,7 @@ impl ChannelKey {
                 let (producer, consumer) = ((number(ps), number(pa)), (number(cs), number(ca)));
                 Ok(Self { edge: number(edge), producer, consumer })
             }
-            _ => Err(format!("a channel ID must have 20 bytes, not {}", bytes.len())),
+            _ => Err(format!("internal error: a channel ID must have 20 bytes, not {}", bytes.len())),
         }
     }
 }
@@ -214,7 +214,8 @@ impl Greeting {
         from.read_exact(&mut job)?;
         let version = u32::from_le_bytes(version);
         if version != VERSION {
-            return Err(invalid(format!("the peer uses version {version} of the protocol, not {VERSION}")));
+            return Err(invalid(format!("the peer uses version {version} of the data exchange protocol, but this \
+                process uses version {VERSION}")));
         }
         Ok(Self { job: JobId::from_bytes(job), from: take_text(from)?, to: take_text(from)? })
     }

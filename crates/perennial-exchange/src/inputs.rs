@@ -63,7 +63,8 @@ impl Inputs {
             state.waiting.insert(key, Arc::clone(&channel));
         } else {
             return Err(invalid(format!(
-                "cannot open another input channel: {WAITING_MAX} channels wait for tasks that are not deployed here"
+                "cannot open another input channel: {WAITING_MAX} channels, the maximum, already wait for tasks that \
+                 are not deployed on this TaskManager"
             )));
         }
         Ok(channel)
@@ -140,7 +141,8 @@ impl InChannel {
         let has_credit = self.expected.fetch_sub(i64::from(credits), Ordering::SeqCst) > 0;
         let consumer = self.consumer.get().filter(|_| has_credit);
         consumer.ok_or_else(|| {
-            invalid(format!("channel {} received more data than its flow-control credit allows", self.number))
+            invalid(format!("internal error: input channel {} received more data than its flow-control credit \
+                allows", self.number))
         })
     }
 
@@ -167,8 +169,8 @@ impl InChannel {
         control.append_to(&mut early);
         if early.len() > WAITING_CONTROLS_MAX {
             return Err(invalid(format!(
-                "received more than {WAITING_CONTROLS_MAX} barriers and watermarks on channel {}, which has no reader \
-                 yet",
+                "received more than {WAITING_CONTROLS_MAX} barriers and watermarks on input channel {}, whose task has \
+                 not started reading yet",
                 self.number
             )));
         }

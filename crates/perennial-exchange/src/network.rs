@@ -101,9 +101,10 @@ impl Endpoint {
     /// Why a peer does not belong here, if it does not.
     fn refusal(&self, greeting: &Greeting) -> Option<String> {
         if greeting.job != self.job {
-            Some(format!("this executor process runs job {}, not {}", self.job, greeting.job))
+            Some(format!("the connection reached a process that runs job {}, not {}", self.job, greeting.job))
         } else if greeting.to != self.name {
-            Some(format!("the connection reached the executor process `{}`, not `{}`", self.name, greeting.to))
+            Some(format!("the connection reached the job's process on TaskManager `{}`, not \
+                `{}`", self.name, greeting.to))
         } else {
             None
         }

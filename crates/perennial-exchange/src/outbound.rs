@@ -125,7 +125,8 @@ impl RemoteSender {
         let payload_bytes = payload.len();
         if payload_bytes > PAYLOAD_BYTES_MAX {
             let reason =
-                format!("an encoded batch has {payload_bytes} bytes, but at most {PAYLOAD_BYTES_MAX} can be sent");
+                format!("a serialized batch of records has {payload_bytes} bytes, but at most {PAYLOAD_BYTES_MAX} can \
+                    be sent to another TaskManager");
             return self.outbound.fail(&io::Error::other(reason));
         }
         *header =

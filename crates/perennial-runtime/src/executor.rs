@@ -92,10 +92,12 @@ pub enum ExecutorError {
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
     /// Nobody asked for this executor any more.
-    #[error("no TaskManager connected for {} s (`executor.orphan-timeout`): the job's tasks here were cancelled", .0.as_secs())]
+    #[error("no TaskManager connected for {} s (`executor.orphan-timeout`), so the job's process cancelled its \
+        tasks", .0.as_secs())]
     Orphaned(Duration),
     /// Its socket is gone, with the TaskManager's directory.
-    #[error("{path} was removed, so no TaskManager can connect: the job's tasks here were cancelled")]
+    #[error("the control socket {path} was removed, so no TaskManager can connect; the job's process cancelled its \
+        tasks")]
     Unreachable {
         /// Path of the control socket.
         path: String,
@@ -349,7 +351,8 @@ impl Executor<'_> {
         } else {
             self.stale_commands += 1;
             tracing::warn!(
-                "a command from the former leader {fence} was refused, because the leader is now {}",
+                "a command from a former leading JobManager was refused: its fencing token {fence} is older than the \
+                 current token {}",
                 self.fence
             );
             Err(CommandError::Stale { seen: self.fence })
@@ -366,7 +369,7 @@ impl Executor<'_> {
                     tracing::error!("execution {attempt} failed: {failure}");
                 }
                 FromExecutor::Checkpoint(CheckpointReport { attempt, checkpoint, result: Err(reason), .. }) => {
-                    tracing::warn!("cannot take checkpoint {checkpoint} of {attempt}: {reason}");
+                    tracing::warn!("cannot take checkpoint {checkpoint} of task attempt {attempt}: {reason}");
                 }
                 _ => {}
             }

@@ -174,7 +174,7 @@ impl Lineage {
         }
         if let Some(error) = compactor.take_failure() {
             tracing::warn!(
-                "checkpoint files were not compacted, so the next checkpoint is a full one: {}",
+                "the next checkpoint is a full one, because incremental checkpoint files could not be compacted: {}",
                 error_chain(&error)
             );
             files.is_broken = true;

@@ -53,7 +53,7 @@ pub enum TaskError {
         reason: String,
     },
     /// Records of another executor are not what the job's types say.
-    #[error("a batch of input {input} cannot be read")]
+    #[error("a batch of records received on the task's input {input} cannot be deserialized")]
     Decode {
         /// Number of the in-edge among those of the vertex.
         input: usize,

@@ -21,7 +21,7 @@ fn install_hook() {
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            let message = info.payload_as_str().unwrap_or("a panic payload that is not a string");
+            let message = info.payload_as_str().unwrap_or("no message (the panic payload is not a string)");
             let text = match info.location() {
                 Some(place) => format!("{message}, at {place}"),
                 None => message.to_owned(),

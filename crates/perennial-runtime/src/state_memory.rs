@@ -86,7 +86,7 @@ impl StateMemory {
         }
         self.lowered = Some(now);
         let budget = size(self.budgets.values().map(|budget| budget.halve()).sum());
-        Some(format!("{short}: from now on {budget} of its state stay in memory, and the rest goes to disk"))
+        Some(format!("{short}: from now on {budget} of its state stay in memory, and the rest is spilled to disk"))
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
         let mut limit_after = |resident, seconds| {
             let (before, warning) =
                 (budget.limit(), memory.keep_below_limit(resident, now + Duration::from_secs(seconds)));
-            assert_eq!(warning.is_some_and(|text| text.ends_with("the rest goes to disk")), budget.limit() < before);
+            assert_eq!(warning.is_some_and(|text| text.ends_with("rest is spilled to disk")), budget.limit() < before);
             budget.limit()
         };
         assert_eq!(limit_after(950_000, 0), 800_000, "there is no state to blame");

@@ -124,7 +124,7 @@ impl Uploads {
             Some(thread) => thread,
             none => match (self.start)() {
                 Ok(thread) => none.insert(thread),
-                Err(error) => return Err(declined(format!("cannot start the upload thread: {error}"))),
+                Err(error) => return Err(declined(format!("cannot start the checkpoint upload thread: {error}"))),
             },
         };
         let reason = match thread.waiting.try_send(Work::Write(Box::new(taken), directory)) {
@@ -146,7 +146,8 @@ impl Uploads {
         if waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
             given_up.lock().unwrap_or_else(PoisonError::into_inner).remove(&checkpoint);
             tracing::warn!(
-                "checkpoint {checkpoint} was aborted, but is written anyway: too much data is waiting for the storage"
+                "checkpoint {checkpoint} was aborted, but its files are still written, because the upload queue is too \
+                 full to take the cancellation"
             );
         }
     }
@@ -216,9 +217,9 @@ fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
 /// Checkpoints would lie where only this machine finds them.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{directory} is not the same directory on this machine as on the JobManager's: the JobManager's marker file \
-     `{CLUSTER_MARK}…` is missing here; execution.checkpointing.dir has to be one that all machines share, such as a \
-     network file system or a bucket"
+    "the checkpoint directory {directory} is not the same directory on this machine as on the JobManager's: the \
+     JobManager's marker file `{CLUSTER_MARK}…` is missing here; execution.checkpointing.dir has to be one that all \
+     machines share, such as a network file system or a bucket"
 )]
 struct NotShared {
     directory: String,
@@ -233,7 +234,8 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     writer.durable.into_iter().try_for_each(|work| work())?;
     if writer.overtakes_watermark {
         std::thread::sleep(UNREAD_PAUSE);
-        return Err(Declined::BaseGone("the restored timers are still being read".to_owned()));
+        return Err(Declined::BaseGone("the restored timers are still being read, so the task cannot take a checkpoint \
+            yet".to_owned()));
     }
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {

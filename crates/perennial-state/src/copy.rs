@@ -65,7 +65,8 @@ pub fn copy_files(
     std::thread::scope(|scope| {
         let copying: Vec<_> = (0..threads).map(|_| scope.spawn(copy)).collect();
         let results = copying.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread that copied files has panicked")))
+            thread.join().unwrap_or_else(|_| Err(io::Error::other("internal error: a thread that copied checkpoint \
+                files has panicked")))
         });
         // The cause has the others give up.
         let errors = results.filter_map(Result::err);
@@ -178,7 +179,7 @@ pub(crate) fn check_file(
 }
 
 fn given_up() -> io::Error {
-    io::Error::new(io::ErrorKind::Interrupted, "the copy was cancelled")
+    io::Error::new(io::ErrorKind::Interrupted, "copying the checkpoint's files was cancelled")
 }
 
 /// Gives `take` the pieces of a file, and then compares its checksum.

@@ -205,7 +205,7 @@ struct BrokenOff;
 
 /// Entries are not what they were packed as.
 #[derive(Debug, thiserror::Error)]
-#[error("the entries of a snapshot cannot be decompressed")]
+#[error("the entries of a state snapshot cannot be decompressed")]
 struct Mispacked;
 
 impl Entries {

@@ -42,7 +42,7 @@ pub enum MetadataError {
         location: String,
     },
     /// The storage did not give it.
-    #[error("the metadata at {location} cannot be read: {source}")]
+    #[error("the checkpoint metadata at {location} cannot be read: {source}")]
     Read {
         /// The directory.
         location: String,
@@ -57,8 +57,8 @@ pub enum MetadataError {
     },
     /// Written by a newer build.
     #[error(
-        "the metadata at {location} has version {version}, and this build reads version {METADATA_VERSION}; use the newer \
-         release that wrote it"
+        "the checkpoint metadata at {location} has version {version}, and this build reads version {METADATA_VERSION}; \
+         use the newer release that wrote it"
     )]
     Version {
         /// The directory.
@@ -67,7 +67,7 @@ pub enum MetadataError {
         version: u32,
     },
     /// Not what was written.
-    #[error("the metadata at {location} is damaged: {problem}")]
+    #[error("the checkpoint metadata at {location} is damaged: {problem}")]
     Damaged {
         /// The directory.
         location: String,
@@ -75,7 +75,7 @@ pub enum MetadataError {
         problem: String,
     },
     /// A file it names is missing, cut short or damaged.
-    #[error("the files at {location} are incomplete: {source}")]
+    #[error("the checkpoint files at {location} are incomplete: {source}")]
     Partial {
         /// The directory.
         location: String,

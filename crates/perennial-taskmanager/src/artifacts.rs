@@ -26,7 +26,7 @@ const PARTIAL: &str = "partial";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     /// No JobManager gave it; each with its reason.
-    #[error("cannot fetch artifact {digest}: {reasons}")]
+    #[error("cannot fetch artifact {digest} (the job's executable): {reasons}")]
     Unavailable {
         /// What was wanted.
         digest: ArtifactDigest,
@@ -36,7 +36,7 @@ pub(crate) enum FetchError {
         is_missing: bool,
     },
     /// It cannot be written here.
-    #[error("cannot store artifact {digest} in {}", dir.display())]
+    #[error("cannot store artifact {digest} (the job's executable) in {}", dir.display())]
     Disk {
         /// What was wanted.
         digest: ArtifactDigest,
@@ -140,11 +140,11 @@ impl ArtifactCache {
                 true
             }
             Ok(_) => {
-                warn!(artifact = %digest, "artifact in the cache is damaged, fetching it again");
+                warn!(artifact = %digest, "a job's executable in the cache is damaged, fetching it again");
                 false
             }
             Err(error) => {
-                warn!(artifact = %digest, %error, "artifact in the cache cannot be read, fetching it again");
+                warn!(artifact = %digest, %error, "a job's executable in the cache cannot be read, fetching it again");
                 false
             }
         }
@@ -295,7 +295,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
     if actual != digest {
         let actual = ArtifactDigest::from_bytes(actual);
         return Err(Refused::Peer(format!(
-            "sent {written} bytes with digest {actual}, which does not match the expected digest"
+            "the JobManager sent {written} bytes with digest {actual}, which does not match the expected digest"
         )));
     }
     Ok(file)
@@ -361,7 +361,7 @@ mod tests {
         let cache = ArtifactCache::open(tmp.path().to_owned(), 4);
         assert!(!tmp.path().join("x.partial").exists());
         let error = cache.get(digest, 4, &[]).await.unwrap_err().to_string();
-        assert_eq!(error, format!("cannot fetch artifact {digest}: no JobManager is known"));
+        assert_eq!(error, format!("cannot fetch artifact {digest} (the job's executable): no JobManager is known"));
     }
 
     #[tokio::test]

@@ -443,7 +443,8 @@ impl Courier {
             _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
-            (None, None) => Err(format!("the digest of file {} is unknown", file.name)),
+            (None, None) => Err(format!("the checkpoint's metadata has no digest for the state file {}, so the file \
+                cannot be downloaded", file.name)),
         }
     }
 
@@ -460,7 +461,7 @@ impl Courier {
             if digest(path).await.ok() == Some(blob.digest) {
                 return true;
             }
-            self.count_damage(&format!("{} has the wrong digest", path.display()));
+            self.count_damage(&format!("the content of {} has the wrong digest", path.display()));
         }
         false
     }
@@ -495,7 +496,7 @@ impl Courier {
             }
         }
         reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
-        Err(format!("cannot download the file {} from any JobManager: {}", blob.digest, reasons.join("; ")))
+        Err(format!("cannot download the checkpoint file {} from any JobManager: {}", blob.digest, reasons.join("; ")))
     }
 
     /// A checkpoint counts: what it does not name is not needed here any more, unless a later one does.
@@ -642,7 +643,8 @@ impl Parcel {
         let (path, checkpoint) = (self.path.display(), self.checkpoint);
         match error.kind() {
             io::ErrorKind::NotFound => {
-                Declined::BaseGone(format!("{path} was deleted externally; the next checkpoint is a full one"))
+                Declined::BaseGone(format!("the checkpoint file {path} was deleted externally; the next checkpoint is \
+                    a full one"))
             }
             _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: {path}: {error}")),
         }

@@ -309,7 +309,8 @@ impl<S: Sink> Supervisor<S> {
             structural_hash: start.structural_hash,
             config,
         };
-        let cause = |error: io::Error| format!("executor of `{}` not started: {error}", start.artifact_name);
+        let cause = |error: io::Error| format!("the job's process for the executable `{}` was not started: \
+            {error}", start.artifact_name);
         let failed = |error| StartEnd::Unfit(cause(error));
         self.files.prepare(&spec).map_err(failed)?;
         let mut environment = process::environment(&spec.config);
@@ -362,7 +363,7 @@ impl<S: Sink> Supervisor<S> {
                         let output = Output::follow(self.job, self.files.stdout(), begin);
                         return Ok(Running::new(process, record, artifact, output, link, hello));
                     }
-                    Err(reason) => StartEnd::Failed(format!("executor refused: {reason}")),
+                    Err(reason) => StartEnd::Failed(format!("the TaskManager rejected the job's process: {reason}")),
                 },
                 Err(error) => StartEnd::Failed(format!("the job's process does not answer: {error}{}", self.last_words())),
             },
@@ -427,8 +428,8 @@ fn check(hello: &Hello, record: &Record) -> Result<(), String> {
     let ours = ProtocolRange::OURS;
     if hello.protocol < ours.min {
         return Err(format!(
-            "the job's process uses protocol {}, but this TaskManager supports {} to {}; build the job \
-             with a newer library",
+            "the job's process uses protocol {}, but this TaskManager supports {} to {}; build the job with a newer \
+             library (the `perennial` crate)",
             hello.protocol, ours.min, ours.max
         ));
     }
@@ -452,7 +453,7 @@ fn cancellation_timeout(job: &BTreeMap<String, String>, ours: Duration) -> Durat
     match config.set(option.key, value, ConfigOrigin::Flag("job".to_owned())) {
         Ok(()) => config.get(&option),
         Err(error) => {
-            warn!(%error, "an option of the job is ignored");
+            warn!(%error, "the job's task.cancellation.timeout is invalid, so the TaskManager's value is used");
             ours
         }
     }

@@ -178,7 +178,7 @@ impl TaskManagerHandle {
             let all_gone = match tokio::time::timeout(STOP_TIMEOUT, stopped).await {
                 Ok(told) => told.is_ok(),
                 Err(_) => {
-                    warn!("not all job processes have exited");
+                    warn!("the TaskManager is shutting down, but not all job processes have exited in time");
                     false
                 }
             };

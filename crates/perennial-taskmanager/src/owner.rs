@@ -329,7 +329,7 @@ impl Owner {
             ToTaskManager::Registered { cluster } => self.registered(id, cluster),
             ToTaskManager::Refused { reason } => {
                 let jobmanager = &peer.stream.address;
-                error!(%jobmanager, reason, "registration refused, retrying later");
+                error!(%jobmanager, reason, "TaskManager registration refused by the JobManager, retrying later");
                 let until = Instant::now() + REFUSED_RETRY;
                 (self.retry, self.refused_until) = (Some((id, until)), Some(until));
             }
@@ -400,8 +400,9 @@ impl Owner {
                 let (ours, jobmanager) = (self.registrar.cluster(), self.address(stream));
                 warn!(
                     jobmanager, cluster = %theirs, ?ours,
-                    "JobManager belongs to another cluster; this TaskManager joins that cluster only if all its \
-                     JobManagers belong to it and no job runs on this TaskManager"
+                    "a JobManager belongs to another cluster than this TaskManager; the TaskManager switches clusters \
+                     only when it runs no job and all JobManagers that it is configured with belong to the other \
+                     cluster"
                 );
             }
         }
@@ -425,7 +426,7 @@ impl Owner {
     /// It has looked at itself, or executors fail to start: the leader hears of it by a new registration.
     fn examined(&mut self, found: Result<(), String>) {
         if let Err(problem) = &found {
-            error!(problem, "no job process can be started here, so no slots are offered");
+            error!(problem, "this TaskManager cannot start job processes, so no slots are offered");
         } else if self.fitness.is_known() {
             info!("executors can be started here");
         }
@@ -481,7 +482,8 @@ impl Owner {
     fn drain(&mut self, stream: StreamId, fence: Fence, on: bool) {
         if !self.fence.admit(fence) {
             let (seen, jobmanager) = (self.fence, self.address(stream));
-            return warn!(jobmanager, %fence, %seen, "ignored a drain request from a former leader");
+            return warn!(jobmanager, %fence, %seen, "ignored a request to drain this TaskManager: it came from a \
+                JobManager that is no longer the leader");
         }
         info!(on, "told whether to offer no slots");
         self.is_drained = on;
@@ -501,13 +503,15 @@ impl Owner {
     fn registered(&mut self, stream: StreamId, cluster: ClusterId) {
         let jobmanager = self.address(stream);
         if !self.registrar.accepted(stream, cluster) {
-            warn!(jobmanager, %cluster, "registration was accepted by an unexpected JobManager, or by one of another cluster");
+            warn!(jobmanager, %cluster, "this TaskManager's registration was accepted by an unexpected JobManager, or \
+                by one of another cluster; reconnecting");
             // That JobManager would wait for reports that never come. On a new stream it announces its role again.
             return self.give_up(stream);
         }
         info!(jobmanager, %cluster, epoch = %self.fence.epoch, "registered");
         if let Err(error) = self.dir.follow(cluster, self.fence.epoch) {
-            warn!(%error, "cannot save the current cluster id and leader epoch in the working directory");
+            warn!(%error, "cannot save the current cluster id and leader epoch (Raft term) in the TaskManager's \
+                working directory");
         }
         self.register_by = None;
         self.retry = None;
@@ -583,7 +587,7 @@ impl Owner {
     fn send(&mut self, stream: StreamId, message: FromTaskManager) {
         let Some(peer) = self.peers.get(&stream) else { return };
         if let Err(mpsc::error::TrySendError::Full(_)) = peer.stream.to.try_send(message) {
-            warn!(jobmanager = %peer.stream.address, "JobManager does not accept messages, reconnecting");
+            warn!(jobmanager = %peer.stream.address, "the queue of messages to the JobManager is full, reconnecting");
             self.give_up(stream);
         }
     }

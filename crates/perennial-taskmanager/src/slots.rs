@@ -17,7 +17,8 @@ pub(crate) enum SlotError {
         count: usize,
     },
     /// Another job's tasks run there.
-    #[error("slot {slot} is held by job {holder} under allocation {allocation}, where {active} tasks still run")]
+    #[error("slot {slot} is held by job {holder} (allocation id {allocation}), and {active} tasks still run in the \
+        slot")]
     Held {
         /// The slot named.
         slot: SlotIndex,

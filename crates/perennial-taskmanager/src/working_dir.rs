@@ -44,7 +44,8 @@ pub enum WorkingDirError {
         source: io::Error,
     },
     /// It has files that no TaskManager wrote, where a TaskManager deletes.
-    #[error("{} has files that no TaskManager wrote, and that it might delete; move them, or set another `process.working-dir`", path.display())]
+    #[error("{} has files that no TaskManager wrote, and the TaskManager might delete them; move them, or set another \
+        `process.working-dir`", path.display())]
     Foreign {
         /// The subdirectory with the files.
         path: PathBuf,

@@ -213,7 +213,8 @@ impl StreamExecutionEnvironment {
         if path.is_file() {
             return Ok(path);
         }
-        let remedy = "attach the file: `perennial run --files FILE`, `perennial standalone-job --jars JOB,FILE`; without a cluster, run the job in the file's directory";
+        let remedy = "attach the file with `perennial run --files FILE` or `perennial standalone-job --jars JOB,FILE`; \
+            without a cluster, run the job in the file's directory";
         Err(JobError::job(format!("no file `{name}` is attached to the job"), remedy))
     }
 
@@ -224,7 +225,7 @@ impl StreamExecutionEnvironment {
     pub fn execute(&self, job_name: &str) -> Result<crate::JobResult, JobError> {
         if self.builder.borrow().origin == EnvironmentOrigin::Registry {
             return Err(JobError::job(
-                "`execute` was called in a registered job",
+                "`execute` was called in a registered job (one added to a `JobRegistry`)",
                 "return from the job's builder function instead: Perennial then runs the job",
             ));
         }
@@ -382,7 +383,8 @@ impl StreamExecutionEnvironment {
             }
         }
         if let Some(other) = other_type {
-            let problem = format!("side output `{tag}` is read as {record_type} and as {other}");
+            let problem = format!("side output `{tag}` is read as {record_type} and as {other}, but can have only one \
+                type");
             builder.errors.push(JobError::operator(
                 &name,
                 problem,

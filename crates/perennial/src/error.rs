@@ -18,13 +18,13 @@ pub enum JobError {
         remedy: String,
     },
     /// State is stored under uids, so each operator needs its own.
-    #[error("uids given to more than one operator: {}; give each operator a uid of its own", .0.join(", "))]
+    #[error("these uids are given to more than one operator: {}; give each operator a uid of its own", .0.join(", "))]
     DuplicateUids(Vec<String>),
     /// The builder made nothing.
     #[error("the job has no operators; begin with a source such as `env.from_sequence(0..100)`")]
     NoOperators,
     /// Nothing leaves the job.
-    #[error("the job has no sink; end each stream in one, such as `print()` or `discard()`")]
+    #[error("the job has no sink; end each stream in a sink, such as `print()` or `discard()`")]
     NoSink,
     /// The job as a whole cannot be what the builder says.
     #[error("{problem}; {remedy}")]

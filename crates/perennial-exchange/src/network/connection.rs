@@ -241,7 +241,7 @@ impl Connection {
     pub(super) fn timeout_error(&self, liveness: Liveness) -> io::Error {
         let reason = match self.state {
             State::Connecting(_) => "connection timed out".to_owned(),
-            State::AwaitingWelcome(_) => "it does not answer".to_owned(),
+            State::AwaitingWelcome(_) => "the peer does not answer the handshake".to_owned(),
             State::AwaitingGreeting(_) => "the peer sent no handshake".to_owned(),
             State::Sending(_) | State::Receiving { .. } => {
                 let timeout = perennial_types::format_duration(liveness.timeout);
@@ -259,7 +259,8 @@ impl Connection {
                 return Some(dial);
             }
             State::Sending(outbound) => outbound.fail(error),
-            State::AwaitingGreeting(_) => tracing::warn!(job = %endpoint.job, %error, "a data connection was refused"),
+            State::AwaitingGreeting(_) => tracing::warn!(job = %endpoint.job, %error, "rejected an incoming data \
+                exchange connection"),
             State::Receiving { inbound, .. } => inbound.fail(&endpoint.name, error),
         }
         None

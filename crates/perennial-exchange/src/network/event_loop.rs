@@ -115,7 +115,8 @@ impl EventLoop {
                 Ok(()) => self.turn(&events, clock.now()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    tracing::warn!(job = %self.endpoint.job, %error, "data connections could not be polled");
+                    tracing::warn!(job = %self.endpoint.job, %error, "cannot poll the data exchange connections to \
+                        other TaskManagers, retrying");
                     std::thread::sleep(ERROR_PAUSE);
                 }
             }
@@ -194,7 +195,8 @@ impl EventLoop {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Duration::MAX,
                 Err(error) => {
-                    tracing::warn!(job = %self.endpoint.job, %error, "a data connection could not be accepted");
+                    tracing::warn!(job = %self.endpoint.job, %error, "cannot accept a data exchange connection from \
+                        another TaskManager");
                     return now + ERROR_PAUSE;
                 }
             }

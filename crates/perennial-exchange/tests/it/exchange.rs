@@ -477,7 +477,7 @@ fn executors_of_another_job_are_refused() {
     let channel = OutChannel::Remote(from.open(&peer, &key(0), Arc::clone(&room)).unwrap());
     let mut writer = Writer::<u64>::new(vec![channel], Route::Forward, max(), settings(4), Arc::default());
     wait_for("the refusal", || room.failure().is_some());
-    assert!(room.failure().unwrap().reason.contains("this executor process runs job"), "{:?}", room.failure());
+    assert!(room.failure().unwrap().reason.contains("reached a process that runs job"), "{:?}", room.failure());
     assert!(matches!(writer.push(&mut vec![1]), Err(WriteError::Exchange(_))));
 }
 

@@ -21,7 +21,7 @@ pub(super) fn accept(listener: UnixListener, events: Sender<Event>) -> io::Resul
             let stream = match listener.accept() {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    tracing::warn!("the job's process cannot accept a connection: {error}");
+                    tracing::warn!("the job's process cannot accept a connection from its TaskManager: {error}");
                     std::thread::sleep(ACCEPT_PAUSE);
                     continue;
                 }
@@ -29,7 +29,7 @@ pub(super) fn accept(listener: UnixListener, events: Sender<Event>) -> io::Resul
             let read_half = match stream.try_clone() {
                 Ok(read_half) => read_half,
                 Err(error) => {
-                    tracing::warn!("the job's process cannot read from a connection: {error}");
+                    tracing::warn!("the job's process cannot read from the connection to its TaskManager: {error}");
                     continue;
                 }
             };

@@ -51,7 +51,7 @@ impl TaskExecutor {
         let mut vertices = self.wiring.graph().vertices.iter().zip(&self.about.job.vertices).enumerate();
         let (index, (vertex, factory)) = vertices
             .find(|(_, (vertex, _))| vertex.id == attempt.vertex)
-            .ok_or_else(|| failed(format!("the job has no vertex {}", attempt.vertex)))?;
+            .ok_or_else(|| failed(format!("internal error: the job has no vertex {}", attempt.vertex)))?;
         if attempt.subtask >= vertex.parallelism {
             return Err(failed(format!("`{}` has no subtask {}", vertex.name, attempt.subtask)));
         }

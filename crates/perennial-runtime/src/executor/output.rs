@@ -29,7 +29,7 @@ impl RollingOutput {
         if fs::metadata(path).is_ok_and(|file| file.len() > self.bytes_max)
             && let Err(error) = roll(path)
         {
-            tracing::warn!("the file {} cannot be rolled and keeps growing: {error}", path.display());
+            tracing::warn!("the job's output file {} cannot be rotated and keeps growing: {error}", path.display());
             self.path = None;
         }
     }

@@ -48,7 +48,8 @@ impl Relayed {
             match ask(&self.socket, digest, range.clone(), PATIENCE) {
                 Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN_AFTER),
                 Err(error) => {
-                    return Err(io::Error::other(format!("cannot get file {digest} from the TaskManager: {error}")));
+                    return Err(io::Error::other(format!("cannot get the checkpoint file {digest} from the TaskManager: \
+                        {error}")));
                 }
                 bytes => return bytes,
             }
@@ -78,6 +79,6 @@ impl ClusterFiles for Relayed {
 fn only_ranges() -> io::Error {
     io::Error::new(
         io::ErrorKind::Unsupported,
-        "a job's process can read files stored in the cluster only by byte range",
+        "internal error: a job's process can read checkpoint files on the JobManagers only by byte range",
     )
 }

@@ -82,7 +82,7 @@ impl Executor<'_> {
             let name = vertex.map_or("", |vertex| &vertex.name);
             let slot = self.tasks.executions.get_mut(attempt).map_or(SlotIndex(0), |execution| execution.slot);
             tracing::warn!(
-                "`{name}` ({}) has not returned from the job's code for {} s, and cannot react to checkpoints or \
+                "task `{name}` ({}) has not returned from the job's code for {} s, and cannot react to checkpoints or \
                  cancellation; {}",
                 attempt.subtask + 1,
                 u64::from(looks) * TICK.as_secs(),
@@ -101,7 +101,7 @@ fn doing(thread: &str) -> &'static str {
     match stat.as_deref().and_then(|stat| stat.rsplit_once(") ")?.1.chars().next()) {
         Some('R') => "the thread is using the CPU",
         Some('D') => "the thread is waiting for a disk or a file system",
-        Some('S') => "the thread sleeps, or waits for something else",
+        Some('S') => "the thread sleeps, or waits for something such as a lock or the network",
         _ => "the thread's state is unknown",
     }
 }
@@ -146,7 +146,7 @@ mod tests {
         let (sender, receiver) = std::sync::mpsc::channel::<()>();
         let named = std::thread::Builder::new().name("slot-4711".to_owned());
         let thread = named.spawn(move || receiver.recv().is_err()).unwrap();
-        while doing("slot-4711") != "the thread sleeps, or waits for something else" {
+        while doing("slot-4711") != "the thread sleeps, or waits for something such as a lock or the network" {
             std::thread::yield_now();
         }
         drop(sender);

@@ -127,7 +127,8 @@ impl JobMaster {
         if event.state == ExecutionState::Canceled && self.requests.failing.contains(&event.attempt) {
             event.state = ExecutionState::Failed;
             event.error =
-                Some(TaskError::user(&self.job.executions().name_of(event.attempt), "the failure was injected"));
+                Some(TaskError::user(&self.job.executions().name_of(event.attempt), "the failure was injected on \
+                    purpose, for a test"));
         }
     }
 

@@ -124,7 +124,7 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
     fn deliver(&mut self, input: usize, payload: &mut Payload) -> Result<Delivered, TaskError> {
         let Some(splits) = &mut self.input else {
             return Err(TaskError::WrongJob {
-                reason: format!("source `{}` received unexpected data on input {input}", self.of.name),
+                reason: format!("internal error: source `{}` received unexpected data on input {input}", self.of.name),
             });
         };
         splits.has_more = true;

@@ -50,7 +50,8 @@ pub trait SourceReader<T>: Send {
         if !splits.is_empty() {
             return Err("the source does not store positions, but the checkpoint has positions for it".into());
         }
-        tracing::warn!("a source that cannot replay its input restarts without its position after a restore");
+        tracing::warn!("a source cannot replay its input, so after this restore it restarts without its position; \
+            records may be lost or repeated");
         Ok(())
     }
 }

@@ -107,7 +107,7 @@ impl<'a> KeyedWriter<'a> {
         for file in files {
             self.storage.get(file, Some(0..1)).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => Declined::BaseGone(format!(
-                    "{}/{file} was deleted externally; the next checkpoint is a full one",
+                    "the checkpoint file {}/{file} was deleted externally; the next checkpoint is a full one",
                     self.place
                 )),
                 _ => error.into(),

@@ -31,9 +31,9 @@ const READ_AHEAD_MAX: u32 = 32;
 
 #[derive(Debug, thiserror::Error)]
 enum PageError {
-    #[error("the state of a window is incomplete: a page of buffered records is missing")]
+    #[error("the state of a window is incomplete: some of its buffered records are missing")]
     Missing,
-    #[error("a page of buffered records cannot be decoded")]
+    #[error("the records buffered in a window's state cannot be deserialized")]
     Decode(#[source] DecodeError),
 }
 

@@ -116,7 +116,8 @@ impl<U: Send> Results<U> {
             tracing::warn!(
                 operator = self.name,
                 dropped,
-                "late records were dropped: allow more out-of-orderness, or send them to a side output"
+                "late records were dropped: allow more out-of-orderness in the watermark strategy, or send the late \
+                 records to a side output"
             );
         }
     }

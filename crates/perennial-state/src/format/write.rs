@@ -83,7 +83,8 @@ pub fn write_state_file(
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
         let Frozen { base, entries, removed, runs: unnamed, named: runs, origin } = frozen;
         if !unnamed.is_empty() {
-            return Err(io::Error::other(format!("the state files of operator {uid} are not in the checkpoint")));
+            return Err(io::Error::other(format!("internal error: the state files of operator `{uid}` are not in the \
+                checkpoint")));
         }
         let types = entries.layout();
         let entries = blocks_of(entries, &header, &uid)?;
@@ -216,11 +217,12 @@ struct OpenBlock {
 /// Why entries cannot be written.
 #[derive(Debug, thiserror::Error)]
 enum CannotWrite {
-    #[error("a key in keyed state cannot be read back; its `Record` does not read what it writes")]
+    #[error("a key in keyed state cannot be read back: the key type's `Record` implementation cannot deserialize what \
+        it serializes")]
     Key(#[from] DecodeError),
     #[error("operator {uid} has state of key group {group}, which belongs to another subtask")]
     NotOurs { uid: String, group: u16 },
-    #[error("an entry of operator {uid} has {bytes} bytes; a block of state holds less than 4 GiB")]
+    #[error("a state entry of operator `{uid}` has {bytes} bytes, but an entry must be smaller than 4 GiB")]
     TooLarge { uid: String, bytes: usize },
 }
 

@@ -35,7 +35,8 @@ pub(super) struct InCluster {
 impl Storage for InCluster {
     fn put(&self, path: &str, _pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
         let text =
-            format!("{}/{path}: this file is stored in the cluster, and only the cluster can write it", self.location);
+            format!("{}/{path}: cannot write this file directly: it is in the JobManagers' built-in checkpoint \
+                storage", self.location);
         Err(io::Error::new(io::ErrorKind::Unsupported, text))
     }
 

@@ -69,7 +69,7 @@ impl AtJobManager {
         if !path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#%".contains(&byte)) {
             return Err(failed(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "names must not contain spaces, `?`, `#`, `%` or non-ASCII characters",
+                "file and directory names must not contain spaces, `?`, `#`, `%` or non-ASCII characters",
             )));
         }
         let mut stream = connect(&self.address).map_err(failed)?;
@@ -85,14 +85,14 @@ impl AtJobManager {
             Some(answer) => answer.map_err(failed),
             None => {
                 sent.and(read).map_err(failed)?;
-                Err(failed(io::Error::new(io::ErrorKind::UnexpectedEof, "the response is incomplete")))
+                Err(failed(io::Error::new(io::ErrorKind::UnexpectedEof, "the JobManager's response is incomplete")))
             }
         }
     }
 }
 
 fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "this host name does not resolve to an address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the JobManager's host name does not resolve to an address");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, CONNECT_LIMIT) {
             Ok(stream) => {

@@ -85,7 +85,7 @@ impl Places {
         let unreached = || {
             io::Error::new(
                 io::ErrorKind::Unsupported,
-                "files that are stored in the cluster can be read only by the cluster",
+                "checkpoint files that are stored on the JobManagers can be read only by that cluster's own processes",
             )
         };
         self.cluster.as_ref().ok_or_else(unreached)

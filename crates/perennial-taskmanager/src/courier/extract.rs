@@ -29,7 +29,7 @@ impl Member {
 pub(super) enum ExtractError {
     #[error("state file {} cannot be written: {error}", path.display())]
     Disk { path: PathBuf, error: io::Error },
-    #[error("cannot download the file {pack} from any JobManager: {}", reasons.join("; "))]
+    #[error("cannot download the checkpoint file {pack} from any JobManager: {}", reasons.join("; "))]
     Unavailable { pack: FileDigest, reasons: Vec<String> },
 }
 
@@ -98,7 +98,8 @@ fn split(bytes: &[u8], start: u64, members: &[Member]) -> io::Result<Vec<Vec<u8>
         let intact = found.filter(|found| FileDigest::from_bytes(Sha256::digest(found)) == digest);
         intact
             .map(<[u8]>::to_vec)
-            .ok_or_else(|| io::Error::other(format!("sent corrupt data for the checkpoint file {digest}")))
+            .ok_or_else(|| io::Error::other(format!("the JobManager sent corrupt data for the checkpoint file \
+                {digest}")))
     };
     members.iter().map(content).collect()
 }

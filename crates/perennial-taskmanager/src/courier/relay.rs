@@ -149,7 +149,7 @@ async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers:
         }
     }
     reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
-    Err(format!("cannot download the file from any JobManager: {}", reasons.join("; ")))
+    Err(format!("cannot download the checkpoint file from any JobManager: {}", reasons.join("; ")))
 }
 
 async fn read_range(

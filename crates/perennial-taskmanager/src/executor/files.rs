@@ -134,7 +134,7 @@ impl ExecutorFiles {
                 .and_then(|file| file.set_modified(SystemTime::now()))
                 .and_then(|()| fs::rename(self.stdout(), &kept));
             if let Err(error) = moved {
-                warn!(path = %kept.display(), %error, "cannot retain the output of an ended job");
+                warn!(path = %kept.display(), %error, "cannot keep the stdout and stderr of a job that has ended");
             }
             keep_newest(&self.output_dir, OUTPUT_FILES_KEPT);
         }
@@ -173,7 +173,7 @@ fn keep_newest(dir: &Path, count: usize) {
     files.sort();
     for (_, path) in files.iter().take(files.len().saturating_sub(count)) {
         if let Err(error) = fs::remove_file(path) {
-            warn!(path = %path.display(), %error, "cannot remove old job output");
+            warn!(path = %path.display(), %error, "cannot remove the stdout and stderr files of an old job");
         }
     }
 }

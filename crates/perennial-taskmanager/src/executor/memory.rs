@@ -42,7 +42,7 @@ impl MemoryWatch {
     pub(super) fn explain(&self) -> String {
         let [.., old] = self.kills;
         if self.count() <= old {
-            return "the kernel's OOM killer has not killed any process in this time".to_owned();
+            return "the kernel's OOM killer has not killed any process recently".to_owned();
         }
         let limit = self.describe_limit(memory::of_machine());
         format!("out of memory: the kernel's OOM killer ended it; {limit}")

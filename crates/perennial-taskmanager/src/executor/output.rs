@@ -53,7 +53,8 @@ impl Output {
                 tail = returned;
                 match lines {
                     Ok(lines) => show(job, &lines),
-                    Err(error) => warn!(%job, %error, path = %tail.path.display(), "output of a job cannot be read"),
+                    Err(error) => warn!(%job, %error, path = %tail.path.display(), "cannot read the stdout or stderr \
+                        file of a job's process"),
                 }
                 if last {
                     return;

@@ -158,7 +158,7 @@ impl Process {
             }
         };
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| io::Error::other("the child process has no pid"))?;
+        let pid = pid.ok_or_else(|| io::Error::other("internal error: the job's process has no pid"))?;
         // An exit meanwhile leaves the entry in /proc until the child is waited for.
         let start_ticks = match start_ticks(pid) {
             Ok(ticks) => ticks,

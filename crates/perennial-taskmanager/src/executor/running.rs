@@ -183,7 +183,7 @@ impl Running {
                     let late = self.cancelling.iter().min_by_key(|(_, by)| **by).map(|(attempt, _)| *attempt);
                     let cause = match (self.is_stopping, late) {
                         (false, Some(attempt)) => format!(
-                            "killed, because execution {attempt} had not ended {} after it was cancelled \
+                            "killed, because task attempt {attempt} had not ended {} after it was cancelled \
                              (task.cancellation.timeout)",
                             format_duration(self.cancellation_timeout(supervisor).unwrap_or_default())
                         ),
@@ -349,7 +349,8 @@ impl Running {
 
     async fn kill<S: Sink>(&mut self, supervisor: &Supervisor<S>, cause: String) -> End {
         if self.is_stopping {
-            warn!(job = %self.record.job, pid = self.record.pid, cause, "the job's process did not stop by itself");
+            warn!(job = %self.record.job, pid = self.record.pid, cause, "the job's process did not stop by itself and \
+                is killed");
         }
         self.process.kill();
         if timeout(KILL_TIMEOUT, self.process.ended()).await.is_err() {

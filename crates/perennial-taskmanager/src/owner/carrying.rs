@@ -97,7 +97,8 @@ impl Owner {
         let relay = match Relay::bind(self.dir.relay()) {
             Ok(relay) => relay,
             Err(error) => {
-                return warn!(%error, "cannot start lazy restore, so tasks start only after all their state is downloaded");
+                return warn!(%error, "cannot start downloading state in the background (lazy restore), so tasks start \
+                    only after all their state is downloaded");
             }
         };
         let (courier, stop) = (self.courier.clone(), self.tasks.token().clone());
@@ -218,7 +219,8 @@ impl Owner {
         let job = command.job;
         if let Some(fetching) = self.carrying.fetching.get_mut(&job) {
             if fetching.then.len() >= WAITING_MAX {
-                let full = "too many commands are waiting for the download of the job's state".to_owned();
+                let full = "too many commands from the JobManager are waiting for the download of the job's \
+                    state".to_owned();
                 self.answer(ReplyTo { stream, id: command.id }, Err(CommandError::Failed(full)));
                 return None;
             }

@@ -52,7 +52,8 @@ impl Owner {
         if !self.fence.admit(fence) && !Bug::FenceIgnored.is_planted() {
             self.stale_commands += 1;
             let (seen, jobmanager) = (self.fence, self.address(stream));
-            warn!(%job, jobmanager, %fence, %seen, total = self.stale_commands, "command of a deposed leader refused");
+            warn!(%job, jobmanager, %fence, %seen, total = self.stale_commands, "refused a command from a JobManager \
+                that is no longer the leader");
             return self.answer(reply, Err(CommandError::Stale { seen }));
         }
         debug!(%job, %fence, id, "command");
@@ -72,7 +73,7 @@ impl Owner {
                         Err(error) => Some(Err(error)),
                     }
                 }
-                _ => Some(failed(format!("job {job} has no executor here that could take a checkpoint"))),
+                _ => Some(failed(format!("job {job} has no process on this TaskManager that could take a checkpoint"))),
             },
             Action::NotifyCheckpoint(notice) => self.notify_checkpoint(job, fence, notice, reply),
         };
@@ -106,7 +107,8 @@ impl Owner {
             return None;
         }
         if executor.identity != identity {
-            return Some(failed(format!("job {job} already runs here, from artifact {}", executor.identity.0)));
+            return Some(failed(format!("job {job} already runs on this TaskManager, from the executable with digest \
+                {}", executor.identity.0)));
         }
         match &mut executor.stage {
             Stage::Starting { waiting } => {
@@ -134,7 +136,7 @@ impl Owner {
             Some(_) => return Some(failed(format!("the process of job {job} is not ready"))),
             None => {
                 return Some(failed(format!(
-                    "job {job} has no executor here, so its tasks cannot be deployed on this TaskManager"
+                    "job {job} has no process on this TaskManager, so its tasks cannot be deployed there"
                 )));
             }
         }

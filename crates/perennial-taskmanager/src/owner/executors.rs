@@ -120,7 +120,7 @@ impl Owner {
             return Ok(0);
         }
         let free = (first..=u16::MAX).find(|port| self.executors.values().all(|executor| executor.data_port != *port));
-        free.ok_or_else(|| format!("no free data port at or above {first}"))
+        free.ok_or_else(|| format!("no free data port at or above {first} (taskmanager.data.port)"))
     }
 
     /// Finds the executors that an earlier process has left. Those alive are adopted, the others were lost.
@@ -138,7 +138,8 @@ impl Owner {
             let record = match files.read_record() {
                 Ok(record) if record.job == job => record,
                 Ok(record) => {
-                    warn!(%job, other = %record.job, "removed a job process's directory that belongs to another job");
+                    warn!(%job, other = %record.job, "removed the directory of a job's process, because the process \
+                        record in it belongs to another job");
                     files.clean();
                     continue;
                 }
@@ -206,7 +207,8 @@ impl Owner {
             ExecutorEvent::GroupWatermark(report) => self.report(FromTaskManager::GroupWatermark(report)),
             ExecutorEvent::Stale(more) => {
                 self.stale_commands += more;
-                warn!(%job, more, total = self.stale_commands, "a job's process refused commands from a former leader");
+                warn!(%job, more, total = self.stale_commands, "a job's process refused commands from a JobManager \
+                    that is no longer the leader");
             }
             ExecutorEvent::NotStarted { error } => {
                 warn!(%job, %error, "cannot start the job's process");

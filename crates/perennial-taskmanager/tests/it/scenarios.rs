@@ -369,7 +369,7 @@ async fn an_executor_that_does_not_start_is_an_answer_with_its_last_words() {
     assert!(text.contains("build the job with a newer library"), "{text}");
     let junk = b"not an executable";
     let text = reason(leader.command(5, JOB, start(leader.store(junk), junk)).await);
-    assert!(text.contains("executor of `job` not started"), "{text}");
+    assert!(text.contains("process for the executable `job` was not started"), "{text}");
 
     let mut status = taskmanager.status();
     status.wait_for(|status| status.executors == 0).await.unwrap();
@@ -415,7 +415,7 @@ async fn slots_are_not_shared_between_jobs_and_free_when_a_deployment_is_refused
     leader.lead(5);
     leader.registration().await;
     let text = leader.command(5, JOB, deploy(&[0])).await.unwrap_err().to_string();
-    assert!(text.contains("has no executor here"), "{text}");
+    assert!(text.contains("has no process on this TaskManager"), "{text}");
     assert_eq!(start_executor(&leader, 5, JOB, "good").await, ready());
     assert_eq!(start_executor(&leader, 5, OTHER, "refuses").await, ready());
     let text = leader.command(5, OTHER, deploy(&[0])).await.unwrap_err().to_string();

@@ -30,7 +30,7 @@ pub(super) fn check(graph: &StreamGraph, heads: &[usize], vertex_of: &[usize]) -
         }
         if *groups.entry(&settings.group).or_insert(settings) != settings {
             return refuse(
-                "has different maximum drifts or update intervals",
+                "has different maximum drifts or update intervals in different sources",
                 "give all sources of an alignment group the same values",
             );
         }

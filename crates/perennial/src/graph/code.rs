@@ -75,7 +75,7 @@ impl NodeOutputs {
     fn split_erased(self) -> Result<(AnyOutput, SideOutputs), TaskError> {
         let mut outputs = self.outputs.into_iter();
         let Some((_, main)) = outputs.next() else {
-            return Err(wrong_job("an operator has no output"));
+            return Err(wrong_job("internal error: an operator has no output"));
         };
         let mut sides = SideOutputs::default();
         for (code, output) in outputs {
@@ -171,7 +171,8 @@ impl<T: Record> RecordCode for Records<T> {
             ShipStrategy::Hash | ShipStrategy::Custom => {
                 let factory = route.and_then(|route| route.downcast_ref::<RouteFactory<T>>());
                 (factory
-                    .ok_or_else(|| wrong_job("a data exchange between operators has no key selector or partitioner"))?
+                    .ok_or_else(|| wrong_job("internal error: a data exchange between operators has no key selector or \
+                        partitioner"))?
                     .0)()
             }
         };
@@ -212,7 +213,7 @@ fn typed<T: 'static>(output: AnyOutput) -> Result<Box<dyn Output<T>>, TaskError>
     match output.downcast() {
         Ok(output) => Ok(*output),
         Err(_) => Err(wrong_job(&format!(
-            "an operator's output does not have the record type {}",
+            "internal error: an operator's output does not have the record type {}",
             std::any::type_name::<T>()
         ))),
     }

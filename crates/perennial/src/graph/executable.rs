@@ -110,7 +110,8 @@ impl Shared {
                     NodeCode::Operator { build, .. } => build(&context, outputs),
                     NodeCode::Head(_) => Err(TaskError::WrongJob {
                         reason: format!(
-                            "`{}` must be the first operator of its chain, but is in the middle of a chain",
+                            "internal error: `{}` must be the first operator of its chain, but is in the middle of a \
+                             chain",
                             context.name
                         ),
                     }),

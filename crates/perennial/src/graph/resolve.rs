@@ -99,7 +99,8 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
     }
     if !node.parallel && node.parallelism != 1 {
         let problem = format!("parallelism {} is set for a source that only one subtask can read", node.parallelism);
-        return Err(JobError::operator(name, problem, "distribute the records with `rebalance` after the source"));
+        return Err(JobError::operator(name, problem, "set the source's parallelism to 1, and distribute the records \
+            with `rebalance` after the source"));
     }
     if node.parallelism > MaxParallelism::UPPER_BOUND {
         let problem = format!("parallelism {} is above the limit of {}", node.parallelism, MaxParallelism::UPPER_BOUND);
@@ -128,7 +129,7 @@ fn ships(graph: &StreamGraph) -> Result<Vec<ShipStrategy>, JobError> {
     for edge in &graph.edges {
         let (Some(source), Some(target)) = (graph.nodes.get(edge.source), graph.nodes.get(edge.target)) else {
             return Err(JobError::job(
-                "an edge of the job graph has no target operator",
+                "internal error: an edge of the job graph has no target operator",
                 "report this as a bug in Perennial",
             ));
         };

@@ -249,7 +249,10 @@ fn former_uids_are_names_with_numbers_and_never_clash() {
     sketch.with(a, |node| node.uid = Some("Map-2".to_owned()));
     sketch.with(b, |node| node.uid = Some("x".to_owned()));
     sketch.with(d, |node| node.uid = Some("x".to_owned()));
-    assert_eq!(sketch.error(), "uids given to more than one operator: Map-2, x; give each operator a uid of its own");
+    assert_eq!(
+        sketch.error(),
+        "these uids are given to more than one operator: Map-2, x; give each operator a uid of its own"
+    );
 }
 
 /// Changes a job and one of its operators.
@@ -341,7 +344,8 @@ fn mistakes_name_the_operator_and_the_remedy() {
     );
     assert_eq!(
         error(&|sketch| sketch.with(0, |node| node.parallel = false)),
-        "operator `A`: parallelism 2 is set for a source that only one subtask can read; distribute the records with `rebalance` after the source"
+        "operator `A`: parallelism 2 is set for a source that only one subtask can read; set the source's \
+         parallelism to 1, and distribute the records with `rebalance` after the source"
     );
     let forward = |sketch: &mut Sketch| {
         sketch.with(1, |node| node.parallelism = 3);

@@ -41,7 +41,8 @@ pub(crate) enum RoleError {
     Usage(String),
     #[error("this program registers no jobs; add one with `JobRegistry::new().job(name, builder)`")]
     NoJobs,
-    #[error("this program has several jobs; choose one with `--job-classname NAME`, before the job's own arguments: {}", .names.join(", "))]
+    #[error("this program has several jobs; choose one with `--job-classname NAME`, before the job's own arguments; \
+        the jobs are: {}", .names.join(", "))]
     WhichJob { names: Vec<String> },
     #[error("no job is named `{wanted}`; there {}: {}", if .names.len() == 1 { "is" } else { "are" }, .names.join(", "))]
     NoSuchJob { wanted: String, names: Vec<String> },
@@ -54,8 +55,9 @@ pub(crate) enum RoleError {
     #[error("{path} is not {what}")]
     Malformed { path: PathBuf, what: &'static str, source: serde_json::Error },
     #[error(
-        "the job built here is not the one that was planned (hash {built:016x}, planned {planned:016x}): \
-         the builder is not deterministic; it must depend on nothing but its arguments, not on time, environment, files or the order of a HashMap"
+        "the job graph built on this TaskManager is not the one that was planned at submission (hash {built:016x}, \
+         planned {planned:016x}): the builder is not deterministic; it must depend on nothing but its arguments, not \
+         on time, environment, files or the order of a HashMap"
     )]
     OtherJob { built: u64, planned: u64 },
     #[error("the job's process failed")]

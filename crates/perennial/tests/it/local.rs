@@ -349,7 +349,7 @@ fn errors_and_panics_of_user_code_end_the_job_with_their_text() {
         ("panicked: out of order", |stream| {
             stream.map(|n| if n < 5 { n } else { panic!("out of order") }).discard();
         }),
-        ("the partitioner chose subtask 9 of 2", |stream| {
+        ("the custom partitioner chose subtask 9, but there are only 2 subtasks", |stream| {
             stream.partition_custom(|_, _| 9).map(|n| n).discard();
         }),
     ];
@@ -397,7 +397,7 @@ fn mistakes_in_the_builder_name_the_operator_and_the_remedy() {
         }),
         ("the job has no operators", |_| {}),
         ("the job has no sink", |env| drop(env.from_sequence(0..1).map(|n| n))),
-        ("uids given to more than one operator: same", |env| {
+        ("uids are given to more than one operator: same", |env| {
             env.from_sequence(0..1).uid("same").map(|n| n).uid("same").discard();
         }),
         (

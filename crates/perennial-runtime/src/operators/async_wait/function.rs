@@ -75,7 +75,7 @@ impl<U> ResultFuture<U> {
 impl<U> Drop for ResultFuture<U> {
     fn drop(&mut self) {
         if self.reply.is_some() {
-            self.answer(Err("the function has dropped its `ResultFuture` without a result".into()));
+            self.answer(Err("the async function has dropped its `ResultFuture` without a result".into()));
         }
     }
 }

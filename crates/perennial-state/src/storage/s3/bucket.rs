@@ -136,7 +136,7 @@ impl Bucket {
         }
         let store = builder.with_virtual_hosted_style_request(!path_style).with_client_options(http).build();
         let store = store.map_err(|error| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("bucket `{name}` cannot be used: {}", chain(&error)))
+            io::Error::new(io::ErrorKind::InvalidInput, format!("S3 bucket `{name}` cannot be used: {}", chain(&error)))
         })?;
         secrets.retain(|secret| !secret.is_empty());
         let room = Arc::new(Semaphore::new(REQUESTS_MAX));
