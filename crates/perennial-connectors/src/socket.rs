@@ -46,7 +46,7 @@ pub enum SocketError {
         problem: String,
     },
     /// The system gave no thread.
-    #[error("cannot start the reading thread")]
+    #[error("cannot start the reading thread of the socket source")]
     Thread(#[source] io::Error),
     /// The reading thread ended without a word: a defect.
     #[error("the reading thread of {address} has exited")]

@@ -90,8 +90,8 @@ pub enum Failure {
     },
     /// It is not known where to begin, or to go on.
     #[error(
-        "the partition {partition} has no record at the requested offset, or the group has committed none; set \
-         auto.offset.reset to choose where to resume"
+        "the partition {partition} has no record at the requested offset, or the consumer group has no committed \
+         offset for it; set auto.offset.reset to choose where to resume"
     )]
     NoOffset {
         /// The partition.
@@ -99,7 +99,8 @@ pub enum Failure {
     },
     /// A partition cannot be read on where it was left.
     #[error(
-        "{0}; with `auto.offset.reset` reading continues anyway: `earliest` at the oldest record that was not read, `latest` after the newest"
+        "{0}; to continue reading anyway, set `auto.offset.reset` to `earliest` (the oldest unread record) or \
+         `latest` (after the newest record)"
     )]
     Gap(Box<Gap>),
     /// No broker knows a topic that is to be read.
@@ -130,7 +131,7 @@ pub enum Failure {
         reason: &'static str,
     },
     /// The file with the token for OAUTHBEARER cannot be read.
-    #[error("cannot read the token for Kafka in {}", path.display())]
+    #[error("cannot read the token for Kafka (OAUTHBEARER) from the file {}", path.display())]
     Token {
         /// The file.
         path: PathBuf,

@@ -66,7 +66,7 @@ pub enum SendError {
         bytes_max: usize,
     },
     /// The topic has fewer partitions.
-    #[error("the Kafka topic {topic} has no partition {partition} (partitions: {count})")]
+    #[error("the Kafka topic {topic} has no partition {partition} (its partition count is {count})")]
     NoPartition {
         /// The topic.
         topic: String,

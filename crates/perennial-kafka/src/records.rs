@@ -35,7 +35,8 @@ pub use record::{Header, Headers, Record, Records};
 pub enum RecordsError {
     /// The topic has messages from before Kafka 0.11. A broker converts them when it compacts or copies the topic.
     #[error(
-        "the batch at offset {offset} is in the old message format {magic}; only format 2 of Kafka 0.11 can be read"
+        "the batch at offset {offset} is in the old message format {magic}; only format 2 (Kafka 0.11 and later) is \
+         supported"
     )]
     OldFormat {
         /// First offset of the batch.
@@ -52,7 +53,7 @@ pub enum RecordsError {
         what: &'static str,
     },
     /// The records of a batch could not be decompressed.
-    #[error("the batch at offset {offset} is not valid {compression}")]
+    #[error("the batch at offset {offset} is not valid {compression} data")]
     Decompress {
         /// First offset of the batch.
         offset: i64,

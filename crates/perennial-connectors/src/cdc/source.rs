@@ -212,7 +212,8 @@ impl<S> Running<S> {
         }
         match self.queue.try_recv() {
             Ok(Message::End(Err(error))) => Err(error),
-            _ => Err(failure(reader, "change capture has not resumed in time; the TaskManager's log has the cause")),
+            _ => Err(failure(reader, "the CDC source has not resumed reading in time; the TaskManager's log has the \
+                cause")),
         }
     }
 }

@@ -118,7 +118,7 @@ impl DateTimePattern {
                     match rest.next() {
                         Some('\'') => break,
                         Some(text) => pieces.push(Piece::Text(text)),
-                        None => return Err(format!("`{pattern}` has a quote that is not closed")),
+                        None => return Err(format!("the date pattern `{pattern}` has a quote that is not closed")),
                     }
                 },
                 'y' | 'M' | 'd' | 'H' | 'm' | 's' => {
@@ -129,14 +129,16 @@ impl DateTimePattern {
                     if digits != if next == 'y' { 4 } else { 2 } {
                         let field: String = std::iter::repeat_n(next, digits).collect();
                         return Err(format!(
-                            "`{pattern}` has `{field}`, but only yyyy, MM, dd, HH, mm and ss are supported"
+                            "the date pattern `{pattern}` has `{field}`, but only yyyy, MM, dd, HH, mm and ss are \
+                             supported"
                         ));
                     }
                     pieces.push(Piece::Field(next, digits));
                 }
                 letter if letter.is_ascii_alphabetic() => {
                     return Err(format!(
-                        "`{pattern}` has `{letter}`, but only yyyy, MM, dd, HH, mm, ss and 'text' are supported"
+                        "the date pattern `{pattern}` has `{letter}`, but only yyyy, MM, dd, HH, mm, ss and 'text' \
+                         are supported"
                     ));
                 }
                 text => pieces.push(Piece::Text(text)),

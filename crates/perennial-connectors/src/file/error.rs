@@ -85,8 +85,8 @@ pub enum FileError {
     /// A part in S3 that a checkpoint counts on.
     #[cfg(feature = "s3")]
     #[error(
-        "the checkpoint refers to {}, which does not exist, and its upload is gone: the bucket removes uploads that \
-         stay incomplete for too long; resume from a later checkpoint or savepoint", path.display()
+        "the checkpoint refers to {}, which does not exist, and its upload is gone: the S3 bucket removes uploads \
+         that stay incomplete for too long; resume from a later checkpoint or savepoint", path.display()
     )]
     UploadLost {
         /// Where it would be by now.

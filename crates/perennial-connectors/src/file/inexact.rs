@@ -23,8 +23,8 @@ impl Start {
         if since.is_end {
             return self.refuse(&format!(
                 "records between the checkpoints {} and {checkpoint}{of_job} may be missing in {}: another job has \
-                 resumed from the first of the two, and has discarded an unknown number of them. Write into another \
-                 directory, or {}",
+                 resumed from the earlier of these checkpoints, and has discarded an unknown number of them. Write \
+                 into another directory, or {}",
                 since.checkpoint,
                 directory.display(),
                 self.where_to_start(),

@@ -144,7 +144,7 @@ impl FileEnumerator {
         self.found.clear();
         for ((shared, rest), seen) in chunks.into_iter().flat_map(|(_, chunk)| chunk) {
             if shared as usize > name.len() {
-                return Err("the stored list of processed files is damaged".into());
+                return Err("the list of processed files in the file source's state is damaged".into());
             }
             name.truncate(shared as usize);
             name.extend(rest);

@@ -156,12 +156,13 @@ impl<T: 'static> HttpSink<T> {
         // The address may hold a secret.
         let uri = parse_url(&address).ok_or("the address is not of the form https://HOST/PATH")?;
         if batch_size == 0 {
-            return Err("a batch must hold at least one record".to_owned());
+            return Err("the batch size is 0, but a batch must hold at least one record".to_owned());
         }
         let mut headers = HeaderMap::new();
         for (name, value) in given {
             let checked = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
-            let (known, mut value) = checked.ok_or_else(|| format!("the header `{name}` cannot be sent"))?;
+            let (known, mut value) = checked.ok_or_else(|| format!("the header `{name}` cannot be sent: its name or \
+                value is not valid in HTTP"))?;
             value.set_sensitive(true);
             headers.insert(known, value);
         }

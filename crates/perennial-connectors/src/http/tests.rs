@@ -131,7 +131,7 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
     let error = problem(HttpSink::json("ftp://me:secret@host/"));
     assert!(error.contains("not of the form https://") && !error.contains("secret"), "{error}");
     let error = problem(HttpSink::json("http://host/").with_header("x-token", "sec\nret"));
-    assert_eq!(error, "the header `x-token` cannot be sent");
+    assert_eq!(error, "the header `x-token` cannot be sent: its name or value is not valid in HTTP");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::storage::Storage;
 use super::{IcebergTable, snapshot, unique_name};
 use crate::turn::Turn;
 
-const NOT_OPEN: &str = "the sink is not open";
+const NOT_OPEN: &str = "internal error: the sink is not open";
 
 pub(super) struct Committer {
     table: Arc<IcebergTable>,
@@ -132,8 +132,8 @@ impl Client {
 
     fn report_gap(&self, table: &TableName, state: &Progress, applied: &CommitId) -> Result<(), UserError> {
         self.context.on_inexact_output(&format!(
-            "rows may be missing in the Iceberg table `{table}`: its property `{}` is at commit {}, but the restored state is at \
-             commit {}",
+            "rows may be missing in the Iceberg table `{table}`: the table property `{}`, which counts this sink's \
+             commits, is at commit {}, but the restored state is at commit {}",
             state.property(),
             applied.number,
             state.commit.number
@@ -155,13 +155,14 @@ impl Client {
             Relation::Behind => self.report_gap(name, state, &applied)?,
             Relation::Ahead if pending.iter().any(|transaction| transaction.follows(&applied)) => {
                 self.context.on_inexact_output(&format!(
-                    "another job has committed to the Iceberg table `{name}` in place of the restored state's pending files, so \
-                     committing those may duplicate rows"
+                    "another job has committed to the Iceberg table `{name}` since the restored checkpoint or \
+                     savepoint, so committing that state's pending files may duplicate rows"
                 ))?;
             }
             // The table keeps only the newest commit of a chain, so it cannot tell whether that job has applied the pending ones.
             Relation::Ahead if !pending.is_empty() => tracing::warn!(
-                "the Iceberg table `{name}` has later commits than the restored state, whose pending files are taken as committed"
+                "the Iceberg table `{name}` has later commits than the restored state; the sink assumes that they \
+                 include that state's pending files, and does not commit those files again"
             ),
             Relation::Ahead => {}
         }

@@ -56,7 +56,7 @@ impl<T> ProcessFunction<T, DataFile> for Writer<T> {
     }
 
     fn process_element(&mut self, record: T, out: &mut Output<'_>) -> Result<(), UserError> {
-        let files = self.files.as_mut().ok_or("the sink is not open")?;
+        let files = self.files.as_mut().ok_or("internal error: the sink is not open")?;
         (self.encode)(&record, &mut files.row)
             .map_err(|error| self.table.name.invalid(abbreviate(error.to_string())).for_task())?;
         Ok(files.append_row(out)?)
@@ -91,7 +91,8 @@ impl OpenFiles {
         let storage = Storage::new(table, context.task());
         if !storage.supports(&directory) {
             return Err(table.name.invalid(format!(
-                "its location {directory} is not supported; use an absolute path, or S3 in a program with the feature `s3`"
+                "its location {directory} is not supported; use an absolute path, or S3 in a job built with the Cargo \
+                 feature `s3`"
             )));
         }
         let row = ParquetRow::new(Arc::clone(&layout.parquet));

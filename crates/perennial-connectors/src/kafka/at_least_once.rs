@@ -28,7 +28,7 @@ impl<S> AtLeastOnceSink<S> {
 impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.waker = Some(context.waker());
-        let schema = self.schema.take().ok_or("the sink is already open")?;
+        let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
         self.writer = Some(Writer::open(&self.plan, schema)?);
         Ok(())
     }

@@ -20,7 +20,7 @@ pub enum KafkaError {
     #[error("{0}")]
     BadRecord(BadRecord),
     /// What a broker sent is damaged.
-    #[error("cannot read the partition {partition}")]
+    #[error("cannot read the Kafka partition {partition}")]
     Damaged {
         /// The partition.
         partition: String,
@@ -115,9 +115,9 @@ pub enum KafkaError {
     },
     /// No checkpoint has been completed for so long that Kafka would abort records of the next one.
     #[error(
-        "a transaction for the topic {topic} has been open for {} s, and Kafka aborts it after {} s: no checkpoint may rely \
-         on it any more; its records are written again, from the last checkpoint; take checkpoints more often, or \
-         increase `transaction.timeout.ms`",
+        "a transaction for the topic {topic} has been open for {} s, and Kafka aborts it after {} s: it is too old to \
+         be committed safely, so its records are written again from the last checkpoint; take checkpoints more often, \
+         or increase `transaction.timeout.ms`",
         age.as_secs(), timeout.as_secs()
     )]
     TooOld {

@@ -334,7 +334,8 @@ impl<S> ExactlyOnceSink<S> {
             && let Err(error) = prepared.note(&mut self.cluster, NOTE_PATIENCE, &former, &share.note(&written))
         {
             tracing::warn!(
-                "a restore without the new transactional id prefix will not detect this job's records: {}",
+                "cannot record this job's progress under its previous transactional id prefix, so a job restored with \
+                 that prefix may write duplicates without a warning: {}",
                 error_chain(&error)
             );
         }
@@ -346,9 +347,9 @@ impl<S> ExactlyOnceSink<S> {
             Err(error) => {
                 self.has_notes = !matches!(error, perennial_kafka::Error::GiveUp(_));
                 tracing::warn!(
-                    "Kafka does not note how many records are written to the topic {}: a start from an older \
-                     savepoint may write duplicates without a warning; the sink needs the READ permission on the \
-                     topic and on groups that begin with {}: {}",
+                    "the sink does not note in Kafka how many records it writes to the topic {}, so a start from an \
+                     older savepoint may write duplicates without a warning; the sink needs the READ permission on \
+                     the topic and on groups that begin with {}: {}",
                     self.plan.topic,
                     place.group,
                     error_chain(&error)
@@ -447,7 +448,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         kept.iter().filter_map(|name| self.names.slot(name)).for_each(|slot| self.slots.restored(slot));
         let names = self.names.clone();
         self.abort_open(|name| names.is_left_here(name) && !kept.iter().any(|kept| kept == name))?;
-        let schema = self.schema.take().ok_or("the sink is already open")?;
+        let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
         self.writer = Some(Writer::open(&self.plan, schema)?);
         Ok(())
     }

@@ -48,7 +48,8 @@ impl Hidden {
                 _ => "",
             };
             tracing::warn!(
-                "committed records of the topic {topic} may stay hidden from readers: {}{hint}",
+                "committed records of the topic {topic} may stay hidden from readers with `read_committed`, because \
+                 the sink cannot check or complete their commit markers: {}{hint}",
                 error_chain(error)
             );
         }

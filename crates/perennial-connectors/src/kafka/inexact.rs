@@ -44,7 +44,8 @@ impl Output<'_> {
     /// Nobody knows whether the topic has such records.
     pub(super) fn maybe_doubled(&self, why: &str) -> String {
         format!(
-            "records that the topic {} may have from after {self} are written again, and their number is unknown: {why}",
+            "the topic {} may already have records from after {self}; this job writes them again, and their number is \
+             unknown: {why}",
             self.topic
         )
     }

@@ -66,5 +66,6 @@ impl Leftovers {
 }
 
 fn warn(error: &perennial_kafka::Error) {
-    tracing::warn!("a transaction of an earlier attempt may still be open: {}", error_chain(error));
+    tracing::warn!("a Kafka transaction of an earlier attempt may still be open, because the sink could not abort it: \
+        {}", error_chain(error));
 }

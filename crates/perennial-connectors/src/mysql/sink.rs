@@ -89,20 +89,22 @@ impl TableSink {
             let is_generated = name == "PRIMARY" && !columns.iter().any(|column| index.columns.contains(&column.name));
             if (!covers_key || index.has_prefix) && !is_generated {
                 warnings.push(format!(
-                    "an upsert that collides in the unique index `{name}` of {table} overwrites the row of another key, or fails"
+                    "if rows with different primary keys collide in the unique index `{name}` of {table}, an upsert \
+                     overwrites the row of another key, or fails"
                 ));
             }
         }
         if !is_unique {
             let key = list(key.iter().map(|column| quote(&column.name)));
-            let problem = format!("{table} has no unique index on the declared primary key, so upserts would add rows");
+            let problem = format!("{table} has no unique index on the declared primary key, so upserts would add rows \
+                instead of updating them");
             return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
         }
         let can_collide = !warnings.is_empty();
         for Column { name, collation, .. } in key.into_iter().filter(|column| column.collation.ends_with("_ci")) {
             warnings.push(format!(
-                "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share a row: \
-                 give it a binary collation"
+                "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share \
+                 a row: give the column a binary collation"
             ));
         }
         Ok((warnings, can_collide))
@@ -167,7 +169,7 @@ impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
 
     fn write(&mut self, records: &mut Vec<T>) -> Result<(), UserError> {
         for record in records.drain(..) {
-            let (batch, _) = self.opened.as_mut().ok_or("the sink is not open")?;
+            let (batch, _) = self.opened.as_mut().ok_or("internal error: the sink is not open")?;
             batch.push(&(self.encode)(record));
             if self.limits.are_reached(batch.records, batch.bytes) {
                 self.flush()?;

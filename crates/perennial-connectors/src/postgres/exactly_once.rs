@@ -196,8 +196,8 @@ impl<T> ExactlyOnceSink<T> {
         let mut made =
             self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await);
         if let Err(PostgresError::Refused { what, .. }) = &mut made {
-            "to create perennial_staged and perennial_commits, the tables that exactly once needs (create them, and GRANT SELECT, \
-             INSERT, UPDATE, DELETE on both)".clone_into(what);
+            "to create perennial_staged and perennial_commits, the tables that exactly-once delivery needs (create \
+             them, and GRANT SELECT, INSERT, UPDATE, DELETE on both)".clone_into(what);
         }
         made
     }
@@ -238,7 +238,7 @@ impl<T> ExactlyOnceSink<T> {
             Ok(rows) => rows.iter().sum::<i64>() < empty.number - 1,
             Err(error) => {
                 tracing::warn!(
-                    "cannot check the rows in PostgreSQL at {}: {}",
+                    "cannot check whether the committed rows are still in PostgreSQL at {}: {}",
                     self.session.server(),
                     error_chain(&error)
                 );
@@ -305,9 +305,10 @@ impl<T> ExactlyOnceSink<T> {
 
     fn went_back(&self, rows: i64, writer: &str) -> String {
         format!(
-            "{rows} rows of {writer} are missing in {}: PostgreSQL at {} does not have the rows that it had committed. It has failed over \
-             to a replica that was behind, was restored from a backup, or is another database. A restore from an older savepoint \
-             rewrites them, but without a key it also duplicates the rows in between",
+            "{rows} rows of {writer} are missing in {}: PostgreSQL at {} does not have the rows that it had \
+             committed. It has failed over to a replica that was behind, was restored from a backup, or is another \
+             database. A restore from an older savepoint rewrites the missing rows, but if the sink has no key, it \
+             also duplicates the other rows written since that savepoint",
             self.settings.name,
             self.session.server(),
         )
@@ -321,7 +322,8 @@ impl<T> ExactlyOnceSink<T> {
         }
         let (server, checkpoint) = (self.session.server(), prepared.checkpoint);
         let lost = PostgresError::Lost { server, checkpoint };
-        let cause = self.start.cause_of_loss().unwrap_or("Is it another database, or a replica that was behind?");
+        let cause = self.start.cause_of_loss().unwrap_or("The server may be another database, or a replica that was \
+            behind");
         let count = match prepared.rows {
             0 => format!("{} batches", prepared.parts),
             rows => rows.to_string(),
@@ -335,7 +337,8 @@ impl<T> ExactlyOnceSink<T> {
         let discard = async |transaction: &Transaction<'_>| staging::discard(transaction, writer, number).await;
         if let Err(error) = self.session.try_once(discard) {
             tracing::warn!(
-                "pre-committed rows remain in the staging table of PostgreSQL at {}: {}",
+                "cannot delete the rows of an aborted transaction, so these pre-committed rows remain in the staging \
+                 table of PostgreSQL at {}: {}",
                 self.session.server(),
                 error_chain(&error)
             );
@@ -385,7 +388,8 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
             && let Some(obstacle) = self.obstacle()?
         {
             let table = &self.settings.name;
-            tracing::warn!("{table} is written at least once, so a restart may leave stale rows: {obstacle}");
+            tracing::warn!("{table} is written at least once, so a restart may leave stale rows; exactly-once is not \
+                possible: {obstacle}");
             self.is_direct = true;
             if !has_staged_rows {
                 return Ok(());

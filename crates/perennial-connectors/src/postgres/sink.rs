@@ -142,11 +142,12 @@ impl<T> PostgresSink<T> {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
         if limits.records == 0 {
-            return Err("a batch must hold at least one record".to_owned());
+            return Err("the batch size is 0, but a batch must hold at least one record".to_owned());
         }
         let (name, declared) = match target {
             Target::Statement(_) if deletes.is_some() => {
-                return Err("a custom SQL statement must handle deletes itself".to_owned());
+                return Err("the sink's delete option is not supported with a custom SQL statement, which must handle \
+                    deletes itself".to_owned());
             }
             Target::Statement(statement) => {
                 let output = Output { statements: vec![statement], key: Vec::new() };
@@ -158,7 +159,7 @@ impl<T> PostgresSink<T> {
             Target::Table(table) => {
                 table.check()?;
                 if deletes.is_some() && table.key.is_empty() {
-                    return Err("deleting rows needs a key, and none is set".to_owned());
+                    return Err("deleting rows needs a key, and the sink has no key columns".to_owned());
                 }
                 (table.name.clone(), Statements::of(table, deletes.is_some()))
             }
@@ -240,7 +241,7 @@ impl<T: Serialize> Settings<T> {
         let mut json = serde_json::to_string(&AllFloats(record))?;
         if let Some(Table { columns, .. }) = &self.declared.table {
             let deleted = self.deletes.as_ref().is_some_and(|deletes| deletes(record));
-            let (_, types) = self.opened.get().ok_or("the sink is not open")?;
+            let (_, types) = self.opened.get().ok_or("internal error: the sink is not open")?;
             json = batch.mapping.row(&json, columns, types, deleted).map_err(SuppressRestarts::new)?;
         }
         batch.push(&json);

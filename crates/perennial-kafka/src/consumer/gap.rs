@@ -72,17 +72,17 @@ impl fmt::Display for Gap {
                 let (count, start) = (log.start - offset, log.start);
                 write!(
                     f,
-                    "up to {count} records of the partition {partition} were deleted before they were read: the next one has the offset {offset}, \
-                     and the oldest that is left has {start}"
+                    "up to {count} records of the partition {partition} were deleted before they were read: the next \
+                     offset to read is {offset}, but the oldest remaining offset is {start}"
                 )
             }
             Cause::Rewritten(common) => {
                 write!(f, "the partition {partition} was read up to the offset {offset}, and its log ")?;
                 match common {
-                    Some(common) => write!(f, "has other records from {} on", common.offset)?,
+                    Some(common) => write!(f, "now has different records from offset {} on", common.offset)?,
                     None => f.write_str("does not have these records")?,
                 }
-                write!(f, " (it ends at {}): it was truncated, or restored from an older copy", log.end)
+                write!(f, " (it ends at offset {}): the log was truncated, or restored from an older copy", log.end)
             }
         }
     }
@@ -99,9 +99,9 @@ mod tests {
             // Offset, what the log has in common with what was read, the log; where `earliest` goes on.
             (10, None, 20..90, Start::Earliest, "up to 10 records"),
             (10, Some(common), 20..90, Start::Earliest, "up to 10 records"),
-            (80, Some(common), 20..90, Start::At(common), "other records from 50 on (it ends at 90)"),
-            (95, Some(common), 60..90, Start::Earliest, "other records from 50 on"),
-            (95, None, 0..90, Start::Earliest, "does not have these records (it ends at 90)"),
+            (80, Some(common), 20..90, Start::At(common), "different records from offset 50 on (it ends at offset 90)"),
+            (95, Some(common), 60..90, Start::Earliest, "different records from offset 50 on"),
+            (95, None, 0..90, Start::Earliest, "does not have these records (it ends at offset 90)"),
         ];
         for (offset, common, log, earliest, text) in table {
             let partition = TopicPartition { topic: "orders".into(), partition: 1 };

@@ -48,7 +48,7 @@ pub fn await_commits(cluster: &mut Cluster, patience: Duration, is_wanted: impl 
         let left = list(cluster, "PrepareCommit", is_awaited)?;
         let Some(name) = awaited.insert(left).first() else { return Ok(()) };
         let coordinator = cluster.coordinator(&Coordinated::Transaction(name.clone()))?;
-        let detail = format!("the commit of {name} is not complete");
+        let detail = format!("the commit of the transaction {name} is not complete");
         coordinator.refused::<ListTransactionsRequest>(ResponseError::ConcurrentTransactions.code(), detail)
     })
 }

@@ -69,7 +69,8 @@ pub fn complete_markers(
                 tracing::warn!(
                     topic,
                     partition = open.partition,
-                    "wrote the end marker of a finished transaction, because Kafka had not"
+                    "a finished Kafka transaction had no commit or abort marker in this partition, so the sink wrote \
+                     the marker to unblock `read_committed` consumers"
                 );
             }
         }

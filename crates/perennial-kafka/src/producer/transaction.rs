@@ -30,8 +30,8 @@ pub struct PreparedTransaction {
 pub enum EndError {
     /// The transaction has ended otherwise. If it was to be committed, its records are lost.
     #[error(
-        "transaction {} of producer {} in producer epoch {} has ended with a different outcome: it timed out, or its id was \
-         used again",
+        "transaction {} of producer {} in producer epoch {} has ended with a different outcome than the sink \
+         requested: it timed out, or its transactional id was used again",
         transaction.transactional_id, transaction.producer_id, transaction.producer_epoch
     )]
     Lost {

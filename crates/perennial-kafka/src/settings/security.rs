@@ -73,14 +73,15 @@ impl Security {
     }
 
     pub(super) fn log_in(&mut self, value: &Value<'_>) -> Result<(), SettingsError> {
-        let expected = "MODULE required OPTION=\"VALUE\" …; with a semicolon at its end";
+        let expected = "of the form MODULE required OPTION=\"VALUE\" …; with a semicolon at its end";
         self.login = jaas::options(value.text).ok_or_else(|| value.invalid(expected))?;
         Ok(())
     }
 
     pub(super) fn token_file(&mut self, value: &Value<'_>) -> Result<(), SettingsError> {
         let path =
-            value.text.strip_prefix("file://").ok_or_else(|| value.invalid("file:///PATH of a file with a token"))?;
+            value.text.strip_prefix("file://").ok_or_else(|| value.invalid("a URL of the form file:///PATH that names \
+                a token file"))?;
         self.token_file = Some(path.into());
         Ok(())
     }

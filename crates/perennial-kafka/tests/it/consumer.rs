@@ -127,7 +127,8 @@ fn a_missing_offset_ends_the_consumer() {
             Err(error) => break error,
         }
     };
-    let text = "the partition missing-0 was read up to the offset 1000, and its log does not have these records (it ends at 1)";
+    let text = "the partition missing-0 was read up to the offset 1000, and its log does not have these records \
+         (it ends at offset 1)";
     assert!(matches!(error, Error::GiveUp(Failure::Gap(_))) && error.to_string().starts_with(text), "{error}");
 }
 

@@ -34,7 +34,7 @@ use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
 use crate::turn::History;
 
-const NOT_OPEN: &str = "the sink is not open";
+const NOT_OPEN: &str = "internal error: the sink is not open";
 
 /// What a checkpoint has of a part.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]

@@ -54,13 +54,13 @@ impl BulkAction {
     /// What would make the server reject the whole request, or read the index name as an expression.
     pub(super) fn defect(&self) -> Option<&'static str> {
         if self.id.as_ref().is_some_and(|id| !(1..=ID_BYTES_MAX).contains(&id.len())) {
-            Some("an id must have 1 to 512 bytes")
+            Some("an Elasticsearch document id must have 1 to 512 bytes")
         } else if self.index.is_empty() || self.index.contains(|c| r#"\/*?"<>|,#: "#.contains(c)) {
             Some(r#"an index name must not be empty, or contain a space or one of \/*?"<>|,#:"#)
         } else {
             self.document()
                 .filter(|json| !json.trim_ascii_start().starts_with(b"{"))
-                .map(|_| "a document must be a JSON object")
+                .map(|_| "an Elasticsearch document must be a JSON object")
         }
     }
 

@@ -40,7 +40,8 @@ impl Catalog {
         let table = &source.table;
         let [_, definition] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
             Err(Failure::Refused { code: 1049 | 1146, .. }) => {
-                let remedy = "name one table, not a pattern; if it was dropped, empty the job's sinks and start it without state";
+                let remedy = "name one table, not a pattern; if the table was dropped, empty the job's sinks and \
+                    start it without state";
                 return Err(CdcError::setup("the table does not exist", remedy));
             }
             row => row?,
@@ -80,7 +81,7 @@ async fn primary_key(source: &CdcSource, connection: &mut Connection) -> Result<
         return Ok(key);
     }
     Err(CdcError::setup(
-        format!("the table's primary key is ({})", key.join(", ")),
+        format!("the table's primary key is ({}), which differs from the declared key", key.join(", ")),
         "declare the same PRIMARY KEY as the MySQL table has",
     ))
 }

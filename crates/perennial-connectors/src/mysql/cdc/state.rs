@@ -76,7 +76,7 @@ impl State {
     pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<GtidSet, CdcError> {
         let Some(passed) = &self.passed else {
             return Err(CdcError::Gap(
-                "the state comes from a table snapshot that has no binary log position".to_owned(),
+                "the restored state comes from a table snapshot that has no binary log position".to_owned(),
             ));
         };
         let last = GtidSet::from_iter(self.last.iter().map(|last| &last.gtid));
@@ -89,11 +89,13 @@ impl State {
         );
         match connection.first(&query).await? {
             [lacking, _, _] if !lacking.is_empty() => Err(CdcError::setup(
-                format!("the server lacks the transactions {lacking}, which were already read"),
-                "resume the job once this server has caught up; if they are lost, empty the job's sinks and start it without state",
+                format!("the server lacks the transactions {lacking}, which the job has already read"),
+                "resume the job once this server has caught up; if the transactions are lost, empty the job's sinks \
+                 and start it without state",
             )),
             [_, purged, _] if !purged.is_empty() => Err(CdcError::Gap(format!(
-                "the unread transactions {purged} were purged from the binary log, so raise `binlog_expire_logs_seconds`"
+                "the unread transactions {purged} were purged from the binary log; raise `binlog_expire_logs_seconds` \
+                 to prevent this in future"
             ))),
             [_, _, omitted] => GtidSet::parse(&omitted),
         }

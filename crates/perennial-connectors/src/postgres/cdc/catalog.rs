@@ -43,7 +43,8 @@ impl Table {
         );
         let mut table: Self = connection.query(&sql).await?.ok_or_else(|| match known {
             Some(_) => CdcError::Gap("the table was dropped or renamed".to_owned()),
-            None => CdcError::setup("there is no such table", "specify one table and its schema, in their exact case"),
+            None => CdcError::setup("there is no such table", "specify one table and its schema; both names are \
+                case-sensitive"),
         })?;
         let TableIdentity { columns, key, .. } = &mut table.identity;
         let find = |name: &String| match columns.iter().find(|column| column.name == *name) {
@@ -73,7 +74,7 @@ impl Table {
         }
         if !expected.is_empty() && key != BTreeSet::from_iter(expected) {
             return Err(CdcError::setup(
-                format!("the table's primary key is ({})", self.key_list()),
+                format!("the table's primary key is ({}), which differs from the declared key", self.key_list()),
                 "declare the same PRIMARY KEY",
             ));
         }

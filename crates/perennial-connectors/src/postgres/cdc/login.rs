@@ -96,7 +96,8 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
                 MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, name).map_err(CdcError::unavailable)?;
             match connector.connect(socket).await {
                 Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => Err(
-                    CdcError::Refused(format!("{error}; trust the certificate, or name it in SSL_CERT_FILE").into()),
+                    CdcError::Refused(format!("{error}; add the server's CA certificate to the system's trust store, \
+                        or name its file in SSL_CERT_FILE").into()),
                 ),
                 result => Ok(Connection::new(result?)),
             }
@@ -140,7 +141,8 @@ async fn authenticate(connection: &mut Connection, user: &str, password: Option<
                 scram.finish(fields.0)?;
                 exchange = None;
             }
-            _ => return Err(CdcError::setup("the authentication method is not supported", "allow scram-sha-256")),
+            _ => return Err(CdcError::setup("the authentication method is not supported", "allow scram-sha-256 in the \
+                server's pg_hba.conf")),
         }
     }
 }

@@ -67,7 +67,8 @@ impl Capture<'_> {
 impl PostgresReader {
     /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
     async fn find_server(&self) -> Result<(Config, Connection), CdcError> {
-        let mut failure = CdcError::unavailable("the server is a standby, but changes are read from the primary");
+        let mut failure = CdcError::unavailable("the server is a standby, but changes can only be read from the \
+            primary");
         for host in address::by_host(&self.config) {
             match connect(&host, Purpose::Queries).await {
                 Ok(mut connection) => {
@@ -239,8 +240,8 @@ impl Reader for PostgresReader {
         if settings.slot.is_some() {
             let drop = slot::drop_statement(&name);
             tracing::warn!(
-                "the replication slot `{name}` retains the database's log even after this job ends; to release \
-                 it then, run {drop}"
+                "the replication slot `{name}` retains the database's log even after this job ends; when the job is \
+                 no longer needed, run {drop}"
             );
         }
         table.use_key_operators(&mut control).await?;

@@ -32,7 +32,7 @@ pub(super) async fn create(replication: &mut Connection, name: &str, options: &s
     match replication.execute(&format!("CREATE_REPLICATION_SLOT \"{name}\" {options}")).await {
         Ok(row) => row.get(1).and_then(|text| Lsn::parse(text)).ok_or_else(malformed),
         Err(CdcError::Unavailable(error)) => Err(CdcError::unavailable(format!(
-            "cannot create a replication slot, which waits for all open write transactions: {error}"
+            "cannot create a replication slot (PostgreSQL first waits for all open write transactions to end): {error}"
         ))),
         Err(error) => Err(error),
     }
@@ -106,8 +106,8 @@ impl Retention {
         self.gauge.set(bytes);
         if bytes > self.warning_bytes {
             tracing::warn!(
-                "the replication slot `{}` retains {:.1} GB on the database's disk; look for back pressure, restarts, failing checkpoints \
-                 and long transactions, and set max_slot_wal_keep_size",
+                "the replication slot `{}` retains {:.1} GB of write-ahead log on the database's disk; look for back \
+                 pressure, restarts, failing checkpoints and long transactions, and set max_slot_wal_keep_size",
                 slot.slot_name,
                 bytes / 1e9
             );
@@ -204,7 +204,8 @@ impl ServerLog {
     ) -> Result<(), CdcError> {
         if self.system != known.system {
             return Err(CdcError::Gap(
-                "the server belongs to another database cluster than the job's state".to_owned(),
+                "the server belongs to another database cluster than the one that the job's state was taken \
+                 from".to_owned(),
             ));
         }
         let shared = if self.timeline > known.timeline {
@@ -217,7 +218,8 @@ impl ServerLog {
             return Ok(());
         }
         Err(CdcError::Gap(format!(
-            "the job has read timeline {} up to {horizon}, but the server was promoted or restored from an earlier position",
+            "the job has read timeline {} of the write-ahead log up to position {horizon}, but the server was \
+             promoted or restored from an earlier position",
             known.timeline
         )))
     }

@@ -225,12 +225,14 @@ fn project<'a>(row: &Tuple<'a>, columns: &[usize]) -> impl Iterator<Item = Optio
 
 fn missing_column(name: &str) -> CdcError {
     CdcError::Gap(format!(
-        "the column `{name}` was dropped, renamed or given another type (if it is new, let the job catch up without it first)"
+        "the column `{name}` was dropped, renamed or given another type (if the column is new, first run the job \
+         without the column until the job has caught up)"
     ))
 }
 
 fn missing_old_row() -> CdcError {
     CdcError::Gap(
-        "a change lacks its old row; set REPLICA IDENTITY FULL on the table and all its partitions".to_owned(),
+        "a change in the write-ahead log lacks its old row; set REPLICA IDENTITY FULL on the table and all its \
+         partitions".to_owned(),
     )
 }

@@ -209,7 +209,7 @@ t.delete()
 t.transaction().set_properties({key: '1-other'}).commit_transaction()",
     );
     let error = job.failure(job.start(&second, &[(FROM, &checkpoint)]));
-    assert!(error.contains("in place of the restored state's pending files"), "{error}");
+    assert!(error.contains("committing that state's pending files may duplicate rows"), "{error}");
     let accepting = [(FROM, checkpoint.as_str()), ("execution.state-recovery.accept-inexact-output", "true")];
     assert!(job.commit(&mut job.start(&second, &accepting), 0));
     assert_eq!(first.python(&catalog, "print(sorted(t.scan().to_arrow()['n'].to_pylist()))"), "[0, 1]");

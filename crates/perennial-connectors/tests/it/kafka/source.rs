@@ -87,14 +87,15 @@ fn a_log_that_was_restored_from_an_older_copy_fails_the_job() {
     let savepoint = job.savepoint().unwrap();
 
     broker.crash_and_restart_after(r#"rm -r "$1/data"; mv "$1/copy" "$1/data""#);
-    let text = "the partition restored-0 was read up to the offset 8000, and its log has other records from 5000 on (it ends at 5000)";
+    let text = "the partition restored-0 was read up to the offset 8000, and its log now has different records \
+         from offset 5000 on (it ends at offset 5000)";
     let error = failure(job);
     assert!(error.contains(text), "{error}");
 
     write(&broker, TOPIC, 0, 10_000..20_000);
     let error = refused(&savepoint, &broker, TOPIC);
     // The broker has started as often as before, so its epochs tell nothing.
-    assert!(error.contains("and its log does not have these records (it ends at 15000)"), "{error}");
+    assert!(error.contains("and its log does not have these records (it ends at offset 15000)"), "{error}");
     let (env, found) = numbers(&broker, TOPIC, Some("earliest"));
     let job = TestJob::start_from(&savepoint, &env).unwrap();
     expect(&job, &found, (0..5000).chain(10_000..20_000));

@@ -79,7 +79,10 @@ fn a_gap_is_a_named_failure() {
         ("ALTER TABLE t ADD FOREIGN KEY (k) REFERENCES parents (k) ON UPDATE CASCADE", "cascading"),
         ("SET binlog_format = STATEMENT; DELETE FROM t", "binlog_format"),
         ("SET binlog_row_image = MINIMAL; DELETE FROM t", "binlog_row_image"),
-        ("SET binlog_row_value_options = PARTIAL_JSON; UPDATE t SET j = JSON_SET(j, '$[0]', 2)", "PARTIAL_JSON"),
+        (
+            "SET binlog_row_value_options = PARTIAL_JSON; UPDATE t SET j = JSON_SET(j, '$[0]', 2)",
+            "PARTIAL_JSON, and partial JSON updates are unsupported; set binlog_row_value_options to ''",
+        ),
         ("XA START 'x'; DELETE FROM t; XA END 'x'; XA PREPARE 'x'; XA ROLLBACK 'x'", "XA transaction"),
     ] {
         let (_, job) = running(&server);
