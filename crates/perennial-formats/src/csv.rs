@@ -33,7 +33,7 @@ pub enum CsvRowError {
         index: usize,
     },
     /// The line goes on behind the last field.
-    #[error("there are more than {count} fields")]
+    #[error("the row has more than {count} fields")]
     TooMany {
         /// Number of fields expected.
         count: usize,

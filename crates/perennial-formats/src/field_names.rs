@@ -55,7 +55,7 @@ impl<'de> MapAccess<'de> for Names<'_> {
 }
 
 fn stop() -> Error {
-    Error::custom("only the field names were requested")
+    Error::custom("internal error: only the field names were requested")
 }
 
 impl<'de> Deserializer<'de> for Names<'_> {
@@ -72,7 +72,7 @@ impl<'de> Deserializer<'de> for Names<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        Err(Error::custom("has no field names"))
+        Err(Error::custom("the record type has no field names"))
     }
 
     forward_to_deserialize_any! {

@@ -19,7 +19,7 @@ pub type OpenFile<T> = Arc<dyn Fn(Box<dyn SeekRead>, &Partition) -> Result<FileR
 
 /// Stands for a record that a filter has ruled out unread. Checkpoints count records, so a position must not depend on the filter.
 #[derive(Debug, thiserror::Error)]
-#[error("the record was skipped")]
+#[error("the record was skipped because a filter excludes it")]
 #[non_exhaustive]
 pub struct SkippedRecord;
 
@@ -31,7 +31,7 @@ pub enum ColumnError {
     #[error("missing field `{0}`")]
     Missing(&'static str),
     /// Every record would be empty.
-    #[error("no column matches any of the fields `{0}`")]
+    #[error("no column of the file matches any of the fields `{0}` of the record type")]
     NoMatch(String),
     /// Two names match equally well.
     #[error(transparent)]

@@ -29,7 +29,7 @@ pub enum FramingError {
     #[error("the last message is truncated")]
     CutOff,
     /// A line break in a message that is to be a line.
-    #[error("a message that contains a line break cannot be written as a line")]
+    #[error("a message that contains a line break cannot be written in a format with one message per line")]
     LineBreak,
 }
 

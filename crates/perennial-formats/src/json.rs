@@ -140,7 +140,7 @@ pub fn read_json<T: DeserializeOwned>(json: &str) -> Result<T, FormatError> {
     serde_json::from_str(json).map(|Checked(record)| record).or_else(|error| {
         let mut records = respelled::read(json, Partition::NONE, error)?;
         let record = records.pop().filter(|_| records.is_empty());
-        record.ok_or_else(|| Misfit::custom("is not a single JSON value").into())
+        record.ok_or_else(|| Misfit::custom("the text is not a single JSON value").into())
     })
 }
 
@@ -213,7 +213,7 @@ mod tests {
         let error = |message: &[u8]| read(Json::new(), message).unwrap_err();
         assert_eq!(
             error(b"{\"id\":1,\"product\":\"caf\xe9\"}"),
-            "is not UTF-8: byte 22 is 0xe9; is the text Latin-1 or UTF-16?"
+            "the text is not UTF-8: byte 22 is 0xe9; is the text Latin-1 or UTF-16?"
         );
         assert_eq!(error(b"{\"id\":1,\"product\":\"\"}{\"id\":2}"), "value 2: missing field `product`");
         assert_eq!(error(b"{\"id\":1,\"pro"), "EOF while parsing a string at line 1 column 12");

@@ -12,7 +12,7 @@ pub struct Text;
 
 /// Bytes that are not UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is not UTF-8: byte {offset} is 0x{byte:02x}; is the text Latin-1 or UTF-16?")]
+#[error("the text is not UTF-8: byte {offset} is 0x{byte:02x}; is the text Latin-1 or UTF-16?")]
 pub struct NotUtf8 {
     /// Where the text ends, in bytes from the start of the message.
     pub offset: usize,
@@ -54,7 +54,7 @@ mod tests {
     fn text_that_is_not_utf8_is_refused_with_its_position() {
         let mut out = Vec::new();
         let error = Text.deserialize(b"caf\xe9 cr\xe8me", &mut out).unwrap_err();
-        assert_eq!(error.to_string(), "is not UTF-8: byte 3 is 0xe9; is the text Latin-1 or UTF-16?");
+        assert_eq!(error.to_string(), "the text is not UTF-8: byte 3 is 0xe9; is the text Latin-1 or UTF-16?");
         Text.deserialize("café".as_bytes(), &mut out).unwrap();
         assert_eq!(out, ["café"]);
     }

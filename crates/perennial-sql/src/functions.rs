@@ -97,7 +97,8 @@ fn from_time(time: SystemTime) -> Result<perennial_sql_expr::Timestamp, String> 
         Ok(after) => after.as_nanos().cast_signed(),
         Err(before) => -before.duration().as_nanos().cast_signed(),
     };
-    let millis = nanos.div_euclid(1_000_000).try_into().map_err(|_| "the time is out of range".to_owned())?;
+    let millis =
+        nanos.div_euclid(1_000_000).try_into().map_err(|_| "the time is out of range for a timestamp".to_owned())?;
     Ok(perennial_sql_expr::Timestamp { millis, nanos: 0 })
 }
 

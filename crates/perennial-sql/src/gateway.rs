@@ -26,9 +26,9 @@ const REQUEST_BYTES_MAX: u64 = 1024;
 
 #[derive(Debug, thiserror::Error)]
 enum ResultError {
-    #[error("the query was restarted, which would repeat its rows; run it again")]
+    #[error("the query was restarted, so its result would contain duplicate rows; run the query again")]
     Restarted,
-    #[error("this TaskManager is too old to return the result of a query; upgrade it")]
+    #[error("the TaskManager that runs the query is too old to return the result; upgrade that TaskManager")]
     NoSocket,
     #[error("the query was cancelled")]
     Cancelled,

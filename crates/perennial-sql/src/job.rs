@@ -118,8 +118,8 @@ fn only_job(session: &mut Session, name: &str, text: &str, accepts_query: bool) 
             }
             Action::Insert(job) if job.options.contains_key(STATE_RECOVERY_PATH.key) => {
                 return refusal(
-                    "the script of a job cannot SET its savepoint",
-                    "use `-s`, or `initial-savepoint` in a job file",
+                    "the script of a job cannot SET its savepoint to restore from",
+                    "pass the savepoint with `-s`, or set `initial-savepoint` in a job file",
                 );
             }
             Action::Insert(job) => found = Some(job),

@@ -133,5 +133,5 @@ fn a_socket_that_sends_no_text_fails_the_job() {
     let server = thread::spawn(move || listener.accept().unwrap().0.write_all(b"\xff\n").unwrap());
     let error = text_of(env(1).socket_text_stream(&address).execute_and_collect().unwrap_err());
     server.join().unwrap();
-    assert!(error.contains(&format!("line 1 of {address} is not a valid record: is not UTF-8")), "{error}");
+    assert!(error.contains(&format!("line 1 of {address} is not a valid record: the text is not UTF-8")), "{error}");
 }

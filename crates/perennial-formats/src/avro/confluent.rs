@@ -98,7 +98,7 @@ impl<T> AvroConfluent<T> {
 
 /// A message without the header of a registry.
 #[derive(Debug, thiserror::Error)]
-#[error("has no schema id: it does not begin with a zero byte and a four-byte id")]
+#[error("the message has no schema id: it does not begin with the Confluent header (a zero byte and a four-byte id)")]
 struct NoSchemaId;
 
 impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroConfluent<T> {

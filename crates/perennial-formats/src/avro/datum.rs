@@ -20,7 +20,10 @@ pub(super) struct Written {
 
 /// A message that goes on behind its record.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} bytes are left after the record: the message has a different schema, or a header")]
+#[error(
+    "{0} bytes are left after the Avro record: the message was written with a different schema, or starts with a \
+     header such as Confluent's schema id"
+)]
 struct LeftOver(usize);
 
 impl Written {

@@ -48,9 +48,9 @@ pub struct AvroFile<T> {
 /// What is wrong with a file as a whole.
 #[derive(Debug, thiserror::Error)]
 enum Damage {
-    #[error("is not an Avro file")]
+    #[error("the file is not an Avro file")]
     NoHeader,
-    #[error("is compressed with `{0}`, which cannot be read")]
+    #[error("the Avro file is compressed with `{0}`, which is not supported")]
     Codec(String),
     #[error("a block of the Avro file is damaged")]
     Block,

@@ -158,7 +158,9 @@ mod with_a_registry {
         let without_price = Order { price: None, ..pear() };
         assert_eq!(out, [without_price.clone(), pear(), pear(), without_price]);
         assert_eq!(fake.requests(), 2);
-        assert!(reading.deserialize(b"{}", &mut out).unwrap_err().to_string().starts_with("has no schema id"));
+        assert!(
+            reading.deserialize(b"{}", &mut out).unwrap_err().to_string().starts_with("the message has no schema id")
+        );
     }
 
     /// Confluent's serializers write no length there.

@@ -143,7 +143,7 @@ impl CsvFormat {
             |text: &str| text.contains(',') && text.bytes().all(|byte| byte.is_ascii_digit() || b" ,-".contains(&byte));
         match (error, other.map(char::from)) {
             (CsvRowError::Missing { .. }, Some(other)) if has_one_field => {
-                format!("; its fields seem to be separated by {other:?}: use `with_delimiter({other:?})`")
+                format!("; the row's fields seem to be separated by {other:?}: use `with_delimiter({other:?})`")
             }
             (CsvRowError::Quote { .. }, _) if self.escape.is_none() && row.contains("\\\"") => {
                 "; if a quote within a field has a backslash in front of it: use `with_escape('\\\\')`".to_owned()

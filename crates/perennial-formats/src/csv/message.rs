@@ -37,12 +37,18 @@ pub struct CsvError {
 
 /// A record that cannot be written as a row.
 #[derive(Debug, thiserror::Error)]
-#[error("a field contains a delimiter or a line break, or all fields are empty, and quoting is disabled")]
+#[error(
+    "quoting is disabled, but the CSV row needs quotes: a field contains a delimiter or a line break, or all fields \
+     are empty"
+)]
 struct NeedsQuotes;
 
 /// A record of which no header can be made.
 #[derive(Debug, thiserror::Error)]
-#[error("a header needs a struct with one value in each field: use such a struct, or write without `with_header()`")]
+#[error(
+    "a header needs a struct with one value in each field as the CSV record type: use such a struct, or write without \
+     `with_header()`"
+)]
 struct NoNames;
 
 impl<T> Csv<T> {

@@ -263,7 +263,7 @@ mod tests {
     fn errors_name_the_field() {
         let error = |line| read::<(u8, String)>(line).unwrap_err().to_string();
         assert_eq!(error("1"), "field 2 is missing");
-        assert_eq!(error("1,a,b"), "there are more than 2 fields");
+        assert_eq!(error("1,a,b"), "the row has more than 2 fields");
         assert_eq!(error("300,a"), "field 1 `300`: number too large to fit in target type");
         assert_eq!(error("1,\"a"), "field 2 is quoted badly");
         assert_eq!(error("1,\"a\"b"), "field 2 is quoted badly");

@@ -52,7 +52,11 @@ pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, 
         };
         match (&error, other) {
             (_, Some(_)) if respelled.len() == CORRECTIONS_MAX => {
-                return Err(format!("more than {CORRECTIONS_MAX} fields are blank or need correcting: {error}").into());
+                return Err(format!(
+                    "more than {CORRECTIONS_MAX} fields of the row are blank or have a date or time that is not in \
+                     ISO format: {error}"
+                )
+                .into());
             }
             (CsvRowError::Field { index, text, .. }, Some(other)) if other != *text => {
                 _ = respelled.insert(*index, other)
@@ -266,7 +270,9 @@ impl<'de> Deserializer<'de> for &mut Fields<'_, '_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
         if self.names.is_empty() {
-            return Err(Misfit::custom("the row's fields have no names: use `with_header()`"));
+            return Err(Misfit::custom(
+                "the record type needs column names, but the CSV is read without a header: use `with_header()`",
+            ));
         }
         visitor.visit_map(self)
     }

@@ -44,7 +44,9 @@ impl<T> TryFrom<Message<T>> for Debezium<T> {
         let change = match (payload, op) {
             (Some(change), _) => change,
             (None, Some(op)) => Change { before, after, op, source, ts_ms },
-            (None, None) => return Err("is not a Debezium change event: it has neither `op` nor `payload`".to_owned()),
+            (None, None) => {
+                return Err("the message is not a Debezium change event: it has neither `op` nor `payload`".to_owned());
+            }
         };
         let Change { before, after, op, source, ts_ms } = change;
         let is_whole = match op {
@@ -53,7 +55,7 @@ impl<T> TryFrom<Message<T>> for Debezium<T> {
             DebeziumOp::Truncate => true,
         };
         if !is_whole {
-            return Err(format!("has no row; {KEPT}"));
+            return Err(format!("the Debezium change event has no row in `before` or `after`; {KEPT}"));
         }
         Ok(Self { before, after, op, source: source.unwrap_or_default(), ts_ms })
     }

@@ -61,7 +61,7 @@ where
 {
     fn definition(&mut self) -> Result<i16> {
         if !self.fill()? {
-            return Err(ParquetError::EOF("a column has fewer rows than the file".to_owned()));
+            return Err(ParquetError::EOF("a column has fewer rows than the Parquet file declares".to_owned()));
         }
         Ok(self.definitions.get(self.taken.0).copied().unwrap_or(self.full))
     }

@@ -22,7 +22,7 @@ const NUM_CHILDREN: u64 = 5;
 /// Refuses a schema that is too deep. A footer that cannot be followed is left to the library, which says what is wrong.
 pub(super) fn check(source: &Source) -> Result<()> {
     if footer(source).and_then(is_too_deep) == Some(true) {
-        return Err(ParquetError::General(format!("the schema is nested deeper than {DEPTH_MAX} levels")));
+        return Err(ParquetError::General(format!("the Parquet schema is nested deeper than {DEPTH_MAX} levels")));
     }
     Ok(())
 }

@@ -184,7 +184,7 @@ fn all<V>(
 
 fn column(columns: &mut Columns, index: usize) -> Result<&mut Box<dyn Column>> {
     let column = columns.get_mut(index).and_then(Option::as_mut);
-    column.ok_or_else(|| ParquetError::General("a row group lacks a column".to_owned()))
+    column.ok_or_else(|| ParquetError::General("the Parquet file is corrupt: a row group lacks a column".to_owned()))
 }
 
 /// The key of a map as text, of which serde makes what the record has.

@@ -58,6 +58,10 @@ impl ChunkReader for Source {
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
         let mut bytes = Vec::new();
         let read = self.read_at(start, |file| file.take(length as u64).read_to_end(&mut bytes))?;
-        if read < length { Err(ParquetError::EOF("the file is truncated".to_owned())) } else { Ok(bytes.into()) }
+        if read < length {
+            Err(ParquetError::EOF("the Parquet file is truncated".to_owned()))
+        } else {
+            Ok(bytes.into())
+        }
     }
 }

@@ -116,7 +116,7 @@ impl Column {
             (ColumnWriter::DoubleColumnWriter(to), Values::Double(values)) => write(to, values, levels),
             (ColumnWriter::ByteArrayColumnWriter(to), Values::Bytes(values)) => write(to, values, levels),
             (ColumnWriter::FixedLenByteArrayColumnWriter(to), Values::Fixed(values)) => write(to, values, levels),
-            _ => Err(ParquetError::General(format!("the column `{}` has an unexpected type", self.of.name()))),
+            _ => Err(ParquetError::General(format!("the Parquet column `{}` has an unexpected type", self.of.name()))),
         }
     }
 }

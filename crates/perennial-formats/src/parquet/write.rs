@@ -28,7 +28,10 @@ pub(super) struct Table {
 
 /// A schema with times in a form that only old programs write.
 #[derive(Debug, thiserror::Error)]
-#[error("`{0}` is INT96, which is outdated: times are INT64 (TIMESTAMP(MICROS,true))")]
+#[error(
+    "the Parquet column `{0}` is INT96, which is outdated and cannot be written: declare it as INT64 \
+     (TIMESTAMP(MICROS,true))"
+)]
 struct Outdated(String);
 
 impl Table {
@@ -326,7 +329,7 @@ impl Parts<'_> {
         if self.field.of.is_strict
             && let Some(name) = names.iter().find(|name| matches.iter().all(|found| found.field != **name))
         {
-            return Err(Misfit::custom(format_args!("there is no column for the field `{name}`")));
+            return Err(Misfit::custom(format_args!("the Parquet schema has no column for the field `{name}`")));
         }
         // A map may have any keys, but a struct would give nothing but nulls.
         if missing.len() == fields.len() && matches.is_empty() && matches!(unmatched.first(), Some(Cow::Borrowed(_))) {

@@ -26,7 +26,7 @@ pub(super) const ELASTICSEARCH_7: ConnectorSpec = ConnectorSpec {
     metadata: "",
     options: &[OPTIONS],
     unsupported: &[
-        ("document-type", "remove it: Elasticsearch 7 has no mapping types"),
+        ("document-type", "remove the option: Elasticsearch 7 has no mapping types"),
         ("ssl.", "add the certificate to those that the TaskManagers trust, for example with SSL_CERT_FILE"),
     ],
     table_keys: |table| with_format(table, |format| Ok(format.option_keys())),
@@ -41,13 +41,14 @@ pub(super) const OPENSEARCH: ConnectorSpec = ConnectorSpec { name: "opensearch",
 pub(super) const OPENSEARCH_2: ConnectorSpec = ConnectorSpec { name: "opensearch-2", ..ELASTICSEARCH_7 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("hosts", "", "Required: `http://host:9200;http://other:9200`"),
+    OptionSpec::new("hosts", "", "Required: the servers, such as `http://host:9200;http://other:9200`"),
     OptionSpec::new(
         "index",
         "",
-        "Required: a name, or a [pattern](elasticsearch.md#index-names) with columns and times",
+        "Required: the index name, or a [pattern](elasticsearch.md#index-names) that builds it from column values and \
+         dates",
     ),
-    OptionSpec::new("document-id.key-delimiter", "_", "Separates the columns of the primary key in an id"),
+    OptionSpec::new("document-id.key-delimiter", "_", "Separates the columns of the primary key in the document id"),
     OptionSpec::new("username", "", "For basic authentication"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new("allow-insecure", "false", "Accepts any TLS certificate"),
@@ -61,30 +62,47 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.bulk-flush.max-actions",
         "1000",
-        "Sends a batch of this many actions, at most 10,000; 0 or -1 for that maximum",
+        "The maximum number of actions in a bulk request, up to 10,000; 0 or -1 means 10,000",
     ),
-    OptionSpec::new("sink.bulk-flush.max-size", "2 mb", "Sends a batch of this size; 0 for no limit"),
-    OptionSpec::new("sink.bulk-flush.interval", "1 s", "Sends a batch of this age; 0 for the default"),
+    OptionSpec::new(
+        "sink.bulk-flush.max-size",
+        "2 mb",
+        "Sends a bulk request when the buffered actions reach this size; 0 for no limit",
+    ),
+    OptionSpec::new(
+        "sink.bulk-flush.interval",
+        "1 s",
+        "Sends a bulk request when actions have been buffered this long; 0 for the default",
+    ),
     OptionSpec::new(
         "sink.bulk-flush.backoff.strategy",
         "EXPONENTIAL",
-        "Or `CONSTANT`, or `DISABLED`, which is Flink's default",
+        "The backoff between retries of a bulk request: `EXPONENTIAL`, `CONSTANT` or `DISABLED` (no retries, Flink's \
+         default)",
     ),
-    OptionSpec::new("sink.bulk-flush.backoff.max-retries", "8", "Retries in a row before the task fails, up to 65,535"),
+    OptionSpec::new(
+        "sink.bulk-flush.backoff.max-retries",
+        "8",
+        "The number of consecutive retries before the task fails, up to 65,535",
+    ),
     OptionSpec::new(
         "sink.bulk-flush.backoff.delay",
         "100 ms",
-        "The first pause. `EXPONENTIAL` doubles it up to a minute",
+        "The delay before the first retry. `EXPONENTIAL` backoff doubles it with each retry, up to a minute",
     ),
     SINK_PARALLELISM,
-    OptionSpec::new("connection.path-prefix", "", "Precedes the path of each request"),
-    OptionSpec::new("socket.timeout", "90 s", "Limits a request with its response"),
+    OptionSpec::new("connection.path-prefix", "", "A prefix for the URL path of each request"),
+    OptionSpec::new("socket.timeout", "90 s", "The timeout for sending a request and receiving its response"),
     OptionSpec::new("connection.timeout", "", "No effect"),
     OptionSpec::new("connection.request-timeout", "", "No effect"),
     OptionSpec::new("connection.max-retry-timeout", "", "No effect"),
-    OptionSpec::new("sink.bulk-flush.max-buffered-actions", "", "No effect: a subtask has one batch at a time"),
-    OptionSpec::new("sink.bulk-flush.max-in-flight-actions", "", "No effect: a subtask has one request at a time"),
-    OptionSpec::new("sink.flush-on-checkpoint", "", "No effect: each checkpoint flushes"),
+    OptionSpec::new(
+        "sink.bulk-flush.max-buffered-actions",
+        "",
+        "No effect: a subtask buffers one bulk request at a time",
+    ),
+    OptionSpec::new("sink.bulk-flush.max-in-flight-actions", "", "No effect: a subtask sends one request at a time"),
+    OptionSpec::new("sink.flush-on-checkpoint", "", "No effect: the sink always flushes at each checkpoint"),
 ];
 
 pub(crate) fn is_index(table: &Table) -> bool {
@@ -117,8 +135,9 @@ fn has_map(ty: &DataType) -> bool {
 fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
-        let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for an index");
-        return Err(error.hint("remove it, and declare a PRIMARY KEY so that repeated rows replace each other"));
+        let error =
+            options.error("sink.delivery-guarantee", "cannot be `exactly-once` for Elasticsearch or OpenSearch");
+        return Err(error.hint("remove the option, and declare a PRIMARY KEY so that repeated rows replace each other"));
     }
     let (index, id, documents) =
         (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);

@@ -31,8 +31,9 @@ pub(super) const FILESYSTEM: ConnectorSpec = ConnectorSpec {
     name: "filesystem",
     description: "Reads and writes files on a disk or in S3, exactly once. Each job adds its own files to the directory. \
                   A file appears when the input ends, or with the first checkpoint after it is finished: by default after 30 minutes. \
-                  `PARTITIONED BY` columns are directories `name=value`. One subtask writes a changelog, as a file for each \
-                  checkpoint, and one reads it, in the order of file names. Only one job can write a changelog to a directory.",
+                  `PARTITIONED BY` columns are directories `name=value`. A single subtask writes a changelog, one file \
+                  per checkpoint, and a single subtask reads it, in the order of file names. Only one job can write a \
+                  changelog to a directory.",
     metadata: "`file.path` and `file.name` (STRING); on a disk also `file.size` (BIGINT) and `file.modification-time` \
                (TIMESTAMP_LTZ(3)). All are read-only.",
     options: &[OPTIONS, watermark::OPTIONS],

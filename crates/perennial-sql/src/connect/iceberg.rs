@@ -22,7 +22,7 @@ pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
     options: &[OPTIONS, CATALOG_PROPERTIES, TABLE_PROPERTIES, FIXED],
     unsupported: &[
         ("rest.sigv4", "authenticate with 'token' or 'credential'"),
-        ("branch", "the sink writes the main branch"),
+        ("branch", "remove the option; the sink writes the main branch only"),
     ],
     // Another type of catalog is the first thing to report, before its options.
     table_keys: |table| check_iceberg_catalog(&table.options, table.span).map(|()| Vec::new()),
@@ -32,14 +32,19 @@ pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("catalog-type", "", "Required: `rest`"),
-    OptionSpec::new("catalog-impl", "", "`org.apache.iceberg.rest.RESTCatalog`, instead of `catalog-type`"),
+    OptionSpec::new(
+        "catalog-impl",
+        "",
+        "An alternative to `catalog-type`. Only `org.apache.iceberg.rest.RESTCatalog` is supported",
+    ),
     OptionSpec::new("uri", "", "Required: the catalog's address, without `/v1`"),
-    OptionSpec::new("catalog-database", "", "The namespace, instead of this table's database"),
-    OptionSpec::new("catalog-table", "", "The name in the catalog, instead of this table's name"),
+    OptionSpec::new("catalog-database", "", "The Iceberg namespace; by default the SQL table's database"),
+    OptionSpec::new("catalog-table", "", "The table's name in the Iceberg catalog; by default the SQL table's name"),
     OptionSpec::new(
         "partitioning",
         "",
-        "Time partitions of a new table, such as `day(ts)`, besides `PARTITIONED BY`. Not in Flink",
+        "Time-based partition transforms for a table that the sink creates, such as `day(ts)`, in addition to \
+         `PARTITIONED BY`. Not in Flink",
     ),
     OptionSpec::new(
         "write.distribution-mode",
@@ -55,12 +60,12 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 const CATALOG_PROPERTIES: &[OptionSpec] = &[
-    OptionSpec::new("warehouse", "", "The warehouse to ask the catalog for"),
+    OptionSpec::new("warehouse", "", "The warehouse name or location that is sent to the REST catalog"),
     OptionSpec::new("token", "", "A bearer token for the catalog"),
     OptionSpec::new("credential", "", "`CLIENT_ID:SECRET`, to get and renew tokens with OAuth 2"),
-    OptionSpec::new("scope", "catalog", "The scope of these tokens"),
-    OptionSpec::new("oauth2-server-uri", "", "The token endpoint, instead of the catalog's"),
-    OptionSpec::new("s3.endpoint", "", "Overrides this option of the TaskManagers"),
+    OptionSpec::new("scope", "catalog", "The OAuth 2 scope of the tokens requested with `credential`"),
+    OptionSpec::new("oauth2-server-uri", "", "The OAuth 2 token endpoint; by default the catalog's own"),
+    OptionSpec::new("s3.endpoint", "", "Overrides the TaskManagers' `s3.endpoint` for this table"),
     OptionSpec::new("s3.path-style-access", "", "Overrides `s3.path.style.access`"),
     OptionSpec::new("s3.access-key-id", "", "Overrides `s3.access-key`"),
     OptionSpec::new("s3.secret-access-key", "", "Overrides `s3.secret-key`"),
@@ -108,7 +113,9 @@ pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         SqlError::new(table.span, message).hint("to plan without the catalog, declare the columns with CREATE TABLE")
     };
     let Some(schema) = locate(table)?.load_schema().map_err(|cause| error(cause.to_string()))? else { return Ok(None) };
-    types::sql_fields(&schema).map(Some).ok_or_else(|| error(format!("a column of `{}` has no SQL type", table.name)))
+    types::sql_fields(&schema)
+        .map(Some)
+        .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))
 }
 
 fn declare(table: &Table) -> Result<IcebergTable, SqlError> {
@@ -121,7 +128,7 @@ fn declare(table: &Table) -> Result<IcebergTable, SqlError> {
     }
     let identities =
         table.partitioned_by.iter().filter_map(|index| Some((table.columns.get(*index)?.name.as_str(), "identity")));
-    let expected = "a list of `year`, `month`, `day` or `hour` of columns, such as `day(ts)`";
+    let expected = "a list of `year`, `month`, `day` or `hour` transforms of columns, such as `day(ts)`";
     let times: Option<Vec<_>> = Options::new(table, "")
         .parse("partitioning", expected, |text| text.split(',').map(time_partition).collect())?;
     Ok(identities

@@ -27,7 +27,7 @@ pub(super) const JDBC: ConnectorSpec = ConnectorSpec {
                   a sink that appends, or upserts by the primary key; the right side of a lookup join; or a \
                   source that reads at most 1,000,000 rows into memory with one query. In PostgreSQL, column names are folded to lower case \
                   unless they include double quotes. `ROW`, `MAP`, `MULTISET` and intervals are not supported. A lookup key \
-                  that a column of PostgreSQL cannot parse, such as a malformed `uuid`, fails the job.",
+                  that is invalid for the PostgreSQL column's type, such as a malformed `uuid`, fails the job.",
     metadata: "",
     options: &[OPTIONS],
     unsupported: &[
@@ -59,7 +59,8 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.delivery-guarantee",
         "",
-        "With `exactly-once`, rows appear with checkpoints. The [default](sql-queries.md#delivery-guarantees) depends on the query. Only for PostgreSQL, and not in Flink",
+        "With `exactly-once`, rows become visible when a checkpoint completes. The \
+         [default](sql-queries.md#delivery-guarantees) depends on the query. Only for PostgreSQL, and not in Flink",
     ),
     OptionSpec::new(
         "sink.buffer-flush.max-rows",

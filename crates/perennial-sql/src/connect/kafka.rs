@@ -19,7 +19,8 @@ use crate::options::{OptionSpec, Options};
 pub(super) const KAFKA: ConnectorSpec = ConnectorSpec {
     name: "kafka",
     description: "Reads and writes topics. Each partition has its own watermark. Records without a value are skipped. \
-                  A changelog keeps its order for each value of `key.fields`, and without them is written to partition 0.",
+                  A changelog keeps its order for each value of `key.fields`; without that option, all of it \
+                  is written to partition 0.",
     metadata: "`timestamp` (TIMESTAMP_LTZ(3)), `headers` (MAP<STRING, BYTES>) and `topic` (STRING); read-only: `partition` \
          (INT), `offset` (BIGINT), and the metadata of the value format, with the prefix `value.`.",
     options: &[COMMON_OPTIONS, KAFKA_OPTIONS, watermark::OPTIONS, watermark::ALIGNMENT_OPTIONS],
@@ -59,12 +60,13 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
         "Required: the brokers, as a comma-separated list of `host:port`",
     ),
     OptionSpec::new("properties.group.id", "", "The consumer group to which checkpoints commit their offsets"),
-    OptionSpec::new("properties.*", "", "Any other [property of the client](kafka.md#connections-and-security)"),
-    OptionSpec::new("key.format", "", "The format of keys. Its options begin with `key.`"),
+    OptionSpec::new("properties.*", "", "Any other [Kafka client property](kafka.md#connections-and-security)"),
+    OptionSpec::new("key.format", "", "The format of record keys. Its options begin with `key.`"),
     OptionSpec::new(
         "key.fields-prefix",
         "",
-        "Prefix of key columns, which is removed when the key is serialized. Requires `EXCEPT_KEY`",
+        "A prefix of the key columns' names, which is removed when the key is serialized. Requires \
+         `value.fields-include` to be `EXCEPT_KEY`",
     ),
     OptionSpec::new("value.format", "", "The format of values. Its options begin with `value.`"),
     OptionSpec::new("value.fields-include", "ALL", "With `EXCEPT_KEY`, values omit the key columns"),
@@ -73,7 +75,11 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
         "unbounded",
         "Where the source stops reading: `latest-offset`, `group-offsets`, `timestamp` or `specific-offsets`",
     ),
-    OptionSpec::new("scan.bounded.timestamp-millis", "", "For `timestamp`"),
+    OptionSpec::new(
+        "scan.bounded.timestamp-millis",
+        "",
+        "The end time for the mode `timestamp`, in epoch milliseconds",
+    ),
     OptionSpec::new(
         "scan.bounded.specific-offsets",
         "",
@@ -88,7 +94,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.delivery-guarantee",
         "at-least-once",
-        "`exactly-once` commits transactions with checkpoints. `none` is at least once",
+        "`exactly-once` commits transactions with checkpoints. `none` behaves like `at-least-once`",
     ),
     OptionSpec::new(
         "sink.transactional-id-prefix",
@@ -99,14 +105,19 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
 ];
 
 const KAFKA_OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("format", "", "The format of values. Either it or `value.format` is required"),
+    OptionSpec::new("format", "", "The format of record values. Either this option or `value.format` is required"),
     OptionSpec::new("key.fields", "", "The columns of the key, separated by semicolons"),
     OptionSpec::new(
         "scan.startup.mode",
         "group-offsets",
-        "Or `earliest-offset`, `latest-offset`, `timestamp`, `specific-offsets`",
+        "Where the source starts reading: `group-offsets`, `earliest-offset`, `latest-offset`, `timestamp` or \
+         `specific-offsets`",
     ),
-    OptionSpec::new("scan.startup.timestamp-millis", "", "For `timestamp`"),
+    OptionSpec::new(
+        "scan.startup.timestamp-millis",
+        "",
+        "The start time for the mode `timestamp`, in epoch milliseconds",
+    ),
     OptionSpec::new(
         "scan.startup.specific-offsets",
         "",
@@ -200,14 +211,17 @@ impl<'a> Topics<'a> {
 
     fn names(&self) -> Result<Vec<&'a str>, SqlError> {
         if self.options.text("topic-pattern").is_some() {
-            return Err(self.options.error("topic-pattern", "is only for a source without `topic`"));
+            return Err(self.options.error(
+                "topic-pattern",
+                "is only for a source without `topic`: a sink cannot use it, and a source sets only one of the two",
+            ));
         }
         let is_legal = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
         let mut names: Vec<_> = split_list(self.options.require("topic")?).collect();
         if names.is_empty() || !names.iter().all(|name| name.chars().all(is_legal)) {
             return Err(self
                 .options
-                .error("topic", "must be names of letters, digits, `.`, `_` and `-`, separated by semicolons"));
+                .error("topic", "must be topic names of letters, digits, `.`, `_` and `-`, separated by semicolons"));
         }
         names.sort_unstable();
         names.dedup();

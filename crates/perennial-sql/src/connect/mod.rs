@@ -46,10 +46,10 @@ use watermark::Emit;
 const SCAN_PARALLELISM: OptionSpec = OptionSpec::new(
     "scan.parallelism",
     "",
-    "Subtasks of the source, instead of the job's parallelism. Not for changelogs",
+    "The parallelism of the source; by default the job's. Not supported for changelog sources",
 );
 const SINK_PARALLELISM: OptionSpec =
-    OptionSpec::new("sink.parallelism", "", "Subtasks of the sink, instead of the job's parallelism");
+    OptionSpec::new("sink.parallelism", "", "The parallelism of the sink; by default the job's");
 
 /// A table that a query reads.
 struct Scan<'a> {

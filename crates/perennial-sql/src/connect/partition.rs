@@ -22,12 +22,13 @@ const COLUMNS_MAX: usize = 30;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PartitionError {
-    #[error("{} is not in a directory `{}=…`, which PARTITIONED BY requires", .0.display(), .1.name)]
+    #[error("the file {} is not in a directory `{}=…`, which PARTITIONED BY requires", .0.display(), .1.name)]
     Missing(PathBuf, Field),
-    #[error("the partition `{}` of {} is not a valid {}", .1.name, .0.display(), .1.ty)]
+    #[error("the value of the partition column `{}` in the path {} is not a valid {}", .1.name, .0.display(), .1.ty)]
     Invalid(PathBuf, Field),
     #[error(
-        "the partition `{0:.60}…` is too long: a directory name may have {NAME_BYTES_MAX} bytes, and all of them {PATH_BYTES_MAX}"
+        "the partition `{0:.60}…` is too long: the limit is {NAME_BYTES_MAX} bytes for each directory name, and \
+         {PATH_BYTES_MAX} bytes for the whole partition path"
     )]
     TooLong(String),
 }

@@ -23,7 +23,8 @@ pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
         ("debezium.slot.name", "use 'slot.name'"),
         (
             "debezium.database.sslrootcert",
-            "trust the certificate on each TaskManager, or name it there in SSL_CERT_FILE",
+            "add the CA certificate to the system trust store of each TaskManager, or set SSL_CERT_FILE there to its \
+             path",
         ),
         ("debezium.", "remove the option; this connector does not use Debezium"),
     ],
@@ -38,7 +39,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "slot.name",
         "",
-        "Required unless the mode is `snapshot`: the replication slot, which no other table or job may use",
+        "Required unless `scan.startup.mode` is `snapshot`: the replication slot, which no other table or job may use",
     ),
     OptionSpec::new(
         "scan.lsn-commit.checkpoints-num-delay",
@@ -48,7 +49,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "debezium.publication.name",
         "perennial_SCHEMA_TABLE",
-        "The publication, which is created if necessary",
+        "The name of the PostgreSQL publication, which is created if it does not exist",
     ),
     OptionSpec::new(
         "debezium.slot.failover",
@@ -122,7 +123,7 @@ pub(super) fn check_slot(context: &Context<'_>) -> Result<(), SqlError> {
     let Some((table, slot)) = slot_of(context.step).filter(|_| !cdc::is_query(context)) else { return Ok(()) };
     let earlier = context.steps.iter().take_while(|step| step.uid != context.step.uid);
     let Some((other, _)) = earlier.filter_map(slot_of).find(|(_, other)| *other == slot) else { return Ok(()) };
-    let error =
-        Options::new(table, "").error("slot.name", format!("names the replication slot that `{}` uses", other.name));
+    let error = Options::new(table, "")
+        .error("slot.name", format!("names the replication slot that the table `{}` already uses", other.name));
     Err(error.hint("give each table its own replication slot"))
 }

@@ -70,7 +70,7 @@ impl ConnectorSpec {
     /// The connector of a table, all of whose options it knows.
     fn of(table: &Table) -> Result<&'static Self, SqlError> {
         if let Some(old) = table.option("connector.type") {
-            return Err(SqlError::unsupported(old.key_span, "`connector.type`, the option of Flink before 1.11,").hint(
+            return Err(SqlError::unsupported(old.key_span, "`connector.type`, an option of Flink before 1.11,").hint(
                 "write 'connector' and the current option names, such as 'topic' for 'connector.topic' and 'format' for 'format.type'",
             ));
         }
@@ -122,7 +122,7 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     WatermarkOptions::of(table)?;
     if parallelism(table, SCAN_PARALLELISM)?.is_some() && source.changes != Changes::InsertOnly {
         let error = Options::new(table, "").error(SCAN_PARALLELISM.key, "is not supported for a changelog");
-        return Err(error.hint("remove the option, and SET 'parallelism.default'"));
+        return Err(error.hint("remove the option, and SET 'parallelism.default' instead"));
     }
     Ok(source)
 }
@@ -204,8 +204,12 @@ impl Connectors for Offline {
     fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         Err(SqlError::new(
             table.span,
-            format!("viewers and the scripts of jobs must declare the columns of the Iceberg table `{}`", table.name),
+            format!(
+                "a job's script, or a user with the viewer role, cannot query the Iceberg catalog and must declare the \
+                 columns of the Iceberg table `{}`",
+                table.name
+            ),
         )
-        .hint("add a CREATE TABLE, which keeps an existing table"))
+        .hint("add a CREATE TABLE with the columns; it does not replace the existing Iceberg table"))
     }
 }

@@ -25,7 +25,7 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
             ));
         }
         let mysql = jdbc::mysql::location(&Options::new(table, "")).map(|_| "MySQL");
-        if let Some(target) = mysql.or(elasticsearch::is_index(table).then_some("an index"))
+        if let Some(target) = mysql.or(elasticsearch::is_index(table).then_some("an Elasticsearch or OpenSearch index"))
             && needs_transactions(&plan.steps, step)
             && matches!(delivery_guarantee(&Options::new(table, "")), Ok(None))
         {
@@ -56,8 +56,8 @@ fn tombstone_warning(plan: &Plan, join: &Step) -> Option<String> {
     });
     (is_upsert_table(table) && reads_value).then(|| {
         format!(
-            "a tombstone of `{}` has no event time, so `{}` loses the deleted version for earlier rows too: declare the WATERMARK \
-             for a column with METADATA FROM 'timestamp'",
+            "a tombstone of `{}` has no event time, so the temporal join `{}` loses the deleted version for earlier \
+             rows too: declare the WATERMARK for a column with METADATA FROM 'timestamp'",
             table.name, join.uid
         )
     })

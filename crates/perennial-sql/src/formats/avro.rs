@@ -12,7 +12,8 @@ use crate::options::OptionSpec;
 
 pub(super) const SPEC: FormatSpec = FormatSpec {
     name: "avro",
-    description: "Avro container files, or messages without a header whose schema is derived from the table.",
+    description: "Avro container files, or plain Avro messages (no schema id). The schema of messages is derived \
+                  from the table.",
     options: &[
         CODEC,
         ENCODING,

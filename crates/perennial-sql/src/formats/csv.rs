@@ -46,7 +46,8 @@ const NO_QUOTE: OptionSpec = OptionSpec::new(
     "false",
     "Disables quoting, so that quote characters are ordinary text.",
 );
-const ESCAPE: OptionSpec = OptionSpec::new("escape-character", "", "Escapes the character after it.");
+const ESCAPE: OptionSpec =
+    OptionSpec::new("escape-character", "", "The escape character: the character that follows it is read literally.");
 const COMMENTS: OptionSpec = OptionSpec::new("allow-comments", "false", "Skips lines that start with `#`.");
 const ELEMENT_DELIMITER: OptionSpec =
     OptionSpec::new("array-element-delimiter", ";", "Separates the elements of an `ARRAY` and the fields of a `ROW`.");
@@ -71,7 +72,8 @@ struct Dialect {
 impl Dialect {
     fn new(format: &Format<'_>) -> Result<Self, SqlError> {
         let options = &format.options;
-        let character = |option: OptionSpec| options.parse(option.key, "one ASCII character, and no line break", ascii);
+        let character =
+            |option: OptionSpec| options.parse(option.key, "one ASCII character other than a line break", ascii);
         let delimiter = character(DELIMITER)?.unwrap_or(b',');
         let has_quotes = !options.flag(NO_QUOTE.key)?;
         if !has_quotes && options.text(QUOTE.key).is_some() {

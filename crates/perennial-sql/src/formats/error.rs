@@ -19,21 +19,21 @@ pub(super) enum Problem {
     Missing,
     #[error("expected {expected} fields, found {found}")]
     FieldCount { expected: usize, found: usize },
-    #[error("a quote is not closed, or text follows it")]
+    #[error("a quote is not closed, or text follows the closing quote")]
     Quote,
-    #[error("the row contains the column names")]
+    #[error("the row contains the column names instead of data")]
     Header,
     #[error("the header has no column `{name}`, only `{found}`")]
     NotInHeader { name: String, found: String },
     #[error("none of the file's columns (`{0}`) is in the table")]
     NoColumn(String),
-    #[error("`{0}` contains a delimiter or a line break, and could not be read back")]
+    #[error("the value `{0}` contains a delimiter or a line break, so the written CSV could not be read back")]
     Delimiter(String),
     #[error("a map has a null key")]
     NullKey,
     #[error("the format `raw` cannot write null into a file")]
     RawNull,
-    #[error("the Debezium change has no `{0}`")]
+    #[error("the Debezium change has no `{0}` field")]
     Incomplete(&'static str),
 }
 

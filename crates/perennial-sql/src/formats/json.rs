@@ -28,7 +28,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
         NULL_KEY_LITERAL,
         PLAIN_DECIMALS,
         IGNORE_NULLS,
-        OptionSpec::new("decode.json-parser.enabled", "true", "Has no effect: there is one parser."),
+        OptionSpec::new("decode.json-parser.enabled", "true", "Has no effect: there is only one JSON parser."),
     ],
     kind: Kind::Json,
 };
@@ -40,8 +40,11 @@ pub(super) const MULTI_LINE: OptionSpec = OptionSpec::new(
     "false",
     "Reads each file as a whole, so that objects and arrays may span lines. Not in Flink.",
 );
-pub(super) const TIMESTAMPS: OptionSpec =
-    OptionSpec::new("timestamp-format.standard", "SQL", "`SQL` has a space between date and time, `ISO-8601` a `T`.");
+pub(super) const TIMESTAMPS: OptionSpec = OptionSpec::new(
+    "timestamp-format.standard",
+    "SQL",
+    "The format of timestamps: `SQL` has a space between date and time, `ISO-8601` has a `T`.",
+);
 pub(super) const NULL_KEY_MODE: OptionSpec =
     OptionSpec::new("map-null-key.mode", "FAIL", "How a null key of a map is written: `FAIL`, `DROP` or `LITERAL`.");
 pub(super) const NULL_KEY_LITERAL: OptionSpec =

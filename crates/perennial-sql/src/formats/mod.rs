@@ -101,7 +101,7 @@ impl<'a> Format<'a> {
                 return Err(refuse(format!("the format `{name}` is only for files")).hint("use `avro` or `json`"));
             }
             (Kind::AvroConfluent | Kind::DebeziumAvro, Transport::Files) => {
-                return Err(refuse(format!("the format `{name}` is only for messages")).hint("use `avro`"));
+                return Err(refuse(format!("the format `{name}` is only for messages, not files")).hint("use `avro`"));
             }
             _ => {}
         }
@@ -146,7 +146,8 @@ impl<'a> Format<'a> {
         for (_, column) in &self.columns {
             if let Some(hint) = self.limitation(&column.ty, false) {
                 let Column { name, ty, span, .. } = column;
-                let message = format!("the format `{}` does not support the type {ty} of `{name}`", self.spec.name);
+                let message =
+                    format!("the format `{}` does not support the type {ty} of the column `{name}`", self.spec.name);
                 return Err(SqlError::new(*span, message).hint(hint));
             }
         }

@@ -42,7 +42,7 @@ impl Raw {
             (DataType::Int | DataType::Float, Transport::Messages) => 4,
             (DataType::BigInt | DataType::Double, Transport::Messages) => 8,
             (ty, _) => {
-                let feature = format!("{ty} in the format `raw` of this connector");
+                let feature = format!("the type {ty} in the format `raw` of this connector");
                 return Err(SqlError::unsupported(column.span, feature).hint("declare a STRING and cast it"));
             }
         };

@@ -64,7 +64,11 @@ impl Buffer {
             (self.token, self.is_released) = (request.token, count == 0);
         }
         if request.token != self.token {
-            return Page::Refused(format!("the result is at page token {}; follow `nextResultUri`", self.token));
+            return Page::Refused(format!(
+                "the requested page is not available: the result is at page token {}; follow `nextResultUri` of the \
+                 last response",
+                self.token
+            ));
         }
         if self.rows.is_empty() && self.missing != Some(0) {
             return Page::Empty;

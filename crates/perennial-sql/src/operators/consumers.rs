@@ -46,8 +46,9 @@ pub(crate) fn guard(rows: &DataStream<Row>, table: &str, context: &Context) -> D
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`{uid}` is new, and would get retractions of rows that `{table}` emitted before the savepoint; start without the \
-     savepoint, or read the changelog from its beginning through a table with another name"
+    "the operator `{uid}` is new, and would get retractions of rows that the table `{table}` emitted before the \
+     savepoint; start without the savepoint, or read the changelog from its beginning through a table with \
+     another name"
 )]
 struct NewConsumer {
     uid: String,

@@ -146,7 +146,8 @@ impl<'a> Printer<'a> {
             self.materialized.remove(&(key.0, added.1));
         }
         if self.materialized.len() > MATERIALIZED_ROWS_MAX {
-            let message = format!("the result mode 'table' holds at most {MATERIALIZED_ROWS_MAX} rows; use 'tableau'");
+            let message =
+                format!("the result mode 'table' holds at most {MATERIALIZED_ROWS_MAX} rows; use mode 'tableau'");
             return Err(io::Error::other(message));
         }
         Ok(())

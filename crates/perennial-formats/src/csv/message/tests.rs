@@ -58,10 +58,10 @@ fn errors_say_where_and_why() {
     let error = |message: &[u8]| read(Csv::<(u8, String)>::new(), message).unwrap_err();
     assert_eq!(error(b"1,a\n300,b\n"), "line 2: field 1 `300`: number too large to fit in target type");
     assert_eq!(error(b"1"), "line 1: field 2 is missing");
-    assert_eq!(error(b"1,2,5"), "line 1: there are more than 2 fields");
+    assert_eq!(error(b"1,2,5"), "line 1: the row has more than 2 fields");
     assert_eq!(error(b"1,\"a\nb"), "line 1: field 2 is quoted badly");
     assert_eq!(error(b"1,\""), "line 1: field 2 is quoted badly");
-    assert_eq!(error(b"1,caf\xe9"), "is not UTF-8: byte 5 is 0xe9; is the text Latin-1 or UTF-16?");
+    assert_eq!(error(b"1,caf\xe9"), "the text is not UTF-8: byte 5 is 0xe9; is the text Latin-1 or UTF-16?");
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl DocumentId {
             if !has_plain_text(&column.ty) {
                 return Err(SqlError::unsupported(
                     column.span,
-                    format!("the type {} in the id of a document", column.ty),
+                    format!("the type {} in a primary key that is used as the id of a document", column.ty),
                 ));
             }
             columns.push((index, column.ty.clone()));
@@ -36,8 +36,10 @@ impl DocumentId {
         // A time omits zero seconds and fractions, so the next column could pass for them.
         let has_time = |(_, ty): &(usize, DataType)| ty.is_timestamp() || matches!(ty, DataType::Time(_));
         if delimiter.starts_with([':', '.']) && columns.iter().rev().skip(1).any(has_time) {
-            return Err(Options::new(table, "")
-                .error("document-id.key-delimiter", "cannot begin with `:` or `.` if it follows a time in the key"));
+            return Err(Options::new(table, "").error(
+                "document-id.key-delimiter",
+                "cannot begin with `:` or `.` if it follows a time or timestamp column in the primary key",
+            ));
         }
         let occurs_in_other_types = delimiter.starts_with(|c: char| c.is_alphabetic() || "+-.:".contains(c));
         let last_string = columns.iter().rposition(|(_, ty)| *ty == DataType::String);

@@ -54,7 +54,8 @@ impl IndexPattern {
             let text = part.format(row)?;
             if name.is_empty() && text.starts_with('.') && !matches!(part, Part::Text(_)) {
                 return Err(format!(
-                    "the value `{text:.100}` cannot begin an index name, because a dot marks a system index"
+                    "the value `{text:.100}` cannot begin an index name in Elasticsearch or OpenSearch, because a dot \
+                     marks a system index"
                 )
                 .into());
             }

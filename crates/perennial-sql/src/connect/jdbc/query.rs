@@ -32,7 +32,8 @@ enum QueryError {
     #[error("a value in the column `{column}` of `{table}` is not a valid {ty}")]
     Value { table: String, column: String, ty: DataType },
     #[error(
-        "a jdbc query returned more than {ROWS_MAX} rows; use a lookup join or a view with fewer rows, or read the table through Debezium"
+        "a jdbc query returned more than {ROWS_MAX} rows, which is the limit; use a lookup join or a view with fewer \
+         rows, or read the table through Debezium"
     )]
     TooManyRows,
 }
@@ -49,7 +50,10 @@ impl Cache {
         let options = Options::new(table, "lookup.");
         if options.get("partial-cache.cache-missing-key")? == Some(false) {
             let error = options.error("partial-cache.cache-missing-key", "cannot be `false`");
-            return Err(error.hint("shorten 'lookup.partial-cache.expire-after-write', or use no cache"));
+            return Err(error.hint(
+                "lookups that find no row are always cached; shorten 'lookup.partial-cache.expire-after-write', \
+                 or use no cache",
+            ));
         }
         if options.choice("cache", &[("NONE", false), ("PARTIAL", true)])? == Some(true) {
             return match (options.get("partial-cache.max-rows")?, options.get("partial-cache.expire-after-write")?) {

@@ -68,7 +68,10 @@ pub(super) fn address(options: &Options<'_>) -> Result<String, SqlError> {
             }
             ("sslrootcert", _) => {
                 let error = options.error("url", "has the parameter `sslrootcert`, which is not supported");
-                return Err(error.hint("trust the certificate on each TaskManager, or name it there in SSL_CERT_FILE"));
+                return Err(error.hint(
+                    "add the CA certificate to the system trust store of each TaskManager, or set SSL_CERT_FILE \
+                     there to its path",
+                ));
             }
             ("ssl", _) if value == "false" => {}
             // A later `sslmode` overrides it.

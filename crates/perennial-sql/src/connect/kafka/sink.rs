@@ -66,7 +66,7 @@ enum Metadata {
 
 #[derive(Debug, thiserror::Error)]
 enum MetadataError {
-    #[error("the topic of a row is `{0}`, which the option `topic` does not name")]
+    #[error("a row's `topic` metadata column is `{0}`, which is not listed in the table option `topic`")]
     Topic(String),
     #[error("the timestamp of a Kafka record cannot be before 1970")]
     Timestamp,

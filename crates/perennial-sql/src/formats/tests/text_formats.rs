@@ -90,7 +90,7 @@ fn output() {
         ("json", json),
         ("debezium-json", &format!(r#"{{"before":{json},"after":null,"op":"d"}}"#)),
         ("csv header=true", "a,b,c\n\"1E+2;1.5;0;-0.000001;1.2E-7\",\"2025-01-02 03:04:05.6Z\",x|"),
-        ("csv array-element-delimiter=|", "!column `c`: `x|` contains a delimiter"),
+        ("csv array-element-delimiter=|", "!column `c`: the value `x|` contains a delimiter"),
         ("csv field-delimiter=| disable-quote-character=true", "!'csv.escape-character'"),
     ] {
         check(written(&table(declaration, &types), &rows).trim_end(), expected);

@@ -23,7 +23,7 @@ fn wrong_options_are_refused_without_a_connection() {
         with("/nonexistent", "b")
     );
     for (rest, expected) in [
-        ("UNION ALL SELECT * FROM b", "names the replication slot that `a` uses"),
+        ("UNION ALL SELECT * FROM b", "names the replication slot that the table `a` already uses"),
         ("/*+ OPTIONS('decoding.plugin.name' = 'wal2json') */", "pgoutput"),
         ("/*+ OPTIONS('debezium.snapshot.mode' = 'never') */", "use 'scan.startup.mode'"),
         ("/*+ OPTIONS('slot.name' = 'My-Slot') */", "lower-case letters"),
