@@ -77,7 +77,7 @@ impl Backend {
     /// For faults that only processes of this machine can have. A scenario with such faults is skipped elsewhere.
     pub(crate) fn processes(&mut self) -> Result<&mut Processes> {
         let processes = if let Self::Processes(processes) = self { Some(&mut **processes) } else { None };
-        processes.context("this step needs --backend proc")
+        processes.context("this step needs --backend proc, which runs the cluster as local processes")
     }
 }
 

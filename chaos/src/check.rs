@@ -149,7 +149,7 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         (_, Some(Stop::Skipped(why)), _) => (Verdict::Skipped, why.clone()),
         (_, Some(Stop::Inconclusive(why)), _) => (Verdict::Inconclusive, why.clone()),
         _ if !is_whole || evidence.expected.is_none() => {
-            (Verdict::Harness, "the recorded test data is incomplete".to_owned())
+            (Verdict::Harness, "the recorded test data is incomplete, so the test has no result".to_owned())
         }
         (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("{NOT_SHOWN}: {rule} ({seen})")),
         _ => (Verdict::Pass, String::new()),

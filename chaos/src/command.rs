@@ -106,7 +106,8 @@ fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
     let found = words.iter().map(|word| scenario::find(word)).collect::<Result<Vec<_>>>();
     Ok(found
         .map_err(|error| {
-            usage(error).hint("perennial chaos list shows the built-in scenarios, or prints the one that you name")
+            usage(error).hint("`perennial chaos list` shows the built-in scenarios; `perennial chaos list NAME` \
+                prints one of them")
         })?
         .concat())
 }
@@ -120,7 +121,8 @@ fn judge_again(runs: &[PathBuf], is_written: bool, format: Format) -> Result<Exi
 fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(bad_file)?;
     let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
-        .ok_or_else(|| usage(anyhow!("{RUN} has flags that this version does not know: {}", run.flags.join(" "))))?;
+        .ok_or_else(|| usage(anyhow!("cannot replay the test: this version of Perennial does not accept the flags \
+            recorded in {RUN}: {}", run.flags.join(" "))))?;
     find_project(&mut options)?;
     run_all(
         &[scenario],
@@ -141,7 +143,7 @@ fn parse_flags(flags: &[String]) -> Option<ChaosRun> {
 
 fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     check_planted_bug()?;
-    let defaults = parse_flags(&[]).context("cannot determine the default flags of `chaos run`")?;
+    let defaults = parse_flags(&[]).context("internal error: cannot determine the default flags of `chaos run`")?;
     let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
     check_run(&each, &[]).map_err(usage)?;
     resolve_paths(&mut each)?;
@@ -160,8 +162,8 @@ fn check_planted_bug() -> Result<(), Failure> {
     if let Ok(bug) = std::env::var(planted::VARIABLE) {
         let is_found = |scenario: &Scenario| scenario.file.finds.contains(&bug);
         if !planted::ARE_COMPILED || !scenario::find("all")?.iter().any(is_found) {
-            return Err(usage(anyhow!("this build has no deliberate test bug {bug}"))
-                .hint("deliberate test bugs need a build with the feature planted-bugs"));
+            return Err(usage(anyhow!("this build has no deliberate test bug named `{bug}`"))
+                .hint("deliberate test bugs need a build with the Cargo feature `planted-bugs`"));
         }
     }
     Ok(())
@@ -201,7 +203,7 @@ fn run_all(
         return Err(usage(anyhow!(
             "--committed needs one scenario and one seed, because the sink must be empty before each run"
         ))
-        .hint("empty your sink between two runs"));
+        .hint("run one scenario and one seed at a time, and empty your sink between two runs"));
     }
     resolve_paths(&mut options)?;
     if !options.cluster.is_empty() || options.compose.is_some() {
@@ -212,7 +214,7 @@ fn run_all(
     }
     let job = Job::of(&options, plan_script).map_err(usage)?;
     for table in job.sql().iter().flat_map(|sql| &sql.copied) {
-        eprintln!("the job writes to a temporary copy of `{table}`");
+        eprintln!("the job writes to a temporary copy of the table `{table}`");
     }
     let (runner, format) = (Runner::new(job, &options, global)?, options.output.format);
     let first = options.seed.map_or_else(fresh_seed, u64::from);
@@ -241,11 +243,13 @@ fn confirm(scenarios: &[Scenario], options: &ChaosRun) -> Result<(), Failure> {
         format!("{} injects the faults", driver.display())
     });
     eprintln!(
-        "This submits a job to the cluster at {}, and small jobs that never start and only test job submission. {who}.",
+        "This submits a job to the cluster at {}. It also submits small jobs that never start, to test job \
+         submission. {who}.",
         options.cluster.join(", ")
     );
     eprintln!(
-        "Faults hit only these JobManagers and the TaskManagers that run the job. They also affect other jobs there."
+        "Faults hit only the listed JobManagers and the TaskManagers that run the test job. Other jobs on them \
+         are affected too."
     );
     scenarios.iter().for_each(|scenario| eprintln!("\n{}", scenario.text.trim_end()));
     ask_to_continue(options)

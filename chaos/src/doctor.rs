@@ -45,7 +45,8 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
         let is_network = |step: &&Step| matches!(step, Step::Fault(Fault::Network { .. }, _) | Step::Release(..));
         ensure!(
             !needs_own_cluster(scenario) && !scenario.all_steps().iter().any(is_network),
-            "the scenario needs --backend proc or compose"
+            "the scenario needs --backend proc or compose, because it injects network faults or must start its \
+             own cluster"
         );
     }
     if let Some(script) = script {
@@ -85,11 +86,13 @@ fn fits_compose(scenario: &Scenario, has_file: bool, is_running: bool) -> Result
     ensure!(!needs_processes(scenario), "the scenario needs --backend proc");
     ensure!(
         !scenario.faults().any(|fault| matches!(fault, Fault::Kill(Target::TaskManager | Target::TaskManagers))),
-        "job processes cannot outlive their TaskManager in a container; use `kill machine`"
+        "killing only the TaskManager process is not supported in a container, where its job processes would die \
+         too; use the step `kill machine`"
     );
     ensure!(
         !has_file || (cluster.options.is_empty() && cluster.slots == Setup::default().slots),
-        "the scenario sets the cluster's options or slots; use --backend compose without --compose"
+        "the scenario sets the cluster's options or slots, which is not supported with your own Compose file; use \
+         --backend compose without --compose"
     );
     let leaves_fault = scenario.all_steps().iter().any(|step| matches!(step, Step::Forget(_)));
     ensure!(
@@ -155,7 +158,7 @@ pub(crate) fn network() -> Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     Socket::between(listener.local_addr()?.port(), 0)
         .map(drop)
-        .context("the kernel does not report the owners of sockets")
+        .context("the kernel does not report which process owns a socket, which is required to inject network faults")
 }
 
 pub(crate) fn disks() -> Result<()> {

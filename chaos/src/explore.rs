@@ -98,7 +98,7 @@ fn shrink(runner: &Runner<'_>, case: Case, failed: &Report, options: &ChaosExplo
             break;
         }
         eprintln!(
-            "minimizing the failing scenario of seed {}: {} of {} parts are left",
+            "minimizing the failing scenario of seed {}: reduced to {} of its {} parts so far",
             case.seed,
             shrinker.len(),
             case.parts.len()

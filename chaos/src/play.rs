@@ -339,7 +339,7 @@ impl<'a> Play<'a> {
             let names: BTreeSet<String> = led.map(|view| view.member.clone()).collect();
             anyhow::ensure!(
                 names.len() == members.len(),
-                "only {} of {} JobManagers know a leader",
+                "only {} of {} JobManagers know which one is the leader",
                 names.len(),
                 members.len()
             );

@@ -234,8 +234,9 @@ impl Scenario {
                 !counts.contains(&0) && load.rate > 0,
                 "in a scenario, the counts in `cluster` and `load` must be at least 1"
             );
-            ensure!((1..=100_000_000).contains(&load.keys), "`keys` must be from 1 to 100,000,000");
-            ensure!((1..=1_000_000).contains(&load.every), "`every` must be from 1 to 1,000,000");
+            ensure!((1..=100_000_000).contains(&load.keys), "the scenario's `load.keys` must be from 1 to \
+                100,000,000");
+            ensure!((1..=1_000_000).contains(&load.every), "the scenario's `load.every` must be from 1 to 1,000,000");
             let jobs = 1 + u64::from(load.files.is_some());
             let (wanted, slots) =
                 (jobs * u64::from(load.parallelism), u64::from(cluster.taskmanagers) * u64::from(cluster.slots));
@@ -244,7 +245,7 @@ impl Scenario {
                 load.files.is_none() || KEYS.is_multiple_of(load.parallelism.into()),
                 "when the scenario sets `load.files`, the parallelism must be a divisor of {KEYS}"
             );
-            ensure!((10..=200).contains(&file.poll.most_ms), "`poll` must be from 10ms to 200ms");
+            ensure!((10..=200).contains(&file.poll.most_ms), "the scenario's `poll` must be from 10ms to 200ms");
             load.parse_graph()?;
             let (steps, unitless) = step::compile(&file.steps)?;
             ensure!(!steps.is_empty(), "a scenario needs at least one step");

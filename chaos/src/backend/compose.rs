@@ -64,7 +64,7 @@ impl Compose {
         let image = file::image();
         ensure!(
             file.is_some() || docker(["image", "inspect", &image]).is_ok(),
-            "there is no image {image}; set PERENNIAL_IMAGE to use another"
+            "there is no image {image} in Docker; build or pull it, or set PERENNIAL_IMAGE to another image"
         );
         Ok(())
     }
@@ -83,7 +83,8 @@ impl Compose {
         let running = if options.backend == ChaosBackend::Proc { container::running_from(path)? } else { Vec::new() };
         options.cluster = running.iter().filter_map(Container::endpoint).collect();
         if let Some(first) = running.first().filter(|_| !options.cluster.is_empty()) {
-            ensure!(options.parallel == 1, "--parallel needs copies of the running project; add --backend compose");
+            ensure!(options.parallel == 1, "--parallel needs copies of the running Compose project, one per \
+                concurrent test; add --backend compose to start them");
             let description = format!("the running Compose project {}", first.label("project"));
             return Ok(Some(Choice { description, jobmanagers: options.cluster.len(), risks: Vec::new() }));
         }
@@ -172,12 +173,12 @@ impl Compose {
     }
 
     fn member(&self, name: &str) -> Result<&Member> {
-        self.members.get(self.index(name)?).context("there is no such container")
+        self.members.get(self.index(name)?).context("internal error: a cluster node has no container")
     }
 
     fn member_mut(&mut self, name: &str) -> Result<&mut Member> {
         let index = self.index(name)?;
-        self.members.get_mut(index).context("there is no such container")
+        self.members.get_mut(index).context("internal error: a cluster node has no container")
     }
 
     /// Acts on all nodes concurrently. Docker is so slow that the survivors would otherwise elect a leader in between.
@@ -195,13 +196,13 @@ impl Compose {
 
     fn start(&mut self, node: &Node) -> Result<()> {
         let index = self.index(&node.name)?;
-        let member = self.members.get_mut(index).context("there is no such container")?;
+        let member = self.members.get_mut(index).context("internal error: a cluster node has no container")?;
         let endpoint = member.container.endpoint();
         docker(["start", &member.container.id]).with_context(|| format!("Docker cannot start {node}"))?;
         *member = Member { name: node.name.clone(), ..Member::new(member.container.inspect_again()?)? };
         ensure!(
             member.container.endpoint() == endpoint,
-            "{node} has a new address; publish its REST port on a fixed host port"
+            "{node} has a new address after its restart; publish its REST port on a fixed host port"
         );
         self.network.as_mut().map_or(Ok(()), |network| network.restarted(index, &member.container))
     }
@@ -243,17 +244,20 @@ impl Compose {
         let pairs = links.iter().map(|(from, to)| Ok((self.index(from)?, self.index(to)?)));
         let pairs = pairs.collect::<Result<Vec<_>>>()?;
         self.links.extend(links.iter().cloned().zip(pairs.iter().copied()));
-        self.network.as_mut().context("the sidecars for network faults are not running")?.break_links(&pairs, fault)
+        self.network.as_mut().context("internal error: the sidecar containers that inject network faults are \
+            not running")?.break_links(&pairs, fault)
     }
 
     /// Returns whether the fault has affected a packet.
     pub(crate) fn restore_link(&mut self, from: &str, to: &str) -> Result<bool> {
         let Some(link) = self.links.remove(&(from.to_owned(), to.to_owned())) else { return Ok(false) };
-        self.network.as_mut().context("the sidecars for network faults are not running")?.restore(link)
+        self.network.as_mut().context("internal error: the sidecar containers that inject network faults are \
+            not running")?.restore(link)
     }
 
     fn temporary(&self) -> Result<&Project> {
-        self.project.as_ref().context("this step needs a temporary cluster that the chaos run starts itself")
+        self.project.as_ref().context("this step needs a temporary cluster that `perennial chaos` starts itself; add \
+            --backend compose")
     }
 
     pub(super) fn arm(&self, point: &str, nth: u64) -> Result<()> {

@@ -154,14 +154,15 @@ impl Processes {
         nodes.iter().try_for_each(|node| self.act(Act::Kill, node))?;
         for ((_, disk), copy) in self.disks.iter_mut().filter(|(name, _)| is_hit(name)).zip(copies) {
             // An executor holds its files until it has ended.
-            wait_for("the disk to be free", END_LIMIT, || disk.replace(copy.clone()))?;
+            wait_for("the killed processes to release the simulated disk", END_LIMIT, || disk.replace(copy.clone()))?;
         }
         Ok(())
     }
 
     /// The JobManager that reaches this point for the n-th time aborts.
     pub(crate) fn arm(&self, point: &str, nth: u64) -> Result<()> {
-        ensure!(!point.contains('/'), "`{point}` is not a crash point");
+        ensure!(!point.contains('/'), "`{point}` is not a crash point (a named place in the code where a JobManager \
+            can be made to crash)");
         let points = self.cluster.dir().join(POINTS);
         fs::create_dir_all(&points)?;
         // In one step: a JobManager that reads half a number takes the point for not armed.

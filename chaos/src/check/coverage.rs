@@ -84,7 +84,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
     if evidence.sink.is_none() && timeline.tasks.iter().any(|(_, task)| task.wraps_sink) {
         findings.push(finding(
             "the results reach the job's own sink",
-            "the sink was not read; pass --committed".to_owned(),
+            "the sink was not read; pass --committed with a script that prints the sink's contents".to_owned(),
             false,
         ));
     }
@@ -115,7 +115,8 @@ fn driver(evidence: &Evidence) -> Option<Finding> {
     }
     let unconfirmed = claims.iter().flatten().next();
     let seen = match unconfirmed {
-        Some(text) => format!("`{text}` had no visible effect; check the --driver script, or use a longer fault"),
+        Some(text) => format!("the fault `{text}` had no visible effect; check the --driver script, or use a \
+            longer fault"),
         None => format!("{} observed", claims.len()),
     };
     (!claims.is_empty()).then(|| finding("each fault takes effect", seen, unconfirmed.is_none()))

@@ -18,7 +18,8 @@ fn one_leader(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let first = *leaders.entry((cluster, epoch)).or_insert(leader);
         (first != leader).then(|| {
             format!(
-                "at {} {member} reports {leader} as the leader in Raft term {epoch}, but {first} won that term",
+                "at {}, JobManager {member} reports {leader} as the leader in Raft term {epoch}, but {first} won \
+                 that term",
                 at(event.us)
             )
         })
@@ -46,14 +47,15 @@ fn linearizable(evidence: &Evidence) -> Finding {
         let was_cancelled = history.cancelled_us.filter(|us| us < began_us);
         let wrong = match (answer, was_cancelled) {
             (Answer::SubmittedAgain(other), _) if other != job => {
-                Some(format!("the same request created a second job, {other}"))
+                Some(format!("a retry of the same submission created a second job, {other}"))
             }
             // An unknown job is wrong only before its cancellation, because the cluster drops ended jobs.
             (Answer::Read(Life::Unknown), None) => {
                 Some("the JobManager does not know the job, whose submission was acknowledged".to_owned())
             }
             (Answer::Read(Life::Alive), Some(us)) => {
-                Some(format!("the JobManager shows the job as active, although the job was cancelled by {}", at(us)))
+                Some(format!("the JobManager shows the job as active, although its cancellation was already \
+                    confirmed at {}", at(us)))
             }
             (Answer::Read(Life::Cancelled), _) if history.cancelling_us.is_none() => {
                 Some("the JobManager shows a cancellation that was never requested".to_owned())
@@ -67,7 +69,8 @@ fn linearizable(evidence: &Evidence) -> Finding {
         }
         count += usize::from(*answer != Answer::Cancelling);
         witness =
-            witness.or(wrong.map(|wrong| format!("{member} was asked about job {job} at {}: {wrong}", at(*began_us))));
+            witness.or(wrong.map(|wrong| format!("{member} answered a request about job {job} incorrectly at \
+                {}: {wrong}", at(*began_us))));
     }
     Finding::new("submissions, cancellations and reads are linearizable", count, "request", witness)
 }

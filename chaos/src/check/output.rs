@@ -21,7 +21,8 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
         _ => None,
     });
     if let Some((rejection, output)) = &checked {
-        let witness = rejection.as_ref().map(|text| format!("--check rejects the results: {text}"));
+        let witness = rejection.as_ref().map(|text| format!("the script given with --check rejects the \
+            results: {text}"));
         findings.push(Finding::new("--check accepts the results", output.lines().count(), "result", witness));
     } else if let Some(expected) = &evidence.expected {
         let reference = comparison.with(expected);
@@ -63,9 +64,10 @@ pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String
 fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
     match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
         Some(fault) => {
-            format!("the last fault that hit a task before this result: {}, at {}", fault.text, at(fault.from_us))
+            format!("the last fault that hit a task before the first wrong or duplicate result: \
+                {}, at {}", fault.text, at(fault.from_us))
         }
-        None => "no fault had hit a task before this result".to_owned(),
+        None => "no fault had hit a task before the first wrong or duplicate result".to_owned(),
     }
 }
 
@@ -77,8 +79,8 @@ fn cause_in_job<P>(difference: &Difference<'_, P>) -> Option<String> {
             "a source restores an offset that is too late, or a buffer or filter has state outside checkpoints"
         }
         _ => {
-            "state outside checkpoints (in a plain field or a static variable), or a key or result that is \
-             not deterministic"
+            "the job keeps state outside checkpoints (in a plain field or a static variable), or computes a key or \
+             result that is not deterministic"
         }
     };
     Some(format!("likely cause: {cause}"))

@@ -147,13 +147,17 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
             "checkpoint 2 after checkpoint 2",
         ),
         (|it| add(it, 1700, job(1, "here")), Fail, "the job restarts after kill jm-1"),
-        (|it| add(it, 1700, job(0, "there")), Fail, "a task was redeployed after kill jm-1: there"),
+        (
+            |it| add(it, 1700, job(0, "there")),
+            Fail,
+            "a task was redeployed after kill jm-1, although tasks should have kept running: there",
+        ),
         (|it| it.events[19..].iter_mut().for_each(|event| event.us += 40_000_000), Pass, ""),
         (|it| add(it, 1700, view("jm-3", 3, "jm-3")), Fail, "the leader changed 2 times"),
         (
             |it| add(it, 1700, slice(211, 0)),
             Fail,
-            "a processing pause took 201 ms after kill jm-1; the limit is 200 ms",
+            "a processing pause took 201 ms after the fault `kill jm-1`; the limit is 200 ms",
         ),
         (|it| add(it, 1700, slice(0, 1001)), Fail, "delay at the source took 1001 ms"),
         (|it| (add(it, 1700, slice(500, 0)), it.run.is_timed = false).0, Pass, ""),
@@ -228,7 +232,10 @@ fn a_fault_explains_restarts_until_the_cluster_is_whole() {
     add(&mut evidence, 1800, job(1, "there"));
     assert_eq!(judged(&evidence).verdict, Verdict::Pass);
     add(&mut evidence, 1700, What::Whole);
-    assert_eq!(judged(&evidence).reason, "at 1.800 s the job restarts after kill tm-1");
+    assert_eq!(
+        judged(&evidence).reason,
+        "at 1.800 s the job restarts after kill tm-1, although its tasks should have kept running"
+    );
 }
 
 #[track_caller]
@@ -292,8 +299,11 @@ fn a_failure_names_the_fault_the_likely_cause_and_the_exception() {
     add(&mut evidence, 1310, What::Exception("map: old".into()));
     add(&mut evidence, 1320, What::Exception("sink: no\nfile".into()));
     let [fault, cause, exception] = judged(&evidence).notes.try_into().unwrap();
-    assert_eq!(fault, "the last fault that hit a task before this result: kill tm-1, at 1.000 s");
-    assert!(cause.starts_with("likely cause: state outside checkpoints"), "{cause}");
+    assert_eq!(
+        fault,
+        "the last fault that hit a task before the first wrong or duplicate result: kill tm-1, at 1.000 s"
+    );
+    assert!(cause.starts_with("likely cause: the job keeps state outside checkpoints"), "{cause}");
     assert_eq!(exception, "the job's last exception, at 1.320 s: sink: no file");
     evidence.prepared = passing().prepared;
     assert!(judged(&evidence).notes[0].starts_with("likely cause: the sink publishes before the commit"));

@@ -136,7 +136,8 @@ impl Play<'_> {
         };
         // The committed lines come last: without the expected ones they would be judged by the default.
         for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
-            self.print_into(name, directory, script)?.with_context(|| format!("the script for {name} failed"))?;
+            self.print_into(name, directory, script)?.with_context(|| format!("the script that prints the contents \
+                for {name} failed"))?;
             fs::copy(self.scratch.join(name), self.plan.directory.join(name))
                 .context("cannot write the recorded test data")?;
         }
@@ -190,7 +191,7 @@ impl Play<'_> {
         let (name, args) = parts::job(files, &self.scratch.join("files"));
         let artifact = match &self.backend {
             Backend::Processes(processes) => processes.cluster.binary().to_owned(),
-            _ => std::env::current_exe().context("cannot find this binary")?,
+            _ => std::env::current_exe().context("cannot determine the path of the running executable")?,
         };
         self.files = Some(self.run_detached(&artifact, name, None, args)?);
         Ok(())
@@ -228,7 +229,7 @@ impl Play<'_> {
     }
 
     pub(super) fn resubmit(&mut self, parallelism: u32) -> Result<(), Stop> {
-        let job = self.journal.now().job.context("there is no job")?;
+        let job = self.journal.now().job.context("cannot resubmit the test job, because it has not been submitted")?;
         let savepoint = self.stop_with_savepoint(job)?;
         self.load.parallelism = parallelism;
         self.submit(Some(&savepoint))

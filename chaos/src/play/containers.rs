@@ -62,11 +62,12 @@ impl Play<'_> {
         let node = |name| Node { kind: Kind::JobManager, name };
         if let Backend::Compose(compose) = &mut self.backend {
             let ended = self.jobmanagers.iter().find(|name| compose.take_exit_code(name).is_some());
-            return ended.cloned().map(node).context("no JobManager has aborted at the crash point");
+            return ended.cloned().map(node).context("no JobManager has crashed at the crash point that the `arm` \
+                step set");
         }
         let processes = self.backend.processes()?;
         let ended = processes.cluster.ended().into_iter().find(|(name, _)| name.starts_with("jm-"));
-        let crashed = node(ended.context("no JobManager has aborted at the crash point")?.0);
+        let crashed = node(ended.context("no JobManager has crashed at the crash point that the `arm` step set")?.0);
         processes.take(&crashed)?;
         Ok(crashed)
     }
@@ -85,7 +86,7 @@ impl Play<'_> {
     /// Deletes all data of a stopped JobManager.
     pub(super) fn wipe(&mut self, node: &Node) -> Result<()> {
         ensure!(node.kind == Kind::JobManager, "`wipe` needs a JobManager, not {node}");
-        let running = || anyhow!("kill or stop {node} before `wipe`");
+        let running = || anyhow!("kill or stop {node} before `wipe`, the step that deletes its data");
         if let Backend::Compose(compose) = &mut self.backend {
             ensure!(!compose.is_started(node), running());
             return compose.wipe(node);

@@ -50,7 +50,7 @@ impl Play<'_> {
         self.rollout = Rollout { revision: 1, deployed, previous: None, ..self.rollout };
         let job = answer.get("job").and_then(|job| job.as_str()?.parse().ok());
         let mut now = self.journal.now();
-        now.job = Some(job.with_context(|| format!("the response has no job ID: {answer}"))?);
+        now.job = Some(job.with_context(|| format!("the response to the deployment has no job ID: {answer}"))?);
         now.seen = None;
         Ok(())
     }
@@ -113,7 +113,8 @@ impl Play<'_> {
         let needs_savepoint = self.armed.as_ref().is_some_and(|point| point.starts_with("deploy-savepoint"));
         let file = json!({
             "name": self.deployment_name(),
-            "artifact": std::path::absolute(&job.artifact).context("cannot find the artifact")?.to_string_lossy(),
+            "artifact": std::path::absolute(&job.artifact).context("cannot find the job's \
+                executable")?.to_string_lossy(),
             "entry": job.name(&self.load),
             "arguments": arguments,
             "parallelism": self.load.parallelism,
@@ -132,7 +133,7 @@ impl Play<'_> {
     pub(super) fn check_rollout(&mut self) -> Result<(), Stop> {
         let Some(change) = self.rollout.pending.take() else { return Ok(()) };
         let number = self.rollout.revision;
-        let last = self.wait(&format!("the outcome of revision {number}"), |play, now| {
+        let last = self.wait(&format!("the outcome of deployment revision {number}"), |play, now| {
             let fresh = now.deployment_status.as_ref().filter(|(asked, _)| *asked > play.changed);
             let (_, status) = fresh.context("no leading JobManager responds")?;
             let last = status.history.last().context("the deployment has no revision")?;
@@ -143,7 +144,8 @@ impl Play<'_> {
             let deployed = (self.rollout.version, self.load.parallelism);
             self.rollout.previous = Some(std::mem::replace(&mut self.rollout.deployed, deployed));
             if change == Change::Upgrade && self.journal.now().job == self.rollout.previous_job {
-                return Err(Stop::Failed(format!("revision {number} is deployed, but the old job still runs")));
+                return Err(Stop::Failed(format!("revision {number} is deployed, but the job of the previous revision \
+                    still runs")));
             }
         }
         let expected = if change == Change::Broken { RevisionOutcome::RolledBack } else { RevisionOutcome::Deployed };

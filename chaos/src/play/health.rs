@@ -26,7 +26,8 @@ impl Play<'_> {
             let cause = play.cause_of_stall(now).inspect_err(|_| unexplained = Instant::now())?;
             ensure!(
                 unexplained.elapsed() >= CAUSE_LASTS,
-                "the health check reported `{cause}` too briefly to explain why the job has no output"
+                "the job has no output, and the health check has not reported `{cause}` for long enough to count as \
+                 the cause"
             );
             Ok(Some(cause))
         })?;
@@ -45,7 +46,8 @@ impl Play<'_> {
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause
             .map(describe)
-            .with_context(|| format!("the health check reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
+            .with_context(|| format!("the health check reports no problem that would stop the job; it \
+                reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
     }
 
     /// Waits until the verdict has nothing against the JobManagers, their files and the TaskManagers.

@@ -37,7 +37,7 @@ fn check(script: &str, results: &Path, reference: &Path, records: u64) -> Result
         match program.wait(TIMEOUT, console::is_interrupted) {
             Ok(_) => Ok(None),
             Err(error) if program.ended().is_none() => {
-                Err(error.context("the script given with --check returned no result"))
+                Err(error.context("the script given with --check did not finish"))
             }
             Err(output) => Ok(Some(output.to_string().chars().take(OUTPUT_MAX).collect())),
         }

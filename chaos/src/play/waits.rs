@@ -90,7 +90,8 @@ impl Play<'_> {
                 return Err(Stop::Failed(format!("the job is {}: {}", seen.status, seen.failure)));
             } else if start.elapsed() > limit {
                 if seen.as_ref().is_some_and(|seen| seen.status == JobStatus::Finished) {
-                    let text = "the job's input ended before the faults did; use more input or a lower --rate";
+                    let text = "the job's input ended before all faults were injected; use more input or a \
+                        lower --rate";
                     return Err(Stop::Inconclusive(text.to_owned()));
                 }
                 let job =
@@ -128,7 +129,8 @@ impl Play<'_> {
                 let committed = now.checkpoints_committed_from(first) as u64;
                 ensure!(
                     committed >= wanted,
-                    "the sink has pre-committed {}, but has committed too few checkpoints",
+                    "the sink has pre-committed {}, but has committed the output of fewer checkpoints than the test \
+                     waits for",
                     counted(new, "transaction")
                 );
                 Ok(())
@@ -198,7 +200,8 @@ impl Play<'_> {
             ensure!(registered >= play.registered, "{registered} of {} TaskManagers are registered", play.registered);
             let mut subtasks = BTreeSet::new();
             let twice = now.tasks.iter().flatten().find(|task| !subtasks.insert((&task.operator, task.subtask)));
-            twice.map_or(Ok(()), |task| anyhow::bail!("subtask {} was replaced, but is still running", task.subtask))
+            twice.map_or(Ok(()), |task| anyhow::bail!("an old attempt of subtask {} was replaced, but is \
+                still running", task.subtask))
         })?;
         // A task that was hit may have had its part in the first checkpoint before.
         let count = 1 + u64::from(std::mem::take(&mut self.may_restart));

@@ -139,8 +139,8 @@ fn faults(report: &Report) -> Markup {
             thead { tr { @for name in FAULT_HEAD { th { (name) } } } }
             tbody { @for row in report.fault_rows() { tr { @for cell in row { td { (cell) } } } } }
         }
-        p.muted { "The longest pause before the first fault counts as normal and is subtracted from the processing pauses. \
-             Output pauses include the checkpoint interval. Delayed records waited at the source for over a second." }
+        p.muted { "Processing pauses are shown minus a baseline: the longest pause before the first fault. Output \
+            pauses include the checkpoint interval. Delayed records waited at the source for over a second." }
     }
 }
 

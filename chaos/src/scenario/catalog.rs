@@ -30,7 +30,7 @@ pub(crate) fn find(word: &str) -> Result<Vec<Scenario>> {
     }
     let mut paths = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml"));
-    ensure!(!paths.is_empty(), "{word} has no files that end in .yaml");
+    ensure!(!paths.is_empty(), "the directory {word} has no files that end in .yaml");
     paths.sort();
     paths.iter().map(|path| read(path)).collect()
 }

@@ -68,10 +68,12 @@ impl Scenario {
                 "`fill-disk` needs `cluster.disks`".to_owned()
             }
             Step::Fault(Fault::Resubmit(parallelism), _) if !(1..=slots).contains(parallelism) => {
-                format!("cannot resubmit with parallelism {parallelism} on {slots} slots")
+                format!("cannot resubmit with parallelism {parallelism} on {slots} slots; the parallelism must be \
+                    from 1 to {slots}")
             }
             Step::Fault(Fault::Deploy(Change::Parallelism(parallelism)), _) if !(1..=slots).contains(parallelism) => {
-                format!("cannot deploy parallelism {parallelism} on {slots} slots")
+                format!("cannot deploy parallelism {parallelism} on {slots} slots; the parallelism must be from 1 \
+                    to {slots}")
             }
             _ => return None,
         })
@@ -82,7 +84,8 @@ impl Scenario {
         match target {
             Target::Several(targets) => targets.iter().find_map(|target| self.unknown_member(target)),
             Target::Follower | Target::Followers if cluster.jobmanagers == 1 => {
-                Some("a single JobManager has no follower".to_owned())
+                Some("the step targets a follower, but a single JobManager has no follower; raise \
+                    `cluster.jobmanagers`".to_owned())
             }
             Target::Named(name) => {
                 let (role, number) = name.split_once('-')?;

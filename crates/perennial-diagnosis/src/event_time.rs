@@ -58,7 +58,8 @@ fn ahead(time: i64, now_ms: i64) -> Option<Cause> {
         span(ahead),
         utc(time)
     );
-    let next = "Filter such records out before timestamps are assigned. If event time is ahead by whole hours, check the time zone.";
+    let next = "Filter out records with future timestamps before timestamps are assigned. If event time is ahead by \
+        whole hours, check the time zone.";
     Some(new_cause("future", cause, next))
 }
 
@@ -108,23 +109,27 @@ fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
         let who = subtasks(&behind, &name);
         let verb = if behind.len() == 1 { "holds" } else { "hold" };
         if behind.iter().all(|task| task.is_quiet() || task.metrics().output_watermark == NO_WATERMARK) {
-            let cause = format!("{who} {verb} back the watermark without emitting records, so {window} waits.");
+            let cause = format!("{who} {verb} back the watermark without emitting records, so the operator \
+                {window} waits.");
             return Some(new_cause("idle-input", cause, idleness));
         }
         let cause =
-            format!("{who} {verb} back the watermark with older records than the other subtasks, so {window} waits.");
+            format!("{who} {verb} back the watermark with older records than the other subtasks, so the operator \
+                {window} waits.");
         return Some(new_cause("old-input", cause, "Wait until the older records are read."));
     }
     let silent = input.operators().map(|one| own(one, SILENT_SPLITS)).sum::<f64>();
     if silent > 0.0 {
         let cause = format!(
-            "{silent} of the partitions or splits of {name} are idle and hold back the watermark, so {window} waits."
+            "{silent} of the partitions or splits of {name} are idle and hold back the watermark, so the operator \
+             {window} waits."
         );
         return Some(new_cause("idle-input", cause, idleness));
     }
     let is_quiet = input.tasks.iter().all(Task::is_quiet);
     if watermark == NO_WATERMARK {
-        let cause = format!("{window} has records and gets no watermarks, so its windows and timers never fire.");
+        let cause = format!("The operator {window} has records and gets no watermarks, so its windows and timers \
+            never fire.");
         let next = "Call `assign_timestamps_and_watermarks` after the source, with `for_bounded_out_of_orderness`; \
             `pipeline.auto-watermark-interval` must not be 0.";
         return (!is_quiet).then(|| new_cause("no-watermarks", cause, next));

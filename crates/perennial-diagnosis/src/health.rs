@@ -99,7 +99,8 @@ pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> Cluste
     if let Some(failure) = failure {
         reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix provisioning.")));
         let reason = Reason::new(ReasonKind::Provisioning, "", "provisioning of TaskManagers fails").detail(failure);
-        reasons.push(reason.next_step("Fix the cause. The leader retries every few seconds."));
+        reasons.push(reason.next_step("Fix the cause. The leading JobManager retries provisioning every few \
+            seconds."));
     }
     ClusterHealth::new(leader, epoch, members, reasons)
 }
@@ -130,13 +131,15 @@ pub fn with_artifacts(health: ClusterHealth, replicas: &[usize]) -> ClusterHealt
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     // Without a known replica there is nothing to wait for. A restore also leaves the holders unknown at first.
     if replicas.iter().any(|replicas| *replicas > 0) {
-        let reason = Reason::new(ReasonKind::FilesUnderReplicated, "", "an artifact has too few replicas");
+        let reason = Reason::new(ReasonKind::FilesUnderReplicated, "", "an artifact (a job's executable) has too few \
+            replicas");
         reasons.push(reason.next_step(AWAIT_REPLICATION));
     }
     ClusterHealth::new(leader, epoch, members, reasons)
 }
 
-const AWAIT_REPLICATION: &str = "Do not stop another JobManager. The leader replicates the files: wait with `perennial status --wait-healthy 10min`.";
+const AWAIT_REPLICATION: &str = "Do not stop another JobManager until the leader has replicated the files. Wait for \
+    that with `perennial status --wait-healthy 10min`.";
 
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
@@ -151,8 +154,8 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
         let (kind, next) = match copies {
             0 => (
                 ReasonKind::FilesLost,
-                "Start the JobManagers that are down, with their disks. If none is down, the files are lost: take a new \
-                 savepoint of each job, and delete the damaged ones with `perennial savepoint -d PATH`.",
+                "Start the JobManagers that are down, with their disks. If none is down, the files are lost: take a \
+                 new savepoint of each job, and delete the damaged savepoints with `perennial savepoint -d PATH`.",
             ),
             _ => (ReasonKind::FilesUnderReplicated, AWAIT_REPLICATION),
         };
@@ -185,7 +188,7 @@ fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
     let reason = |taskmanager: &TaskManagerSummary| {
         let TaskManagerSummary { id, unfit, heartbeat_age_ms, .. } = taskmanager;
         if let Some(problem) = unfit {
-            let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors");
+            let reason = Reason::new(ReasonKind::TaskmanagerUnfit, &id.0, "cannot start executors (job processes)");
             let next = format!(
                 "See `perennial tm get {id}` for details. Once the cause is fixed, the TaskManager offers its slots \
                  again."

@@ -130,7 +130,7 @@ impl Symptoms<'_> {
         let lacks_slots = waits.contains("slot");
         let what = if waits.starts_with("needs") { waits.to_owned() } else { format!("waits for {waits}") };
         let next = match lacks_slots {
-            true => "Start a TaskManager, cancel another job, or run this one with a lower parallelism.",
+            true => "Start a TaskManager, cancel another job, or run this job with a lower parallelism.",
             false => "No action is needed: the job continues automatically.",
         };
         Some(new_cause(if lacks_slots { "slots" } else { "wait" }, format!("The job {what}."), next))

@@ -35,7 +35,7 @@ fn of(vertex: &Vertex<'_>, operator: &OperatorInfo) -> Option<Cause> {
         return None;
     }
     let (name, age) = (quoted(&operator.name), span(age_ms));
-    let cause = format!("{name} has received {records} records in {age} and emitted none.");
+    let cause = format!("The operator {name} has received {records} records in {age} and emitted none.");
     let next = if is_stateful {
         "Check when the operator emits: `emit_at_end` waits for the end of the input, `GlobalWindows` need a trigger, and a \
          join needs matching keys."

@@ -108,7 +108,7 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
              `slot_sharing_group`. {rescale}"
         )
     } else if shared.is_some() {
-        format!("{rescale} `slot_sharing_group` gives an operator its own thread.")
+        format!("{rescale} To give an operator its own thread, put it in its own `slot_sharing_group`.")
     } else {
         format!("{rescale} If the operator waits for an external system, batch its requests.")
     };
@@ -129,7 +129,8 @@ fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
         vertex.name_of(operator),
         reads(operator) * 100.0
     );
-    let next = "Raise taskmanager.memory.managed.size, or give the job more slots and `perennial rescale` it.";
+    let next = "Raise taskmanager.memory.managed.size, or add slots and raise the job's parallelism with `perennial \
+        rescale`.";
     Some(new_cause("state-on-disk", cause, next))
 }
 

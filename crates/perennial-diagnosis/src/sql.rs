@@ -41,7 +41,8 @@ pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
         }
         "slow-lookup" => {
             return Some(format!(
-                "Index the lookup key, or cache rows with the table option `lookup.cache`. {rescale}"
+                "Create a database index on the lookup key, or cache rows with the table option `lookup.cache`. \
+                 {rescale}"
             ));
         }
         "bottleneck" | "busy" => return Some(rescale),

@@ -257,7 +257,7 @@ const CASES: [Case; 34] = [
         "a filter drops everything, in a chain with a timer",
         |job| job.emits_nothing(&[(NEXT_PROCESSING_TIMER, NOW as f64)]),
         "no-output",
-        "`Count` has received 10000 records in 30 s and emitted none.",
+        "The operator `Count` has received 10000 records in 30 s and emitted none.",
     ),
     (
         "a window has no trigger",
@@ -266,7 +266,7 @@ const CASES: [Case; 34] = [
             job.emits_nothing(&[(NEXT_PROCESSING_TIMER, 0.0)]);
         },
         "no-output",
-        "`Count` has received 10000 records in 30 s and emitted none.",
+        "The operator `Count` has received 10000 records in 30 s and emitted none.",
     ),
     (
         "a job has finished, and dropped records",
@@ -349,7 +349,7 @@ const CASES: [Case; 34] = [
             job.task(3).recent.busy_ms = 5_000;
         },
         "server",
-        "The external system of `Count` rejects requests or does not respond (retries: 12).",
+        "The external system that `Count` connects to rejects requests or does not respond (retries: 12).",
     ),
     (
         "a source has read nothing",
@@ -404,7 +404,8 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NO_WATERMARK);
         },
         "idle-input",
-        "Subtask 1 of `Source: orders` holds back the watermark without emitting records, so `Count` waits.",
+        "Subtask 1 of `Source: orders` holds back the watermark without emitting records, \
+         so the operator `Count` waits.",
     ),
     (
         "a subtask of the source gets no more records",
@@ -414,7 +415,8 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NOW - 90_000);
         },
         "idle-input",
-        "Subtask 0 of `Source: orders` holds back the watermark without emitting records, so `Count` waits.",
+        "Subtask 0 of `Source: orders` holds back the watermark without emitting records, \
+         so the operator `Count` waits.",
     ),
     (
         "a subtask reads older records",
@@ -423,7 +425,8 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NOW - 90_000);
         },
         "old-input",
-        "Subtask 0 of `Source: orders` holds back the watermark with older records than the other subtasks, so `Count` waits.",
+        "Subtask 0 of `Source: orders` holds back the watermark with older records than the other subtasks, \
+         so the operator `Count` waits.",
     ),
     (
         "partitions are silent in each subtask",
@@ -433,7 +436,8 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NO_WATERMARK);
         },
         "idle-input",
-        "4 of the partitions or splits of `Source: orders` are idle and hold back the watermark, so `Count` waits.",
+        "4 of the partitions or splits of `Source: orders` are idle and hold back the watermark, \
+         so the operator `Count` waits.",
     ),
     (
         "nobody makes watermarks",
@@ -442,7 +446,7 @@ const CASES: [Case; 34] = [
             job.windows_are_at(NO_WATERMARK);
         },
         "no-watermarks",
-        "`Count` has records and gets no watermarks, so its windows and timers never fire.",
+        "The operator `Count` has records and gets no watermarks, so its windows and timers never fire.",
     ),
     (
         "the window is long",
@@ -568,7 +572,8 @@ fn the_cause_is_looked_for_up_to_the_source() {
     job.windows_are_at(NO_WATERMARK);
     let causes = job.explain().causes;
     let sentence =
-        "Subtask 0 of `Source: refunds` holds back the watermark without emitting records, so `Count` waits.";
+        "Subtask 0 of `Source: refunds` holds back the watermark without emitting records, \
+         so the operator `Count` waits.";
     assert_eq!(causes.first().map(|cause| cause.cause.as_str()), Some(sentence), "{causes:#?}");
 }
 

@@ -61,7 +61,7 @@ async fn form(State(ui): Shared, Query(wanted): Query<Wanted>, reader: Reader, h
                 (context.text("Token", "權杖"))
                 input type="password" name="token" required autofocus autocomplete="current-password";
             }
-            p.muted { (context.text("An operator can create one with ", "管理者可用此指令建立：")) code { "perennial token create" } }
+            p.muted { (context.text("An administrator can create a token with ", "管理者可用此指令建立：")) code { "perennial token create" } }
             button.primary { (context.text("Sign in", "登入")) }
         }
     };

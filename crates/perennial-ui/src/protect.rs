@@ -35,7 +35,7 @@ pub(crate) fn guard(routes: Router, config: &Configuration) -> Router {
         async move {
             let reader = Reader::of(request.headers(), request.uri());
             let mut response = if is_foreign(request.method(), request.uri(), request.headers()) {
-                (StatusCode::FORBIDDEN, "this form was submitted from another site").into_response()
+                (StatusCode::FORBIDDEN, "request refused: this form was submitted from another site").into_response()
             } else {
                 next.run(request).await
             };

@@ -68,7 +68,7 @@ fn inspect(ids: &str) -> Result<Vec<Container>> {
 
 impl Container {
     pub(super) fn inspect_again(&self) -> Result<Self> {
-        inspect(&self.id)?.pop().context("the container is gone")
+        inspect(&self.id)?.pop().context("a container of the cluster no longer exists")
     }
 
     fn field(&self, pointer: &str) -> &Value {

@@ -88,8 +88,8 @@ impl File {
 
     /// Publishes the JobManagers on these ports, and enables crash points.
     pub(super) fn instrument(&mut self, directory: &Path, mut ports: Vec<u16>) -> Result<()> {
-        ensure!(self.count(Role::JobManager) > 0, "no service has the command `jobmanager`");
-        ensure!(self.count(Role::TaskManager) > 0, "no service has the command `taskmanager`");
+        ensure!(self.count(Role::JobManager) > 0, "no service has the command `jobmanager` in the Compose file");
+        ensure!(self.count(Role::TaskManager) > 0, "no service has the command `taskmanager` in the Compose file");
         let path = |name| directory.join(name).to_string_lossy().replace('$', "$$");
         for service in self.services.values_mut().filter(|service| service.role().is_some()) {
             // The relay needs loose reverse path filtering.
@@ -97,7 +97,7 @@ impl File {
             service.volumes.extend(SHARED.map(|name| json!(format!("{0}:{0}:z", path(name)))));
             if service.role() == Some(Role::JobManager) {
                 let inside = rest_port(&service.settings());
-                let outside = ports.pop().context("there is no free port")?;
+                let outside = ports.pop().context("there is no free host port for a JobManager's REST endpoint")?;
                 service.other.insert("ports".to_owned(), json!([format!("127.0.0.1:{outside}:{inside}")]));
                 // A crash point aborts the process, and a core dump would delay its end.
                 service.other.entry("ulimits").or_insert(json!({"core": 0}));

@@ -23,7 +23,8 @@ impl File {
         let mut replaced = BTreeMap::new();
         for (name, service) in &mut self.services {
             let isolated = service.check(&hosts).and_then(|()| service.isolate(&mut replaced));
-            isolated.with_context(|| format!("cannot start a copy of the service {name}"))?;
+            isolated.with_context(|| format!("cannot start a copy of the service {name} in isolation from the \
+                original Compose project"))?;
         }
         self.volumes.extend(replaced.into_values().map(|volume| (volume, json!({}))));
         Ok(self)
@@ -73,7 +74,7 @@ impl Service {
             || ["configs", "secrets"].iter().any(|key| self.other.contains_key(*key));
         let risks = [
             (self.role().is_none(), "is neither a JobManager nor a TaskManager"),
-            (self.settings().contains("://"), "has a URL in its settings"),
+            (self.settings().contains("://"), "has a URL in its settings, which may refer to an external server"),
             (has_mounts, "mounts files, which may refer to external servers"),
             (
                 self.role() == Some(Role::TaskManager) && self.peers().is_empty(),
@@ -88,13 +89,14 @@ impl Service {
         for key in ["network_mode", "pid", "ipc"] {
             let mode = self.get(key).as_str().unwrap_or("none");
             let is_own = ["none", "private", "shareable"].contains(&mode) || mode.starts_with("service:");
-            ensure!(is_own, "`{key}: {mode}` is shared with other projects");
+            ensure!(is_own, "its setting `{key}: {mode}` is shared with other projects");
         }
         ensure!(
             !words(self.get("volumes_from")).contains(&"container"),
             "`volumes_from` names a container, whose volumes a test copy of the project would share"
         );
-        ensure!(words(self.get("devices")).is_empty(), "`devices` are shared with other projects");
+        ensure!(words(self.get("devices")).is_empty(), "the host devices in its setting `devices` are shared with \
+            other projects");
         let restores = ["restore-from", "RESTORE_FROM"].iter().any(|key| self.settings().contains(key));
         ensure!(
             !restores,
@@ -137,7 +139,8 @@ impl Service {
         for mount in &mut self.volumes {
             let Some(Bind { source, target, is_read_only }) = bind(mount) else { continue };
             let found = Path::new(source).metadata().ok();
-            ensure!(found.as_ref().is_none_or(|it| it.is_dir() || it.is_file()), "{source} is a socket or a device");
+            ensure!(found.as_ref().is_none_or(|it| it.is_dir() || it.is_file()), "the mount source {source} is a \
+                socket or a device, which cannot be copied");
             *mount = if found.is_some_and(|it| is_read_only || it.is_file() || is_installation(target)) {
                 json!({"type": "bind", "source": source, "target": target, "read_only": true})
             } else {

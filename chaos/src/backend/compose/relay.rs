@@ -83,7 +83,8 @@ impl Relay {
         let filter = |name| fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter")).unwrap_or_default();
         ensure!(
             filter("all").max(filter("default")).trim() != "1",
-            "reverse path filtering is strict; add `sysctls: [net.ipv4.conf.all.rp_filter=2]` to the service"
+            "cannot inject network faults, because the container's reverse path filtering is strict; add `sysctls: \
+             [net.ipv4.conf.all.rp_filter=2]` to its service in the Compose file"
         );
         let device = create_device().context("cannot create a TUN device")?;
         ip(&format!("link set {DEVICE} up qlen {QUEUE_MAX}"))?;

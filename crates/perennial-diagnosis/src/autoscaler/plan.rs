@@ -162,7 +162,7 @@ impl<'a> Planner<'a> {
         let capacity = load.capacity();
         let ineffective = |from, to, outcome: &str| {
             let name = scaled.vertex.name();
-            Hold::new("ineffective", format!("Scaling {name} from {from} to {to} did not help{outcome}."))
+            Hold::new("ineffective", format!("Scaling {name} from {from} to {to} subtasks did not help{outcome}."))
         };
         if last.is_undo {
             // Records may have become more expensive after the scale-up, which then only seemed not to help.

@@ -70,7 +70,7 @@ pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> 
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     reasons.retain(|reason| !matches!(reason.kind, NoTaskmanager | JobDown | JobRestarting | Deployment));
     reasons.extend(problems.iter().map(|(job, name, problem)| {
-        let mut reason = Reason::new(JobDown, name, "is not verified").detail(problem);
+        let mut reason = Reason::new(JobDown, name, "is not verified as restorable").detail(problem);
         reason.job = Some(*job);
         reason.next_step(
             "Wait for the test restore to finish. If this problem remains, the job cannot be restored from this \
@@ -104,7 +104,8 @@ fn without_job(deployment: &DeploymentStatus) -> Option<Reason> {
     };
     let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {}", deployment.name), "has no running job");
     Some(
-        reason.detail(detail).next_step("Fix the cause and run `perennial deploy`, which resumes from the last state."),
+        reason.detail(detail).next_step("Fix the cause and run `perennial deploy`, which resumes the job from its \
+            latest state."),
     )
 }
 

@@ -120,7 +120,8 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
             format!("the JobManager last heard from a leader {} ago", span(*ms))
         }
         (_, Some(lag)) if lag > LAG_MAX => format!("the JobManager is {lag} Raft log entries behind"),
-        (_, None) if is_known => "the JobManager has not acknowledged a Raft log entry of this leader".to_owned(),
+        (_, None) if is_known => "the JobManager has not acknowledged any Raft log entry from the \
+            current leader".to_owned(),
         _ => return None,
     })
 }
@@ -148,7 +149,7 @@ fn warnings(name: &str, own: &ClusterStatus, now_ms: u64) -> impl Iterator<Item 
     let certificate = own.own.certificate.as_ref().filter(|end| end.is_soon(now_ms)).map(|end| {
         Reason::new(ReasonKind::Certificate, name, "needs a new certificate")
             .detail(end.to_string())
-            .next_step("Run `perennial tls renew`, and distribute the certificate.")
+            .next_step("Run `perennial tls renew`, and copy the new certificate to the cluster's machines.")
     });
     [maintenance, certificate].into_iter().flatten()
 }

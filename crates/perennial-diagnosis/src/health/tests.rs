@@ -215,7 +215,10 @@ fn a_cluster_that_cannot_start_a_job_is_unavailable() {
             "unavailable; no leader; jm-1 is unreachable; jm-2 is unreachable",
         ),
         (|it| it.taskmanagers.clear(), "unavailable; no TaskManager is registered"),
-        (|it| it.taskmanagers[0].unfit = Some("disk full".to_owned()), "degraded; tm-1 cannot start executors"),
+        (
+            |it| it.taskmanagers[0].unfit = Some("disk full".to_owned()),
+            "degraded; tm-1 cannot start executors (job processes)",
+        ),
     ]);
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn page(context: &Context<'_>) -> Page {
 
 fn needs_leader(context: &Context<'_>) -> Markup {
     let text = context.text(
-        "Deployments cannot be shown without a leader. Their jobs keep running.",
+        "Deployments cannot be shown without a leading JobManager. Their jobs keep running.",
         "沒有 leader 時無法顯示部署。作業仍繼續執行。",
     );
     html! { p.note.warn { (text) } }

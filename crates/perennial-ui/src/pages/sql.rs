@@ -60,7 +60,8 @@ async fn catalog(context: &Context<'_>) -> Markup {
         @match &catalog {
             Err(error) => p.note.warn { (context.text("The catalog is not available: ", "無法讀取目錄：")) (error) },
             Ok(catalog) if catalog.entries.is_empty() => p.muted {
-                (context.text("Empty. To store tables here, begin the script with ", "目前是空的。若要將表存放於此，請在指令稿開頭加上 "))
+                (context.text("This catalog is empty. To store tables here, begin the \
+                    script with ", "此目錄目前是空的。若要將表存放於此，請在指令稿開頭加上 "))
                 code { "USE CATALOG cluster;" }
             },
             Ok(catalog) => ul.plain { @for it in &catalog.entries { (entry(context, it)) } },

@@ -53,7 +53,7 @@ fn sections(search: Markup, sum: Markup, taskmanagers: Markup) -> Page {
 /// What is said of TaskManagers while nobody leads.
 fn unknown(context: &Context<'_>) -> Markup {
     html! { p.note.warn { (context.text(
-        "TaskManagers cannot be listed without a leader. Their tasks keep running.",
+        "TaskManagers cannot be listed without a leading JobManager. Their tasks keep running.",
         "只有 leader 知道 TaskManager 的狀態，而目前沒有 leader 回應。執行中的任務不受影響。",
     )) } }
 }

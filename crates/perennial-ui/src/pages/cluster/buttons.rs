@@ -53,8 +53,8 @@ fn maintenance(context: &Context<'_>, survey: &Survey, Asked { member, said }: &
         button: context.text("Start maintenance", "開始維護"),
         action: &format!("{} {}", context.text("Start maintenance of", "開始維護"), member.name),
         effect: context.text(
-            "The JobManager transfers leadership and does not lead until maintenance ends. Fewer JobManagers \
-             can then take over.",
+            "If this JobManager is the leader, it transfers leadership. It cannot become leader until maintenance \
+             ends, so fewer JobManagers are available for a failover.",
             "若為 leader 會先移交，且在結束維護前不再擔任 leader。可接手的成員會減少。",
         ),
         fields: fields("true"),

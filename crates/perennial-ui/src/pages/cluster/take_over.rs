@@ -108,7 +108,8 @@ pub(super) fn to_scale(
     html! {
         h2 { (title) }
         p {
-            strong { (parts::member(context, &survey.best, leadership.leader)) } " " (context.text("took over in leader epoch", "接手，epoch")) " " (leadership.epoch) " · "
+            strong { (parts::member(context, &survey.best, leadership.leader)) } " " (context.text("became the \
+                leader in epoch (Raft term)", "成為 leader，epoch（Raft term）")) " " (leadership.epoch) " · "
             (parts::time(how.lost_ms)) " · " (cause(context, how.cause))
         }
         table.named.scale {

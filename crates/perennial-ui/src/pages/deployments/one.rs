@@ -103,8 +103,9 @@ fn roll_back(context: &Context<'_>, deployment: &DeploymentStatus, number: u64) 
         button: context.text("Roll back", "回復"),
         action: &format!("{} {number}", context.text("Roll back to revision", "回復到修訂版")),
         effect: context.text(
-            "That version is deployed as a new revision, with the latest state. Revert the job file too, or the next deploy undoes the rollback.",
-            "該版本會以最新的狀態部署為新的修訂版。請一併還原作業檔，否則下次 deploy 會取消這次回復。",
+            "The selected version is deployed as a new revision and resumes from the job's latest state. Revert the \
+             job's YAML file too, or the next run of perennial deploy undoes the rollback.",
+            "所選版本會以作業的最新狀態部署為新的修訂版。請一併還原作業的 YAML 檔，否則下次執行 perennial deploy 會取消這次回復。",
         ),
         fields: html! {
             (parts::hidden("revision", &number.to_string()))
